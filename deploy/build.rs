@@ -62,7 +62,9 @@ fn git(arguments: &[&str]) -> Option<String> {
 
 /// Formats seconds since 1970 as `YYYYMMDDhhmmss`.
 fn utc(seconds: u64) -> String {
-    let (mut year, mut month, mut days) = (1970_u64, 1, seconds / DAY);
+    let mut year = 1970_u64;
+    let mut month = 1;
+    let mut days = seconds / DAY;
     loop {
         let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
         let length = match month {
@@ -80,6 +82,8 @@ fn utc(seconds: u64) -> String {
             (year, month + 1)
         };
     }
-    let (hour, minute, second) = (seconds % DAY / 3600, seconds / 60 % 60, seconds % 60);
+    let hour = seconds % DAY / 3600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     format!("{year}{month:02}{:02}{hour:02}{minute:02}{second:02}", days + 1)
 }

@@ -114,7 +114,9 @@ pub(crate) async fn live(hardware: Hardware, mut env: Env, exits: Exits) {
     let asked = hardware.node.terminator.boot();
     let mut roles = JoinSet::new();
     for role in hardware.machine.roles.clone() {
-        let (hardware, env, asked) = (hardware.clone(), env.clone(), asked.clone());
+        let hardware = hardware.clone();
+        let env = env.clone();
+        let asked = asked.clone();
         roles.spawn_local(async move {
             loop {
                 let outcome = run(role, &hardware, env.clone(), asked.clone()).await;

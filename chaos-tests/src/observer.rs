@@ -132,7 +132,8 @@ impl Observer {
         condition: &str,
         look: impl AsyncFn() -> anyhow::Result<()>,
     ) -> Result<(), Violation> {
-        let (began, bound) = (Instant::now(), patience(BOUND, 100));
+        let began = Instant::now();
+        let bound = patience(BOUND, 100);
         loop {
             let looked = timeout(patience(CALL, 10), look())
                 .await

@@ -197,7 +197,8 @@ impl fmt::Display for Options {
                 trouble,
                 ..
             } = self;
-            let (environment, injected_bug) = (trouble.environment, trouble.injected_bug.unwrap_or("none"));
+            let environment = trouble.environment;
+            let injected_bug = trouble.injected_bug.unwrap_or("none");
             return write!(
                 f,
                 "seed {seed}: {topology} with {nodes} nodes, environment [{environment}], {recovery}, injected bug {injected_bug}"

@@ -28,7 +28,8 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
     let network_model = NetworkModel::new(options.seed, options.trouble.environment, &names, &[]);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
-    let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
+    let directory = Arc::new(Directory::new(&machines));
+    let exits = Exits::default();
     let hardware = populate(
         &mut sim,
         &seeds,

@@ -97,9 +97,12 @@ pub fn run(options: Options) -> Report {
     let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_RESPONSES);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(directory_of(&options, &machines));
-    let (board, exits) = (Board::default(), Exits::default());
-    let (history, findings) = (History::default(), Findings::default());
-    let (desired, sessions) = (DesiredStates::default(), Sessions::default());
+    let board = Board::default();
+    let exits = Exits::default();
+    let history = History::default();
+    let findings = Findings::default();
+    let desired = DesiredStates::default();
+    let sessions = Sessions::default();
     let calls = Calls::default();
     let hardware = populate(
         &mut sim,
@@ -178,7 +181,9 @@ pub fn run(options: Options) -> Report {
     let mut violation = observed.or(ended.err());
     let (_, recorded) = history.take();
     let sessions = sessions.take();
-    let (mut revision, mut changes, mut failovers) = (0, Vec::new(), Failovers::default());
+    let mut revision = 0;
+    let mut changes = Vec::new();
+    let mut failovers = Failovers::default();
     let checked = RevisionHistory::of(&recorded).and_then(|revision_history| {
         revision = revision_history.last();
         changes = invariants::changes(&revision_history);
@@ -258,10 +263,8 @@ pub(crate) fn populate(
             has_budgets,
         };
         all.insert(machine.name, hardware.clone());
-        let (boot, exits) = (
-            seeds.boots_in(network_model, machine.name, &hardware.node.skew),
-            exits.clone(),
-        );
+        let boot = seeds.boots_in(network_model, machine.name, &hardware.node.skew);
+        let exits = exits.clone();
         sim.host(machine.name, move || {
             let living = hosts::live(hardware.clone(), boot(), exits.clone());
             async move {
@@ -277,7 +280,8 @@ pub(crate) fn populate(
 fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Progress) -> UserTasks {
     let mut working = UserTasks::default();
     for api in directory.apis.clone() {
-        let (env, progress) = (seeds.env(), progress.clone());
+        let env = seeds.env();
+        let progress = progress.clone();
         let user = Identity {
             name: format!("sentinel-of-{api}"),
             random: env.random.fork(),
@@ -324,7 +328,8 @@ fn users_of(
             desired: desired.clone(),
         }
     };
-    let (admin, workload) = (directory.admin(), &options.workload);
+    let admin = directory.admin();
+    let workload = &options.workload;
     for number in 0..workload.deployments {
         let user = user(format!("web-{number}"), admin.clone());
         working.add(async { users::deploy(user.enter()).await });
@@ -354,10 +359,8 @@ fn users_of(
         working.add(async { users::leave_alone(user.enter()).await });
     }
     for (number, api) in (0..options.editors).zip(directory.apis.iter().cycle()) {
-        let (user, calls) = (
-            user(format!("editor-{number}"), directory.admin_at(api)),
-            calls.clone(),
-        );
+        let user = user(format!("editor-{number}"), directory.admin_at(api));
+        let calls = calls.clone();
         working.add(board.run_client(async { users::edit(user.enter(), calls).await }));
     }
     for api in directory.apis.clone() {

@@ -32,12 +32,12 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
     fn all<K: Object>(value: &Value) -> Option<Vec<Arc<K>>> {
         value.as_array()?.iter().map(one).collect()
     }
-    let (owner, now, failed) = (&scene["owner"], now(), None);
-    let (pods, sets, revisions) = (
-        all(&scene["pods"])?,
-        all(&scene["sets"])?,
-        all(&scene["revisions"])?,
-    );
+    let owner = &scene["owner"];
+    let now = now();
+    let failed = None;
+    let pods = all(&scene["pods"])?;
+    let sets = all(&scene["sets"])?;
+    let revisions = all(&scene["revisions"])?;
     let node = |number| object(json!({"metadata": {"name": format!("n{number}")}}));
     Some(match kind {
         "Deployment" => deployment::plan(&deployment::Observed {
@@ -283,7 +283,8 @@ fn no_number_or_time_makes_a_plan_panic() {
         let all = extremes(&base, "");
         let any = || &all[random.below(0..all.len() as u64) as usize];
         for first in &all {
-            let (mut scene, changes) = (base.clone(), [first, any(), any()]);
+            let mut scene = base.clone();
+            let changes = [first, any(), any()];
             for (at, value) in changes {
                 *scene.pointer_mut(at).unwrap() = value.clone();
                 let planned = support::panics::contain("plan", || plan(kind, &scene));

@@ -117,7 +117,8 @@ impl ControllerManager {
         let election = LeaderElection::new(self.client.clone(), election, &self.env)
             .with_lane(self.lease_lane.clone())
             .with_check({
-                let (informers, runners) = (Arc::clone(&informers), runners.clone());
+                let informers = Arc::clone(&informers);
+                let runners = runners.clone();
                 move |led_for| {
                     informers
                         .degraded()
@@ -130,7 +131,8 @@ impl ControllerManager {
         informers.stand_by();
         election
             .run(&cancel, |leadership| {
-                let (informers, runners) = (Arc::clone(&informers), runners.clone());
+                let informers = Arc::clone(&informers);
+                let runners = runners.clone();
                 let skips_refresh = self.env.injected_bug.is(support::Bug::TrustsWarmCaches);
                 let has_led = has_led.swap(true, Ordering::Relaxed);
                 async move {
@@ -165,7 +167,8 @@ impl Drop for StandByOnDrop {
 /// Runs all controllers until dropped.
 async fn work(runners: &[Arc<Runner>], fence: Fence) {
     let tasks = runners.iter().map(|runner| {
-        let (runner, fence) = (Arc::clone(runner), fence.clone());
+        let runner = Arc::clone(runner);
+        let fence = fence.clone();
         AbortOnDropHandle::new(support::spawn(async move {
             supervise("controller", || runner.run(fence.clone())).await
         }))

@@ -37,10 +37,8 @@ async fn main() -> anyhow::Result<()> {
 
 fn client() -> anyhow::Result<Client> {
     let variable = |name: &str| std::env::var(name).with_context(|| format!("no {name}: not in a pod?"));
-    let (host, port) = (
-        variable("KUBERNETES_SERVICE_HOST")?,
-        variable("KUBERNETES_SERVICE_PORT")?,
-    );
+    let host = variable("KUBERNETES_SERVICE_HOST")?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?;
     let config = ClientConfig {
         servers: vec![format!("{host}:{port}")],
         ca_pem: Some(read_to_string(format!("{ACCOUNT}/ca.crt"))?),

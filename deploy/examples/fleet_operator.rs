@@ -70,12 +70,11 @@ async fn main() -> anyhow::Result<()> {
     let access = kubeconfig::read(&kubeconfig::path()?).context("failed to read the kubeconfig")?;
     let client = trireme_machines::access::Access::remote(&access)?.client;
     let all = |kind| Api::<DynamicObject>::all_with(client.clone(), &resource(kind));
-    let (maps, config) = (Api::<ConfigMap>::all(client.clone()), watcher::Config::default);
+    let maps = Api::<ConfigMap>::all(client.clone());
+    let config = watcher::Config::default;
 
-    let (boats, courses) = (
-        reflector::store::Writer::new(resource("Boat")),
-        reflector::store::Writer::default(),
-    );
+    let boats = reflector::store::Writer::new(resource("Boat"));
+    let courses = reflector::store::Writer::default();
     let operator = Arc::new(Operator {
         client: client.clone(),
         bug,
@@ -159,7 +158,8 @@ impl Operator {
     }
 
     async fn reconcile(&self, cached: &DynamicObject) -> kube::Result<()> {
-        let (fleets, boats) = (self.api("Fleet", cached), self.api("Boat", cached));
+        let fleets = self.api("Fleet", cached);
+        let boats = self.api("Boat", cached);
         // The cache may still have a fleet that is gone.
         let Some(mut fleet) = fleets.get_opt(&cached.name_any()).await? else {
             return Ok(());
@@ -167,10 +167,8 @@ impl Operator {
         let Some(course) = self.course(&fleet).await? else {
             return Ok(());
         };
-        let (size, existing) = (
-            fleet.data["spec"]["size"].as_u64().unwrap_or(0),
-            self.boats_of(&fleet).await?,
-        );
+        let size = fleet.data["spec"]["size"].as_u64().unwrap_or(0);
+        let existing = self.boats_of(&fleet).await?;
         for number in 1..=size {
             let found = existing.iter().find(|boat| boat.data["spec"]["number"] == number);
             let boat = match found {
@@ -180,7 +178,8 @@ impl Operator {
                         .await?
                 }
             };
-            let (name, parameters) = (boat.name_any(), PatchParams::default());
+            let name = boat.name_any();
+            let parameters = PatchParams::default();
             if boat.data["spec"]["course"] != course {
                 boats
                     .patch(
@@ -223,10 +222,8 @@ impl Operator {
     }
 
     async fn course(&self, fleet: &DynamicObject) -> kube::Result<Option<String>> {
-        let (namespace, name) = (
-            fleet.namespace().unwrap_or_default(),
-            fleet.data["spec"]["course"].as_str().unwrap_or_default(),
-        );
+        let namespace = fleet.namespace().unwrap_or_default();
+        let name = fleet.data["spec"]["course"].as_str().unwrap_or_default();
         let map = if self.has(Bug::MissesTrigger) || self.has(Bug::WatchesOnce) {
             self.courses
                 .get(&ObjectRef::new(name).within(&namespace))
@@ -263,7 +260,8 @@ impl Operator {
         if self.has(Bug::TrustsCache) || self.has(Bug::RepeatsCreation) {
             boat.metadata.generate_name = boat.metadata.name.take().map(|name| name + "-");
         }
-        let (boats, parameters) = (self.api("Boat", fleet), PostParams::default());
+        let boats = self.api("Boat", fleet);
+        let parameters = PostParams::default();
         match boats.create(&parameters, &boat).await {
             Err(_) if self.has(Bug::RepeatsCreation) => boats.create(&parameters, &boat).await,
             created => created,
@@ -290,7 +288,8 @@ async fn delete_at_events(fleets: Api<DynamicObject>, operator: Arc<Operator>) {
         let Ok(watcher::Event::Delete(fleet)) = event else {
             continue;
         };
-        let (boats, parameters) = (operator.api("Boat", &fleet), DeleteParams::default());
+        let boats = operator.api("Boat", &fleet);
+        let parameters = DeleteParams::default();
         let delete_all = async || {
             for boat in operator.boats_of(&fleet).await? {
                 boats.delete(&boat.name_any(), &parameters).await.map(drop)?;

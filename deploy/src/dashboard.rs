@@ -160,9 +160,11 @@ async fn serve(listener: &TcpListener, redirect: Redirect<'_>) -> std::io::Resul
 /// Answers one request, and returns whether it was redirected. Any other request gets a 404.
 async fn hand_over(connection: TcpStream, redirect: Redirect<'_>) -> std::io::Result<bool> {
     let Redirect { secret, url, users } = redirect;
-    let (client, server) = (connection.peer_addr()?, connection.local_addr()?);
+    let client = connection.peer_addr()?;
+    let server = connection.local_addr()?;
     let mut connection = BufReader::new(connection.take(MOST_REQUEST));
-    let (mut first, mut line) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut line = String::new();
     connection.read_line(&mut first).await?;
     while connection.read_line(&mut line).await? > 2 {
         line.clear();

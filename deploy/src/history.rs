@@ -169,7 +169,8 @@ async fn show(client: &kube::Client, revision: i64, output: Output) -> anyhow::R
         .filter(|_| !entry.without_values)
     {
         let read = async |revision| {
-            let (namespace, name) = (&entry.subject.namespace, &entry.subject.name);
+            let namespace = &entry.subject.namespace;
+            let name = &entry.subject.name;
             let found = requests::objects(client, resource, namespace, name, Some(revision)).await;
             anyhow::Ok(
                 found

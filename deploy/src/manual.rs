@@ -79,7 +79,8 @@ mod tests {
         std::fs::write(&script, completion(Shell::Bash, Cli::with_help())).expect("written");
         // Bash passes the command, the word to complete, and the previous word.
         let complete = |words: &[&str]| {
-            let (last, before) = (words.len() - 1, words.len() - 2);
+            let last = words.len() - 1;
+            let before = words.len() - 2;
             let program = format!(
                 "source {}; COMP_WORDS=({}); COMP_CWORD={last}; _trireme trireme {} {}; echo \"${{COMPREPLY[@]}}\"",
                 script.display(),

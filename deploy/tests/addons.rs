@@ -150,7 +150,8 @@ struct Forward {
 
 impl Forward {
     fn to(world: &World, service: &str, port: u16) -> Self {
-        let (service, port) = (format!("service/{service}"), format!(":{port}"));
+        let service = format!("service/{service}");
+        let port = format!(":{port}");
         let args = [
             "-n",
             "kube-system",
@@ -164,7 +165,8 @@ impl Forward {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (mut output, mut line) = (BufReader::new(kubectl.stdout.take().unwrap()), String::new());
+        let mut output = BufReader::new(kubectl.stdout.take().unwrap());
+        let mut line = String::new();
         // `Forwarding from 127.0.0.1:PORT -> PORT`
         output.read_line(&mut line).unwrap();
         Self {
@@ -185,10 +187,8 @@ impl Drop for Forward {
 /// versions that can be installed here, which may be older than the tags say.
 fn load_images(world: &World) {
     let programs = std::env::var_os("TRIREME_ADDON_PROGRAMS").expect("set by `cargo xtask addons`");
-    let (conda, debian) = (
-        Path::new(&programs).join("conda/bin"),
-        Path::new(&programs).join("deb"),
-    );
+    let conda = Path::new(&programs).join("conda/bin");
+    let debian = Path::new(&programs).join("deb");
     let list: Vec<Value> = serde_json::from_str(&world.trireme(&["addons", "list", "-o", "json"])).unwrap();
     let names = list.iter().flat_map(|addon| addon["images"].as_array().unwrap());
     let names = BTreeSet::from_iter(names.map(|name| name.as_str().unwrap()));

@@ -42,7 +42,8 @@ fn view(table: &Table, def: &TypeDef) -> String {
 
 /// Generates the source code of the constant that names `field`, and of the method that reads the field.
 fn reader(table: &Table, field: &Field) -> String {
-    let (json, method) = (&field.json, method_name(&field.json));
+    let json = &field.json;
+    let method = method_name(&field.json);
     let constant = method.trim_end_matches('_').to_uppercase();
     let has_zero_value = match field.ty {
         Type::Scalar(Scalar::Quantity | Scalar::IntOrString | Scalar::Time | Scalar::MicroTime)
@@ -64,7 +65,8 @@ fn reader(table: &Table, field: &Field) -> String {
 
 /// Generates the `Edit` method that accesses `field`.
 fn editor(table: &Table, field: &Field) -> String {
-    let (json, method) = (&field.json, method_name(&field.json));
+    let json = &field.json;
+    let method = method_name(&field.json);
     let (ty, body) = match &field.ty {
         Type::Object { .. } => (
             format!("Edit<'_, {}>", rust_type(table, &field.ty, "'static")),

@@ -215,7 +215,8 @@ pub fn check_preconditions(
     resource: &Resource,
     options: &DeleteOptions,
 ) -> Result<(), ApiError> {
-    let (uid, version) = (&options.precondition_uid, &options.precondition_resource_version);
+    let uid = &options.precondition_uid;
+    let version = &options.precondition_resource_version;
     for (what, wanted, found) in [
         ("UID", uid, tree::uid(object)),
         ("ResourceVersion", version, tree::resource_version(object)),

@@ -197,7 +197,8 @@ pub fn validate_change(
 
 /// Whether a write is a no-op: the objects differ at most in resource version and `managedFields` timestamps.
 pub fn is_same(new: &Value, old: &Value) -> bool {
-    let (new_metadata, old_metadata) = (Object::new(new).metadata(), Object::new(old).metadata());
+    let new_metadata = Object::new(new).metadata();
+    let old_metadata = Object::new(old).metadata();
     let [new_entries, old_entries] =
         [new_metadata, old_metadata].map(|metadata| metadata.managed_fields().as_slice());
     let same_entry =

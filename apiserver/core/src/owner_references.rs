@@ -11,7 +11,8 @@ pub fn deduplicate(object: &mut Value, after_admission: bool) -> Option<String> 
     if Object::new(object).metadata().owner_references().len() < 2 {
         return None;
     }
-    let (mut seen, mut repeated) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut repeated = Vec::new();
     let mut object = Object::edit(object);
     object
         .metadata()
@@ -43,7 +44,8 @@ mod tests {
 
     #[test]
     fn only_equal_references_are_removed() {
-        let (a, b) = (json!({"uid": "u", "name": "a"}), json!({"uid": "u", "name": "b"}));
+        let a = json!({"uid": "u", "name": "a"});
+        let b = json!({"uid": "u", "name": "b"});
         let mut object = json!({"metadata": {"ownerReferences": [a, b, a]}});
         let warning = super::deduplicate(&mut object, false).expect("a warning");
         assert!(warning.ends_with("duplicate UID(s) observed: u"), "{warning}");

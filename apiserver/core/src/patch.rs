@@ -141,7 +141,8 @@ fn merged(
     }
     // No patch changes an object's type. As upstream, a strategic patch ignores the attempt.
     for field in ["apiVersion", "kind"] {
-        let (given, expected) = (tree::text(&patched, &[field]), tree::text(current, &[field]));
+        let given = tree::text(&patched, &[field]);
+        let expected = tree::text(current, &[field]);
         if kind != PatchType::Strategic && !given.is_empty() && !expected.is_empty() && given != expected {
             return Err(not_valid(&patched, &format!("{field} must be {expected}")));
         }

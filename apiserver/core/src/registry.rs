@@ -140,10 +140,8 @@ mod tests {
     #[test]
     fn two_views_share_their_objects() {
         let registry = Registry::built_in();
-        let (core, new) = (
-            registry.lookup("", "v1", "events").unwrap(),
-            registry.lookup("events.k8s.io", "v1", "events").unwrap(),
-        );
+        let core = registry.lookup("", "v1", "events").unwrap();
+        let new = registry.lookup("events.k8s.io", "v1", "events").unwrap();
         assert_eq!(core.storage_prefix, new.storage_prefix);
         assert!(new.needs_conversion() && !core.needs_conversion());
         assert_eq!(registry.storage_of(new).unwrap().gvr, core.gvr);

@@ -111,7 +111,8 @@ impl Reading {
     /// Computes the `PodMetrics` of a pod on this node. Returns `None` until all its containers are in both samples.
     pub fn of_pod(&self, before: &Self, pod: &Value) -> Option<Value> {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
-        let (now, before_of_pod) = (self.containers.get(&key)?, before.containers.get(&key)?);
+        let now = self.containers.get(&key)?;
+        let before_of_pod = before.containers.get(&key)?;
         let containers = now.iter().map(|(name, used)| {
             let usage = used.since(before_of_pod.get(name)?, self.age_of(before))?;
             Some(json!({"name": name, "usage": usage}))
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn usage_is_the_difference_between_two_readings() {
-        let (before, now) = (reading(0, 100.0, 10.0), reading(10, 105.0, 12.5));
+        let before = reading(0, 100.0, 10.0);
+        let now = reading(10, 105.0, 12.5);
         let node = json!({"metadata": {"name": "n", "labels": {"a": "b"}}});
         let metrics = now.of_node(&before, &node).expect("metrics");
         assert_eq!(
@@ -178,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_container_that_restarted_or_is_new_has_no_usage_yet() {
-        let (before, now) = (reading(0, 100.0, 10.0), reading(10, 105.0, 0.5));
+        let before = reading(0, 100.0, 10.0);
+        let now = reading(10, 105.0, 0.5);
         let pod = |name: &str| json!({"metadata": {"name": name, "namespace": "default"}});
         assert_eq!(now.of_pod(&before, &pod("p")), None);
         let first = Reading::read("", before.at);

@@ -41,7 +41,8 @@ pub(crate) async fn mutate(
     }
     if writer.subresource == "scale" {
         // Policies and webhooks see the `Scale`, not the workload behind it.
-        let (mut scale, old) = (scale_of(new, resource), old.map(|old| scale_of(old, resource)));
+        let mut scale = scale_of(new, resource);
+        let old = old.map(|old| scale_of(old, resource));
         mutate_posted(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
         *new = scaled(new, &scale, tree::name(new), resource)?;
         return Ok(());

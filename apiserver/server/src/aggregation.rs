@@ -184,7 +184,8 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
                 Err(error) => tracing::warn!(%error, "failed to refresh the front proxy's CA"),
             }
         }
-        let (mut remotes, mut locals) = (Vec::new(), Vec::new());
+        let mut remotes = Vec::new();
+        let mut locals = Vec::new();
         for entry in cache.list(&Filter::default()).0.iter() {
             let object = entry.shared();
             match Remote::from_api_service(&object) {

@@ -47,7 +47,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_loop_starts_again_after_a_panic_and_ends_with_the_server() {
-        let (tasks, cancel) = (&TaskTracker::new(), &CancellationToken::new());
+        let tasks = &TaskTracker::new();
+        let cancel = &CancellationToken::new();
         let starts = Arc::new(AtomicU8::new(0));
         let stop = cancel.clone();
         Background { tasks, cancel }.run("test loop", &starts, move |starts| {

@@ -235,7 +235,8 @@ impl Budget {
 
 /// Checks that `account` may grow by `more`.
 fn fits(all: &Accounts, account: &str, more: Cost, capacity: Cost) -> Result<(), Refusal> {
-    let (own, total) = (all.of(account) + more, all.total() + more);
+    let own = all.of(account) + more;
+    let total = all.total() + more;
     let fits = |part: fn(Cost) -> u64| {
         let fits_beside = |total| part(own) <= TIMES_FREE * part(capacity).saturating_sub(total);
         // An account may be beyond its share, for example after the budget was lowered. That doesn't stop the others.

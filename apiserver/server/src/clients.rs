@@ -178,7 +178,8 @@ impl Connection {
     /// # Errors
     /// 429 if the connection is new and its client may not have another one.
     pub(crate) fn identify(&self, user: &UserInfo) -> Result<Option<Arc<Client>>, ApiError> {
-        let (client, mut claims) = (self.all.client(user), self.claims.lock());
+        let client = self.all.client(user);
+        let mut claims = self.claims.lock();
         if claims.is_none() && !user.in_group("system:unauthenticated") {
             let claim = client.as_ref().map(|client| client.claim(Load::CONNECTION));
             *claims = Some(Vec::from_iter(claim.transpose()?));
@@ -235,8 +236,10 @@ impl Claim {
     /// # Errors
     /// As [`Client::claim`].
     pub(crate) fn grow(&mut self, more: Load) -> Result<(), ApiError> {
-        let (mut total, mut own) = (self.client.all.held.lock(), self.client.held.lock());
-        let (wanted, free) = (own.and(more), self.client.all.capacity.without(total.and(more)));
+        let mut total = self.client.all.held.lock();
+        let mut own = self.client.held.lock();
+        let wanted = own.and(more);
+        let free = self.client.all.capacity.without(total.and(more));
         if (more.bytes > 0 && wanted.bytes / TIMES_FREE >= free.bytes)
             || (more.descriptors > 0 && wanted.descriptors / TIMES_FREE >= free.descriptors)
         {

@@ -134,7 +134,8 @@ fn serve(state: &State, cache: &WatchCache) {
             let crd = crd.as_ref().filter(|crd| crd.is_established())?;
             Some((crd.storage_prefix(), crd.spec_id()))
         };
-        let (before, after) = (served(&before), served(&after));
+        let before = served(&before);
+        let after = served(&after);
         // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches must restart.
         if before != after
             && let Some((prefix, _)) = before.or(after)

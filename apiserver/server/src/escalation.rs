@@ -75,7 +75,8 @@ impl Write<'_> {
         } else {
             tree::name(self.new)
         };
-        let (kind, namespace) = (&self.resource.gvr.resource, tree::namespace(self.new));
+        let kind = &self.resource.gvr.resource;
+        let namespace = tree::namespace(self.new);
         if self
             .may(AccessRequest::resource(
                 "escalate", RBAC, kind, "", namespace, name,

@@ -86,7 +86,8 @@ impl Faults {
                 "another test is injecting faults",
             ));
         }
-        let ((notices, mut queue), ended) = (mpsc::channel(WAITING_NOTICES), stop.child_token());
+        let (notices, mut queue) = mpsc::channel(WAITING_NOTICES);
+        let ended = stop.child_token();
         tracing::warn!(?users, "a test has begun to inject faults");
         *current = Some(Arc::new(Session {
             users,
@@ -145,7 +146,8 @@ impl Intercepted {
         mut call: Call,
         handle: impl FnOnce(Call) -> BoxFuture<'a, Result<Response, ApiError>>,
     ) -> Result<Response, ApiError> {
-        let (is_watch, action) = (call.info.verb == "watch", self.order().await);
+        let is_watch = call.info.verb == "watch";
+        let action = self.order().await;
         match action {
             Some(Action::Refuse(refusal)) => return refuse(refusal, is_watch),
             Some(Action::ListAt(revision)) => list_at(&mut call, revision)?,
@@ -154,7 +156,8 @@ impl Intercepted {
         let headers = call.parts.headers.clone();
         let handled = handle(call).await;
         let mut response = handled.unwrap_or_else(|error| error_response(&error, &headers));
-        let (status, created) = (response.status(), created(&mut response).await?);
+        let status = response.status();
+        let created = created(&mut response).await?;
         self.notify(Event::Handled {
             status: status.as_u16(),
             created,

@@ -277,7 +277,8 @@ mod tests {
         };
         let flow_controller = Arc::new(FlowController::new(&limits));
         let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");
-        let (ann, node) = (of("ann", "people"), of("system:node:n", "system:nodes"));
+        let ann = of("ann", "people");
+        let node = of("system:node:n", "system:nodes");
         // Every level has one seat of its own, and global-default may borrow.
         let mut held = Vec::new();
         while let Ok(seat) =
@@ -294,7 +295,9 @@ mod tests {
                 .is_ok()
         );
         let waiting = tokio::spawn({
-            let (flow_controller, ann, write) = (Arc::clone(&flow_controller), ann.clone(), write.clone());
+            let flow_controller = Arc::clone(&flow_controller);
+            let ann = ann.clone();
+            let write = write.clone();
             async move { flow_controller.enter(&ann, &write).await.map(drop) }
         });
         tokio::task::yield_now().await;
@@ -313,7 +316,8 @@ mod tests {
         assert!(dump.starts_with(header), "{dump}");
         let row = dump.lines().find(|row| row.starts_with("global-default,    0,"));
         let row = row.expect("a row for each level").replace(' ', "");
-        let (running, dispatched) = (held.len(), held.len() + 2);
+        let running = held.len();
+        let dispatched = held.len() + 2;
         assert_eq!(
             row,
             format!("global-default,0,false,false,0,{running},{dispatched},2,1,1")

@@ -75,7 +75,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_frequent_renewals_wait_for_each_other() {
-        let (heartbeats, start) = (Heartbeats::default(), Instant::now());
+        let heartbeats = Heartbeats::default();
+        let start = Instant::now();
         let busy = one_second(&heartbeats, start, 500);
         assert!(busy.iter().all(|(_, waited)| *waited <= MIN_WINDOW));
         let batches: BTreeSet<Instant> = busy[100..].iter().map(|(end, _)| *end).collect();

@@ -25,7 +25,8 @@ pub(crate) async fn run(state: &State, budget: &Budget) {
 }
 
 async fn follow_space(state: &State, budget: &Budget) {
-    let (mut space, mut compaction) = (None, EarlyCompaction::default());
+    let mut space = None;
+    let mut compaction = EarlyCompaction::default();
     loop {
         match state.store.space(budget.settings().store_quota_bytes).await {
             Ok((found, revision)) => {

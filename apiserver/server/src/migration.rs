@@ -278,7 +278,8 @@ mod tests {
                 "apiregistration.k8s.io/apiservices/b",
             ),
         ] {
-            let (migration, theirs) = (migration("/other"), format!("/other/{theirs}"));
+            let migration = migration("/other");
+            let theirs = format!("/other/{theirs}");
             let value =
                 json!({"apiVersion": api_version, "kind": kind, "metadata": {"namespace": "a", "name": "b"}});
             let (key, value) = object(migration.import(theirs.as_bytes(), &value.to_string().into()));

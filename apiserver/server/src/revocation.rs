@@ -100,7 +100,9 @@ impl Revocations {
         if guarded.len() >= MAX_PER_CONNECTION {
             peer.retire.cancel();
         }
-        let (mut known, closed, hang_up) = (self.0.subscribe(), peer.closed.clone(), peer.hang_up.clone());
+        let mut known = self.0.subscribe();
+        let closed = peer.closed.clone();
+        let hang_up = peer.hang_up.clone();
         support::panics::spawn("connection", async move {
             let revoked = async { known.wait_for(|known| known.revokes(&certificate)).await.is_ok() };
             if closed.run_until_cancelled(revoked).await == Some(true) {

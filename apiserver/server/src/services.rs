@@ -256,7 +256,8 @@ pub(crate) async fn release_unused(
 /// Whether a stored IPAddress, or the reservation of a node port, names this Service.
 fn is_reserved_for(reservation: &[u8], service: &Value) -> bool {
     let reservation: Value = serde_json::from_slice(reservation).unwrap_or_default();
-    let (namespace, name) = (tree::namespace(service), tree::name(service));
+    let namespace = tree::namespace(service);
+    let name = tree::name(service);
     let parent = IPAddress::new(&reservation).spec().parent_ref();
     [
         parent.group(),

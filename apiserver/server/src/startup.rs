@@ -43,7 +43,8 @@ const STARTUP_REPAIR_INTERVAL: Duration = Duration::from_secs(20);
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
 pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, state.env.random.fork());
-    let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
+    let mut suspects = BTreeMap::new();
+    let mut repair_at = Instant::now();
     while let Err(error) = objects(&state, disabled).await {
         tracing::warn!(%error, "failed to create the start-up objects; retrying");
         // Only deletions make room in a full store, and they need a ready server. The loop below tries again.
@@ -63,10 +64,8 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
     }
     disabled_parts::warn_if_overruled(&state, disabled);
     health.started.store(true, Ordering::Relaxed);
-    let (mut objects_at, mut repair_at) = (
-        Instant::now() + OBJECTS_INTERVAL,
-        Instant::now() + REPAIR_INTERVAL,
-    );
+    let mut objects_at = Instant::now() + OBJECTS_INTERVAL;
+    let mut repair_at = Instant::now() + REPAIR_INTERVAL;
     let mut suspects = BTreeMap::new();
     let maintenance = async {
         loop {

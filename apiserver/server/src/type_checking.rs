@@ -18,7 +18,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Type-checks each new or changed policy until dropped.
 pub(crate) async fn check_types(state: Arc<State>) {
-    let (group, plural) = ("admissionregistration.k8s.io", "validatingadmissionpolicies");
+    let group = "admissionregistration.k8s.io";
+    let plural = "validatingadmissionpolicies";
     loop {
         let registry = state.registry();
         let (Some(resource), Ok(cache)) = (

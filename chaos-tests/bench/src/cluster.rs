@@ -138,7 +138,8 @@ async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyho
 /// count as the cost of pods.
 async fn settle(connection: &Connection, tasks: &mut Events) -> anyhow::Result<()> {
     let mut before = Vec::new();
-    let (mut fewest, mut progressed) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut progressed = Instant::now();
     loop {
         // Fails if a renewal has failed.
         tasks.reach(0).await?;

@@ -131,7 +131,8 @@ impl Request {
         const CONFIG_MAPS: &str = "/api/v1/namespaces/bench/configmaps";
         for number in objects {
             let name = format!("pod-{number:06}");
-            let (path, metadata) = (format!("{PODS}/{name}"), json!({"name": name}));
+            let path = format!("{PODS}/{name}");
+            let metadata = json!({"name": name});
             match self {
                 Self::Create => {
                     let pod = objects::pod(&name, NAMESPACE, "");

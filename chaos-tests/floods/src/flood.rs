@@ -168,10 +168,8 @@ async fn act(
         ),
         Action::List(path) => (Method::GET, format!("{path}?limit=500"), Bytes::new()),
         Action::Hold(target, headers) => {
-            let (mut stream, token) = (
-                client.connect().await?,
-                client.token.as_deref().unwrap_or_default(),
-            );
+            let mut stream = client.connect().await?;
+            let token = client.token.as_deref().unwrap_or_default();
             let head = format!(
                 "GET {target} HTTP/1.1\r\nHost: {ENDPOINT}\r\nAuthorization: Bearer {token}\r\n{headers}\r\n"
             );

@@ -113,14 +113,17 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
 
     let responses = Responses::default();
     let flood = flood::start(kind, tenant, &theirs, &responses).await?;
-    let (began, mut rollouts, mut free) = (Instant::now(), Vec::new(), u64::MAX);
+    let began = Instant::now();
+    let mut rollouts = Vec::new();
+    let mut free = u64::MAX;
     while rollouts.is_empty() || began.elapsed() < length {
         sleep(BETWEEN_ROLLOUTS).await;
         rollouts.push(roll_out(server, neighbour, &format!("web{}", rollouts.len()), &ours).await?);
         free = free.min(server.free_disk()?);
     }
     rollouts.sort();
-    let (median, slowest) = (rollouts[rollouts.len() / 2], rollouts[rollouts.len() - 1]);
+    let median = rollouts[rollouts.len() / 2];
+    let slowest = rollouts[rollouts.len() - 1];
     println!(
         "{kind:?}: {} rollouts, median {median:.1?}, slowest {slowest:.1?}; peak {} MiB; at least {free} MiB of disk free; responses {:?}",
         rollouts.len(),
@@ -139,7 +142,8 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
     );
 
     drop(flood);
-    let (began, namespace) = (Instant::now(), "/api/v1/namespaces/a");
+    let began = Instant::now();
+    let namespace = "/api/v1/namespaces/a";
     admin.require(Method::DELETE, namespace, Bytes::new()).await?;
     until(server, "the namespace's deletion", async || {
         Ok(
@@ -172,7 +176,8 @@ async fn had_effect(admin: &Client, kind: Kind, responses: &Responses) -> anyhow
 }
 
 async fn start(server: &mut Server) -> anyhow::Result<Duration> {
-    let (began, mut admin) = (Instant::now(), server.client(None)?);
+    let began = Instant::now();
+    let mut admin = server.client(None)?;
     server.start()?;
     until(server, "readiness", async || {
         Ok(admin.require(Method::GET, "/readyz", Bytes::new()).await.ok())
@@ -217,7 +222,8 @@ async fn roll_out(
     name: &str,
     node: &str,
 ) -> anyhow::Result<Duration> {
-    let (began, path) = (Instant::now(), "/apis/apps/v1/namespaces/b/deployments");
+    let began = Instant::now();
+    let path = "/apis/apps/v1/namespaces/b/deployments";
     server.peak_memory()?;
     let created = neighbour.create(path, flood::deployment(name, 2, node)).await?;
     let path = format!(

@@ -20,7 +20,8 @@ use std::time::Duration;
 pub const LOG_FRAMES: Target = Target {
     name: "log-frames",
     run: |mut input| {
-        let (mut file, mut previous) = (BytesMut::new(), 0);
+        let mut file = BytesMut::new();
+        let mut previous = 0;
         while let Ok(message) = LogFrame::decode_length_delimited(&mut input) {
             let durable = u32::try_from(file.len()).ok()?;
             previous = frame::encode(

@@ -128,7 +128,8 @@ impl<'a> Faults<'a> {
     /// # Errors
     /// Fails if a system call fails.
     pub fn crash(&self) -> anyhow::Result<Option<Violation>> {
-        let (mut processes, effects) = (self.processes.borrow_mut(), self.effects.borrow());
+        let mut processes = self.processes.borrow_mut();
+        let effects = self.effects.borrow();
         for ended in processes.ended()? {
             let place = ended.place;
             if effects.contains(&Effect::Stop(place)) || effects.contains(&Effect::FullDisk(place)) {

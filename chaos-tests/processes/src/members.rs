@@ -22,7 +22,8 @@ pub fn launches(program: &Program, places: &Places) -> Vec<Vec<Launch>> {
     let cluster = peers.join(",");
     let member = |(place, name): (usize, &&str)| {
         let address = address(place);
-        let (client, peer) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
+        let client = format!("http://{address}:2379");
+        let peer = format!("http://{address}:2380");
         let data = places.data(place).to_string_lossy().into_owned();
         let flags = [
             ["--name", name],

@@ -101,7 +101,9 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let steps = plan.trouble.plan(plan.seed, &layout)?;
     let places = Places::make(&plan.base, names)?;
     let processes = Processes::start(&places, members::launches(&plan.program, &places))?;
-    let (history, board, findings) = (History::default(), Board::default(), ObserverReport::default());
+    let history = History::default();
+    let board = Board::default();
+    let findings = ObserverReport::default();
     let mut observing = std::pin::pin!(observer::observe(
         env(),
         names,
@@ -149,7 +151,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let (operations, sessions) = history.take();
     let (observed, healed_in) = findings.with(|found| (found.violation.take(), found.healed_in));
     violation = violation.or(observed);
-    let (mut revision, mut failed_check) = (0, false);
+    let mut revision = 0;
+    let mut failed_check = false;
     if violation.is_none() {
         match check_history(&operations, &sessions) {
             Ok(last) => revision = last,

@@ -11,7 +11,8 @@ pub(super) fn pods(lost: &Lost, found: &mut Failovers) {
     let sets = Objects::after(lost.before, REPLICA_SETS);
     let pods = Objects::after(lost.before, PODS);
     for (key, set) in &sets.0 {
-        let (wanted, uid) = (replicas(set), text(set, "/metadata/uid"));
+        let wanted = replicas(set);
+        let uid = text(set, "/metadata/uid");
         let of_it = pods.0.values().filter(|pod| is_of(pod, uid) && counts(pod));
         let bound = of_it.clone().filter(|pod| !node(pod).is_empty()).count();
         let was_hit = of_it.clone().any(|pod| node(pod) == lost.machine);

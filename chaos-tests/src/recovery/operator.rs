@@ -146,7 +146,8 @@ impl Operator {
             1
         };
         let old_ones_return_in = self.random.below(0..rounds);
-        let (mut through, mut running) = (None, vec![KEPT.to_owned()]);
+        let mut through = None;
+        let mut running = vec![KEPT.to_owned()];
         for round in 0..rounds {
             let lost = format!("{LOST}-{round}");
             self.start_pod(through, &lost).await?;
@@ -319,7 +320,8 @@ impl Operator {
         condition: &str,
         look: impl AsyncFn() -> anyhow::Result<T>,
     ) -> Result<T, Violation> {
-        let (began, bound) = (now(), patience(BOUND, 50));
+        let began = now();
+        let bound = patience(BOUND, 50);
         loop {
             self.note_exits()?;
             let complaint = match look().await.map_err(anyhow::Error::downcast::<Violation>) {

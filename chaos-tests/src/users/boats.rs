@@ -32,7 +32,8 @@ pub async fn create_boats(user: User) {
     install(&user).await;
     user.think(KNOWN_MS, KNOWN_MS + 500).await;
     let boats: Api<DynamicObject> = Api::default_namespaced_with(user.client.clone(), &resource());
-    let (mut number, mut own) = (0_u64, Vec::new());
+    let mut number = 0_u64;
+    let mut own = Vec::new();
     while user.board.working() {
         number += 1;
         let name = format!("{}-{number}", user.name);

@@ -13,14 +13,12 @@ use support::Random;
 /// Edits until the faults are over.
 pub(crate) async fn edit(user: User, calls: Calls) {
     let api = Api::default_namespaced(user.client.clone());
-    let (editor, mut number) = (
-        Editor {
-            user: &user,
-            api,
-            calls,
-        },
-        0,
-    );
+    let editor = Editor {
+        user: &user,
+        api,
+        calls,
+    };
+    let mut number = 0;
     while user.board.working() {
         number += 1;
         editor.edit(number).await;

@@ -81,7 +81,8 @@ fn run(options: &BootstrapWorld) -> Summary {
     let mut sim = simulation(options.seed, LIMIT, Duration::from_millis(1));
     let exits = Exits::default();
     for name in names {
-        let (machines, exits) = (machines.clone(), exits.clone());
+        let machines = machines.clone();
+        let exits = exits.clone();
         let boot = seeds.boots(&Skew::default());
         sim.host(*name, move || {
             let living = live(name, machines.config(name), boot(), exits.clone());

@@ -81,7 +81,9 @@ impl Links {
 }
 
 fn wanted(breaks: &BTreeMap<u64, Break>, a: &'static str, b: &'static str) -> Link {
-    let (mut forward, mut backward, mut held) = (false, false, false);
+    let mut forward = false;
+    let mut backward = false;
+    let mut held = false;
     for broken in breaks.values() {
         let between =
             |x: &[&str], y: &[&str]| (x.contains(&a) && y.contains(&b), x.contains(&b) && y.contains(&a));

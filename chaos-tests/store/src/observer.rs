@@ -141,7 +141,8 @@ async fn futures_of<T, F: Future<Output = T>>(
 
 /// Waits until `look` succeeds.
 async fn eventually<T>(condition: &str, look: impl AsyncFn() -> anyhow::Result<T>) -> Result<T, Violation> {
-    let (began, bound) = (Instant::now(), patience(TIMEOUT, 20));
+    let began = Instant::now();
+    let bound = patience(TIMEOUT, 20);
     loop {
         let complaint = match look().await {
             Ok(found) => return Ok(found),

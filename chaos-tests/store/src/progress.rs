@@ -125,7 +125,8 @@ impl Progress {
     /// `revisions` are those of its events. It must cover everything that is reported to [`Progress::acknowledged`].
     pub async fn follow(&self, server: &'static str, from: i64, revisions: impl Stream<Item = i64>) {
         let mut revisions = std::pin::pin!(revisions);
-        let (mut reached, mut heard) = (from, now());
+        let mut reached = from;
+        let mut heard = now();
         loop {
             match timeout(POLL_INTERVAL, revisions.next()).await {
                 Ok(Some(revision)) => (reached, heard) = (reached.max(revision), now()),

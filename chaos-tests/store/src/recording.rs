@@ -100,7 +100,8 @@ impl Recheck {
         if let Some(violation) = &violation {
             println!("VIOLATION {violation}");
         }
-        let (operations, watches) = (recording.operations.len(), recording.sessions.len());
+        let operations = recording.operations.len();
+        let watches = recording.sessions.len();
         println!(
             "{} {operations} operations, {watches} watches",
             verdict(violation.as_ref())

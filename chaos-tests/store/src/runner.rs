@@ -50,7 +50,8 @@ pub fn answer<A: Parser>(dispatch: impl FnOnce(&A) -> anyhow::Result<u8>) -> Exi
 /// # Errors
 /// When a process can't be started.
 pub fn twice(arguments: &[String]) -> std::io::Result<u8> {
-    let (one, other) = (run(arguments)?, run(arguments)?);
+    let one = run(arguments)?;
+    let other = run(arguments)?;
     println!("{}\n{}", one.last_line, other.last_line);
     if one.last_line != other.last_line {
         println!("VIOLATION two runs of one seed have different traces");

@@ -43,7 +43,8 @@ impl Seeds {
         host: &'static str,
         skew: &Skew,
     ) -> impl Fn() -> Env + 'static {
-        let (boot, network_model) = (self.boots(skew), network_model.clone());
+        let boot = self.boots(skew);
+        let network_model = network_model.clone();
         let clocks = self.clocks.clone();
         move || {
             clocks.boot(host);
@@ -54,7 +55,9 @@ impl Seeds {
     /// Environments of a host with this clock, a new one for each boot.
     pub fn boots(&self, skew: &Skew) -> impl Fn() -> Env + 'static {
         let clock = SimClock::of(skew);
-        let (seed, trace, boots) = (self.random.u64(), self.trace.clone(), AtomicU64::new(0));
+        let seed = self.random.u64();
+        let trace = self.trace.clone();
+        let boots = AtomicU64::new(0);
         let injected_bug = self.injected_bug;
         move || Env {
             injected_bug,

@@ -154,8 +154,10 @@ pub fn run(options: Options) -> Report {
     let network_model = NetworkModel::new(options.seed, environment, members, &CLIENT_HOSTS);
     let progress = Progress::new(stall_limit(&environment));
     let mut sim = simulation(options.seed, patience(LIMIT, 200), Duration::from_millis(1));
-    let (history, board) = (History::default(), Board::default());
-    let (findings, exits) = (ObserverReport::default(), Exits::default());
+    let history = History::default();
+    let board = Board::default();
+    let findings = ObserverReport::default();
+    let exits = Exits::default();
     let disks: BTreeMap<&'static str, MemoryDisk> =
         members.iter().map(|name| (*name, MemoryDisk::new())).collect();
     let clocks: BTreeMap<&'static str, Skew> = members.iter().map(|name| (*name, Skew::default())).collect();
@@ -165,7 +167,8 @@ pub fn run(options: Options) -> Report {
         .collect();
     for name in members {
         let terminator = terminators[name].clone();
-        let (boot, exits) = (seeds.boots_in(&network_model, name, &clocks[name]), exits.clone());
+        let boot = seeds.boots_in(&network_model, name, &clocks[name]);
+        let exits = exits.clone();
         let member = MemberOptions {
             name,
             members,
@@ -204,7 +207,10 @@ pub fn run(options: Options) -> Report {
         });
     }
     {
-        let (env, history, board, report) = (seeds.env(), history.clone(), board.clone(), findings.clone());
+        let env = seeds.env();
+        let history = history.clone();
+        let board = board.clone();
+        let report = findings.clone();
         let sentinels = sentinels(&seeds, members, &history, &board, &progress);
         sim.client(OBSERVER, async move {
             tokio::spawn(sentinels.join_all());
@@ -252,7 +258,8 @@ pub fn run(options: Options) -> Report {
     let failovers = Failovers::of(&operations, hits);
     let (observed, healed_in) = findings.with(|findings| (findings.violation.take(), findings.healed_in));
     let mut violation = ended.err().or(observed);
-    let (mut revision, mut failed_check) = (0, false);
+    let mut revision = 0;
+    let mut failed_check = false;
     if violation.is_none() {
         match oracles::check_history(&operations, &sessions) {
             Ok(last) => revision = last,

@@ -54,7 +54,8 @@ fn watch_pods(
 
 /// Whether the pod gets none of the Service's traffic, both before and after the change.
 fn moves_no_traffic(change: &Change<Pod>, service: &Service, is_bypassed: impl FnOnce() -> bool) -> bool {
-    let (old, new) = (change.old.as_deref(), change.new.as_deref());
+    let old = change.old.as_deref();
+    let new = change.new.as_deref();
     let spec = service.spec.as_ref();
     let was_unused = || !old.is_some_and(pod_state::is_ready) && !new.is_some_and(pod_state::is_ready);
     spec.and_then(|spec| spec.publish_not_ready_addresses) != Some(true)

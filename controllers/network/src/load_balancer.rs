@@ -49,7 +49,8 @@ pub struct LoadBalancerController {
 
 impl LoadBalancerController {
     pub fn new(informers: &Informers) -> Self {
-        let (services, pods) = (informers.of::<Service>(), informers.of::<Pod>());
+        let services = informers.of::<Service>();
+        let pods = informers.of::<Pod>();
         let slices = informers.of::<EndpointSlice>();
         Self {
             balanced: services.index(BALANCED, |service| {

@@ -90,7 +90,8 @@ impl ClusterRange {
         };
         let size = |prefix: u8| 1_u64 << (32 - prefix);
         let (from, to) = (u64::from(base), u64::from(base) + size(prefix));
-        let (start, end) = (u64::from(self.base), u64::from(self.base) + size(self.prefix));
+        let start = u64::from(self.base);
+        let end = u64::from(self.base) + size(self.prefix);
         if to <= start || from >= end {
             return 0..0;
         }
@@ -104,7 +105,8 @@ impl ClusterRange {
 /// Parses an IPv4 CIDR into its network address and prefix length.
 fn parse(text: &str) -> Option<(u32, u8)> {
     let (address, prefix) = text.split_once('/')?;
-    let (address, prefix): (Ipv4Addr, u8) = (address.parse().ok()?, prefix.parse().ok()?);
+    let address: Ipv4Addr = address.parse().ok()?;
+    let prefix: u8 = prefix.parse().ok()?;
     if prefix > 32 {
         return None;
     }
@@ -114,7 +116,8 @@ fn parse(text: &str) -> Option<(u32, u8)> {
 
 fn parse_v6(text: &str) -> Option<(u128, u8)> {
     let (address, prefix) = text.trim().split_once('/')?;
-    let (address, prefix): (Ipv6Addr, u8) = (address.parse().ok()?, prefix.parse().ok()?);
+    let address: Ipv6Addr = address.parse().ok()?;
+    let prefix: u8 = prefix.parse().ok()?;
     let mask = u128::MAX
         .checked_shl(128_u32.checked_sub(prefix.into())?)
         .unwrap_or(0);
@@ -236,7 +239,8 @@ impl Controller for NodeIpamController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         // All nodes share one work queue key. So there is only one plan at a time, and no two nodes get the same range.
-        let (allocator, range) = (Arc::clone(&self.allocator), self.range);
+        let allocator = Arc::clone(&self.allocator);
+        let range = self.range;
         watches.on(&self.nodes, move |change| {
             let cidr = |node: &Arc<Node>| pod_cidr(node).map(str::to_owned);
             let changed = change.old.as_ref().map(cidr) != change.new.as_ref().map(cidr);
@@ -285,7 +289,8 @@ mod tests {
     #[test]
     fn each_of_5000_registrations_looks_at_one_subnet() {
         let range = ClusterRange::parse("10.160.0.0/11", 24).unwrap();
-        let (mut allocator, visits) = (Allocator::default(), std::cell::Cell::new(0));
+        let mut allocator = Allocator::default();
+        let visits = std::cell::Cell::new(0);
         for number in 0..5000 {
             let is_used = |index| {
                 visits.set(visits.get() + 1);

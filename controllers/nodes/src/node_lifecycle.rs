@@ -90,7 +90,8 @@ impl NodeLifecycleController {
         let grace = Duration::try_from(config.monitor_grace_period).unwrap_or_default();
         // The longest normal pause between heartbeats. With the default settings, it spans two lease renewals.
         let gap = grace / 2;
-        let (nodes, pods) = (informers.of::<Node>(), informers.of());
+        let nodes = informers.of::<Node>();
+        let pods = informers.of();
         Self {
             pods_by_node: node_state::pods_by_node(&pods),
             unsettled: nodes.index(UNSETTLED, |node| {
@@ -140,7 +141,8 @@ impl NodeLifecycleController {
 
     fn observe(&self, state: &State, context: &Context, at: Duration) -> Observed {
         let nodes = self.nodes_to_check(at);
-        let (mut last_seen, mut leased) = (BTreeMap::new(), BTreeMap::new());
+        let mut last_seen = BTreeMap::new();
+        let mut leased = BTreeMap::new();
         for name in nodes.keys() {
             let cached = self.leases.get(&Key::new(LEASE_NAMESPACE, name));
             let cached = cached.map_or(Duration::ZERO, |lease| duration(&lease));
@@ -175,7 +177,8 @@ impl Controller for NodeLifecycleController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.once(Key::cluster("all"));
-        let (heartbeats, started) = (Arc::clone(&self.heartbeats), self.started);
+        let heartbeats = Arc::clone(&self.heartbeats);
+        let started = self.started;
         let nodes = self.nodes.clone();
         watches.on(&self.leases, move |change| {
             let Some(lease) = &change.new else {
@@ -189,7 +192,8 @@ impl Controller for NodeLifecycleController {
             };
             let spec = lease.spec.as_ref();
             let renewed = spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
-            let (mut heartbeats, at) = (heartbeats.lock(), started.elapsed());
+            let mut heartbeats = heartbeats.lock();
+            let at = started.elapsed();
             if lease.metadata.namespace() == LEASE_NAMESPACE {
                 heartbeats.set_lease_duration(lease.metadata.name(), duration(lease));
                 heartbeats.observe(lease.metadata.name(), Heartbeat::Lease(renewed), at);
@@ -198,7 +202,8 @@ impl Controller for NodeLifecycleController {
             }
             Vec::new()
         });
-        let (nodes, backlog) = (self.nodes.clone(), Arc::clone(&self.backlog));
+        let nodes = self.nodes.clone();
+        let backlog = Arc::clone(&self.backlog);
         watches.on(&self.pods, move |change| {
             let pod = change.new.as_deref().filter(|pod| pod_state::is_ready(pod));
             let node = pod.and_then(|pod| nodes.get(&Key::cluster(pod_state::node(pod))));
@@ -210,7 +215,8 @@ impl Controller for NodeLifecycleController {
             }
             Vec::new()
         });
-        let (heartbeats, backlog) = (Arc::clone(&self.heartbeats), Arc::clone(&self.backlog));
+        let heartbeats = Arc::clone(&self.heartbeats);
+        let backlog = Arc::clone(&self.backlog);
         watches.on(&self.nodes, move |change| {
             match (&change.old, &change.new) {
                 (Some(old), None) => heartbeats.lock().forget(old.metadata.name()),
@@ -224,7 +230,8 @@ impl Controller for NodeLifecycleController {
                 }
                 (None, None) => {}
             }
-            let (old, new) = (change.old.as_deref(), change.new.as_deref());
+            let old = change.old.as_deref();
+            let new = change.new.as_deref();
             backlog.lock().note(&change.key, old, new);
             if old.is_some_and(is_settled) && new.is_some_and(is_settled) {
                 return Vec::new();

@@ -135,7 +135,8 @@ pub struct PodGcController {
 
 impl PodGcController {
     pub fn new(informers: &Informers, threshold: usize) -> Self {
-        let (pods, nodes) = (informers.of::<Pod>(), informers.of::<Node>());
+        let pods = informers.of::<Pod>();
+        let nodes = informers.of::<Node>();
         Self {
             by_node: node_state::pods_by_node(&pods),
             collectable: pods.index("collectable", |pod| {

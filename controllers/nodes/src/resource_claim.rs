@@ -164,7 +164,8 @@ impl Controller for ResourceClaimController {
             let Some(claim) = change.new.as_ref().or(change.old.as_ref()) else {
                 return Vec::new();
             };
-            let (namespace, name) = (claim.metadata.namespace(), claim.metadata.name());
+            let namespace = claim.metadata.namespace();
+            let name = claim.metadata.name();
             let owner = claim.metadata.controller().filter(|owner| owner.kind == "Pod");
             let owner = owner.map(|owner| key(OF_POD, namespace, &owner.name));
             let mut keys: Vec<Key> = owner.into_iter().collect();

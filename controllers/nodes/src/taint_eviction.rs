@@ -271,9 +271,11 @@ impl Controller for TaintEvictionController {
             }
             Vec::new()
         });
-        let (nodes, tainted_since) = (self.nodes.clone(), Arc::clone(&self.tainted_since));
+        let nodes = self.nodes.clone();
+        let tainted_since = Arc::clone(&self.tainted_since);
         watches.on(&self.pods, move |change| {
-            let (old, new) = (change.old.as_deref(), change.new.as_deref());
+            let old = change.old.as_deref();
+            let new = change.new.as_deref();
             if old.map(exposure) == new.map(exposure) {
                 return Vec::new();
             }

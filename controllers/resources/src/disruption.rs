@@ -51,10 +51,8 @@ impl DisruptionController {
     /// Requeues the budgets of a workload's pods, unless only the workload's status has changed.
     fn watch_workloads<K: Object>(&self, watches: &mut Watches<'_>, cache: &Cache<K>) {
         let budgets = Selectors::new(&self.budgets);
-        let (sets, pods) = (
-            Children::new(&self.workloads.replica_sets),
-            Children::new(&self.pods),
-        );
+        let sets = Children::new(&self.workloads.replica_sets);
+        let pods = Children::new(&self.pods);
         let urgency = |change: &Change<K>| match Urgency::of_object(change) {
             Urgency::Now => Urgency::Now,
             _ => Urgency::Never,

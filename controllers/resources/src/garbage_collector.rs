@@ -121,7 +121,8 @@ impl GarbageCollector {
     /// Lists the dependents to orphan from the API server. A dependent that a watch hasn't delivered yet
     /// would otherwise be collected once its owner is gone. Upstream trusts its watches here.
     async fn dependents(&self, owner: &Item, context: &Context) -> Result<Vec<Item>, SyncError> {
-        let (uid, namespace) = (owner.meta.uid(), owner.meta.namespace());
+        let uid = owner.meta.uid();
+        let namespace = owner.meta.namespace();
         // A namespaced owner has no dependents outside its namespace.
         let resources = self.monitor.collected().into_iter();
         let resources = resources.filter(|found| found.namespaced || namespace.is_empty());

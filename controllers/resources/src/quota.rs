@@ -151,7 +151,8 @@ impl Controller for QuotaController {
         self.watch_usage(watches, &self.services, Usage::of_service);
         self.watch_usage(watches, &self.claims, Usage::of_claim);
         self.watch_usage(watches, &self.device_claims, Usage::of_device_claim);
-        let (quotas, queue) = (self.quotas.clone(), watches.queue());
+        let quotas = self.quotas.clone();
+        let queue = watches.queue();
         self.monitor.counts().listen(Box::new(move |namespace, resource| {
             let counted = format!("count/{resource}");
             let counts = |quota: &ResourceQuota| {
@@ -180,7 +181,8 @@ impl Controller for QuotaController {
             {
                 return Ok(Plan::wait(wait));
             }
-            let (mut pods, mut pause) = (PodUsage::default(), Duration::ZERO);
+            let mut pods = PodUsage::default();
+            let mut pause = Duration::ZERO;
             // A pod that changes after its portion was read causes another recount.
             for some in self.pods.store().peek_namespace(&key.namespace, PODS_PER_TURN) {
                 pods.add(&quota, &some, context.now);

@@ -105,7 +105,8 @@ struct Bases {
 
 impl Bases {
     fn compact(&mut self, pod: &Pod) -> CompactPod {
-        let (mut rest, mut own) = (pod.clone(), Own::default());
+        let mut rest = pod.clone();
+        let mut own = Own::default();
         own.exchange(&mut rest);
         let known = self.known.entry(fingerprint(&rest)).or_default();
         let equal = known.upgrade().filter(|base| **base == rest);
@@ -137,7 +138,8 @@ mod tests {
     use std::sync::Arc;
 
     fn replica(number: i64, over: Value) -> Pod {
-        let (text, time) = (number.to_string(), ago(number));
+        let text = number.to_string();
+        let time = ago(number);
         let own = json!({
             "metadata": {"resourceVersion": text, "creationTimestamp": time, "labels": {ZONE: text}},
             "spec": {"nodeName": text},
@@ -159,7 +161,8 @@ mod tests {
         ] {
             let mut bases = Bases::default();
             let pods = [replica(1, json!({})), replica(2, over)];
-            let (first, second) = (bases.compact(&pods[0]), bases.compact(&pods[1]));
+            let first = bases.compact(&pods[0]);
+            let second = bases.compact(&pods[1]);
             assert_eq!(Arc::ptr_eq(&first.base, &second.base), is_shared);
             assert_eq!([first.expand(), second.expand()], pods);
         }
@@ -180,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_large_cache_frees_an_old_replica_and_restores_it() {
-        let (writer, first) = (Writer::<Pod>::default(), replica(1, json!({})));
+        let writer = Writer::<Pod>::default();
+        let first = replica(1, json!({}));
         enable(writer.store());
         writer.apply(first.clone());
         let whole = Arc::downgrade(&writer.store().get("default/1").unwrap());

@@ -56,7 +56,8 @@ impl ResourceType {
     /// Builds the requests for this resource in `namespace`, or in all namespaces if that is empty.
     pub fn requests(&self, namespace: &str) -> kube::core::Request {
         let root = if self.group.is_empty() { "/api" } else { "/apis" };
-        let (version, plural) = (self.api_version(), &self.plural);
+        let version = self.api_version();
+        let plural = &self.plural;
         kube::core::Request::new(match namespace {
             "" => format!("{root}/{version}/{plural}"),
             _ => format!("{root}/{version}/namespaces/{namespace}/{plural}"),

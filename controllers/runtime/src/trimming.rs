@@ -165,7 +165,8 @@ fn trim_status(status: &mut PodStatus, spec: &PodSpec) {
             || ended.is_some_and(|ended| !runs_once || ended.exit_code != 0)
             || is_resized(status, container)
     };
-    let (regular, init) = (&status.container_statuses, &status.init_container_statuses);
+    let regular = &status.container_statuses;
+    let init = &status.init_container_statuses;
     let keeps = regular.iter().flatten().any(|status| is_notable(status, false))
         || init.iter().flatten().any(|status| is_notable(status, true));
     for list in [

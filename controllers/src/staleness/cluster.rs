@@ -92,7 +92,8 @@ impl Cluster {
     /// state.
     fn view<K: Object>(&mut self, controller: &'static str, stale: bool) -> Vec<Arc<K>> {
         let view = (controller, ResourceType::of::<K>());
-        let (from, present) = (self.views.get(&view).copied().unwrap_or(0), self.api.revision());
+        let from = self.views.get(&view).copied().unwrap_or(0);
+        let present = self.api.revision();
         let seen = if stale && !self.chance(3) {
             self.env.random.below(from..present + 1)
         } else {
@@ -162,7 +163,8 @@ impl Cluster {
                 let sets = self.view::<ReplicaSet>(name, stale);
                 let all = self.view::<Deployment>(name, stale).into_iter();
                 all.map(|deployment| {
-                    let (sets, pods) = (sets.clone(), pods.clone());
+                    let sets = sets.clone();
+                    let pods = pods.clone();
                     deployment::plan(&deployment::Observed {
                         deployment,
                         sets,
@@ -176,7 +178,9 @@ impl Cluster {
             "replicaset" => {
                 let sets = self.view::<ReplicaSet>(name, stale);
                 let plan = |set: &Arc<ReplicaSet>| {
-                    let (set, sets, pods) = (Arc::clone(set), sets.clone(), pods.clone());
+                    let set = Arc::clone(set);
+                    let sets = sets.clone();
+                    let pods = pods.clone();
                     replicaset::plan(&replicaset::Observed {
                         set,
                         pods,
@@ -191,7 +195,8 @@ impl Cluster {
                 let revisions = self.view::<ControllerRevision>(name, stale);
                 let all = self.view::<StatefulSet>(name, stale).into_iter();
                 all.map(|set| {
-                    let (pods, revisions) = (pods.clone(), revisions.clone());
+                    let pods = pods.clone();
+                    let revisions = revisions.clone();
                     statefulset::plan(&statefulset::Observed {
                         set,
                         pods,
@@ -207,7 +212,9 @@ impl Cluster {
                 let nodes = self.view::<Node>(name, stale);
                 let all = self.view::<DaemonSet>(name, stale).into_iter();
                 all.map(|set| {
-                    let (pods, nodes, revisions) = (pods.clone(), nodes.clone(), revisions.clone());
+                    let pods = pods.clone();
+                    let nodes = nodes.clone();
+                    let revisions = revisions.clone();
                     daemonset::plan(&daemonset::Observed {
                         backoff: daemonset::Backoff::default(),
                         set,
@@ -237,7 +244,8 @@ impl Cluster {
     /// Scheduler and node agents: start new pods, end those of Jobs, and remove deleted ones.
     fn agents(&mut self, one_in: u64) {
         for pod in self.client.list::<Pod>() {
-            let (namespace, name) = (pod.metadata.namespace(), pod.metadata.name());
+            let namespace = pod.metadata.namespace();
+            let name = pod.metadata.name();
             if !self.chance(one_in) {
                 continue;
             }

@@ -62,7 +62,8 @@ impl Controller for DeploymentController {
             },
         );
         // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues its Deployment.
-        let (sets, deployments) = (self.sets.clone(), self.deployments.clone());
+        let sets = self.sets.clone();
+        let deployments = self.deployments.clone();
         watches.on(&self.pods, move |change| {
             let Some(pod) = change.old.as_ref().filter(|_| change.new.is_none()) else {
                 return Vec::new();

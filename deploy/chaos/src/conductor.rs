@@ -239,7 +239,8 @@ impl<M: Machines> Conductor<'_, M> {
         hit: Hit,
         leaders: &Leaders,
     ) -> Result<(), M::Error> {
-        let (at, victims) = (self.journal.now(), hit.groups.concat());
+        let at = self.journal.now();
+        let victims = hit.groups.concat();
         let is_hit = |duty: &Duty| leaders.get(duty).is_some_and(|leader| victims.contains(leader));
         let names = |group: &Vec<usize>| {
             group
@@ -268,7 +269,8 @@ impl<M: Machines> Conductor<'_, M> {
             recovered: None,
             settled: None,
         };
-        let (title, lasts) = (incident.title(), shown(step.lasts));
+        let title = incident.title();
+        let lasts = shown(step.lasts);
         self.journal
             .tell(&format!("fault {number} of {count}: {title} for {lasts}"));
         let index = self.journal.with(|record| {

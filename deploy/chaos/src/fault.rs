@@ -168,7 +168,8 @@ impl Fault {
         let others: Vec<usize> = (0..layout.machines.len())
             .filter(|machine| !victims.contains(machine))
             .collect();
-        let (inside, outside) = (ends(&victims), ends(&others));
+        let inside = ends(&victims);
+        let outside = ends(&others);
         let world = [&outside[..], &[End::Clients]].concat();
         let effects: BTreeSet<Effect> = match self {
             Self::Kill => each(Effect::Kill),
@@ -230,7 +231,8 @@ fn both_ways(these: &[End], those: &[End]) -> impl Iterator<Item = Link> {
 
 fn between(groups: &[Vec<usize>]) -> impl Iterator<Item = Link> {
     groups.iter().enumerate().flat_map(|(index, group)| {
-        let (group, later) = (ends(group), ends(&groups[index + 1..].concat()));
+        let group = ends(group);
+        let later = ends(&groups[index + 1..].concat());
         both_ways(&group, &later).collect::<Vec<_>>()
     })
 }

@@ -206,7 +206,8 @@ impl Journal {
 impl Record {
     /// Returns a plan that repeats the faults that had an effect, and the number of each.
     pub fn replay(&self) -> (Plan, Vec<usize>) {
-        let (mut steps, mut numbers) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut numbers = Vec::new();
         for (incident, step) in self.incidents.iter().zip(&self.steps) {
             if incident.without_effect.is_none() {
                 steps.push(

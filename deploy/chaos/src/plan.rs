@@ -123,7 +123,9 @@ impl Step {
                 pinned,
             });
         }
-        let (mut groups, mut taken, mut turn) = (Vec::new(), BTreeSet::new(), self.turn);
+        let mut groups = Vec::new();
+        let mut taken = BTreeSet::new();
+        let mut turn = self.turn;
         for targets in &mut pinned.groups {
             let mut group = Vec::new();
             for target in targets {

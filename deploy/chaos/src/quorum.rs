@@ -54,7 +54,8 @@ fn writable_periods(layout: &Layout, incidents: &[Incident], whole: Period) -> V
 }
 
 fn is_writable(layout: &Layout, effects: impl Iterator<Item = Effect>) -> bool {
-    let (mut down, mut cut) = (BTreeSet::new(), BTreeSet::new());
+    let mut down = BTreeSet::new();
+    let mut cut = BTreeSet::new();
     for effect in effects {
         down.extend(effect.downs());
         cut.extend(match effect {
@@ -65,7 +66,8 @@ fn is_writable(layout: &Layout, effects: impl Iterator<Item = Effect>) -> bool {
     }
     let talk = |from, to| !cut.contains(&Link { from, to }) && !cut.contains(&Link { from: to, to: from });
     let reaches = |end: End, members: &[usize]| members.iter().all(|member| talk(end, End::Machine(*member)));
-    let (stores, apis) = (layout.stores(), layout.apis());
+    let stores = layout.stores();
+    let apis = layout.apis();
     let serves = |majority: &[usize]| {
         let is_up = |machine: &usize| !down.contains(machine) && reaches(End::Machine(*machine), majority);
         // Without API servers, the clients talk to the store.
@@ -127,7 +129,8 @@ mod tests {
 
     #[test]
     fn only_time_with_a_majority_counts_as_a_stall() {
-        let (layout, at) = (Layout::stacked(3), Duration::from_secs);
+        let layout = Layout::stacked(3);
+        let at = Duration::from_secs;
         let incidents = [
             Incident::kill(&layout, 1, 0, 2..16),
             Incident::kill(&layout, 2, 1, 4..18),

@@ -67,7 +67,8 @@ impl Series {
     fn failures(&self, end: Duration) -> Vec<Period> {
         let mut samples: Vec<&Sample> = self.samples.iter().collect();
         samples.sort_by_key(|sample| sample.period.from);
-        let (mut outages, mut next_answer) = (Vec::<Period>::new(), end);
+        let mut outages = Vec::<Period>::new();
+        let mut next_answer = end;
         let mut goes_on = false;
         for sample in samples.into_iter().rev() {
             match (&sample.error, outages.last_mut()) {

@@ -22,7 +22,8 @@ impl Period {
 
     /// Returns the intersection of two periods, or `None` if it is empty.
     pub(crate) fn within(self, other: Self) -> Option<Self> {
-        let (from, to) = (self.from.max(other.from), self.to.min(other.to));
+        let from = self.from.max(other.from);
+        let to = self.to.min(other.to);
         (from < to).then_some(Self { from, to })
     }
 }

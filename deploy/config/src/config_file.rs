@@ -56,7 +56,8 @@ pub fn named_in(arguments: &[OsString]) -> Option<PathBuf> {
 /// Fails if the text isn't a mapping, a key is duplicated or isn't a flag of the command, or a value is invalid.
 pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
     let root = yaml::Document::parse(text.as_bytes())?.into_strict()?;
-    let (entries, is_of_node) = (root.entries("")?, kubelet::sets_up_a_node(command));
+    let entries = root.entries("")?;
+    let is_of_node = kubelet::sets_up_a_node(command);
     let kind = entries.iter().find(|(key, _)| *key == "kind");
     if is_of_node && kind.and_then(|(_, kind)| kind.as_scalar()?.as_str()) == Some(kubelet::KIND) {
         return kubelet::flags(command, &root.to_json()?, &given);

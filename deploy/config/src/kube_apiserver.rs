@@ -176,7 +176,8 @@ impl KubeApiserver {
     }
 
     fn config(&self, now: Timestamp) -> anyhow::Result<ApiServerConfig> {
-        let (serving, address) = (self.serving_files(), self.advertised());
+        let serving = self.serving_files();
+        let address = self.advertised();
         if self.tls_cert_file.is_none() && !serving.cert.exists() && !serving.key.exists() {
             self.create_certificate(&serving, address, now)?;
         }
@@ -252,7 +253,8 @@ impl KubeApiserver {
     fn store(&self) -> anyhow::Result<StoreConfig> {
         let identity = pair(&self.etcd_certfile, &self.etcd_keyfile);
         let has_files = identity.is_some() || self.etcd_cafile.is_some();
-        let (mut endpoints, mut secure) = (Vec::new(), None);
+        let mut endpoints = Vec::new();
+        let mut secure = None;
         for url in &self.etcd_servers {
             let (is_secure, address) = match url.split_once("://") {
                 Some(("http", address)) => (false, address),

@@ -25,10 +25,8 @@ impl Directories {
             );
             Ok(saved.clone())
         };
-        let (store, node) = (
-            server.map(|server| &server.data),
-            agent.map(|agent| &agent.directories),
-        );
+        let store = server.map(|server| &server.data);
+        let node = agent.map(|agent| &agent.directories);
         Ok(Self {
             pki: self.pki.clone(),
             server_data: choose("server-data", &self.server_data, SERVER_DATA, store)?,

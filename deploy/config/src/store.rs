@@ -179,7 +179,8 @@ impl StoreClient {
                 })),
             };
             // One range for both would include siblings such as `KEY-x`.
-            let (mut success, below) = (vec![delete(key, Vec::new())], format!("{key}/"));
+            let mut success = vec![delete(key, Vec::new())];
+            let below = format!("{key}/");
             success.extend(and_below.then(|| delete(&below, after(&below))));
             self.send(|mut client| {
                 let request = TxnRequest {

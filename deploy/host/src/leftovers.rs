@@ -15,7 +15,8 @@ pub fn remove_cgroups(name: &str) {
 
 /// Returns every process in a top-level cgroup and its descendants.
 pub fn members_of_cgroup(name: &str) -> Vec<Identity> {
-    let (mut directories, mut found) = (groups(name), BTreeSet::new());
+    let mut directories = groups(name);
+    let mut found = BTreeSet::new();
     while let Some(directory) = directories.pop() {
         let members = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
         found.extend(members.lines().filter_map(|pid| Identity::of(pid.parse().ok()?)));

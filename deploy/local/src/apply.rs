@@ -16,7 +16,8 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
     };
     let mut file = convergence::apply::read(path)?;
     let addons = file.addons.as_deref().map(declared::parse).transpose()?;
-    let (access, which) = (access::open(&options.target)?, options.target.cluster());
+    let access = access::open(&options.target)?;
+    let which = options.target.cluster();
     if let Which::Local(name) = &which {
         file = twin::adapt(&file, &Cluster::open(name)?.profile);
     }

@@ -278,7 +278,8 @@ impl Cluster {
     }
 
     fn install(&self, manifest: &Path) -> anyhow::Result<()> {
-        let (context, manifest) = (self.profile.context(), manifest.to_string_lossy());
+        let context = self.profile.context();
+        let manifest = manifest.to_string_lossy();
         // Use server-side apply: the CRDs of some plugins are too large for the last-applied annotation.
         let apply = [
             "--context",

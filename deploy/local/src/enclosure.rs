@@ -106,7 +106,8 @@ fn run_inside(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
         if invocation.starts() {
             session.warn();
         }
-        let (input, output) = (io::stdin(), io::stdout());
+        let input = io::stdin();
+        let output = io::stdout();
         let arguments = std::env::args_os().skip(1).collect();
         let code = session.run(arguments, [input.as_fd(), output.as_fd()]).await;
         session.end(invocation.deletes()).await?;

@@ -230,7 +230,8 @@ fn is_well(
     }
     if machine.role == Role::Simulator {
         let zone = overview.simulated_nodes.get(&profile.zone_of(machine));
-        let (ready, wanted) = (zone.map_or(0, |zone| zone.ready), profile.share_of(machine));
+        let ready = zone.map_or(0, |zone| zone.ready);
+        let wanted = profile.share_of(machine);
         let is_ready = ready >= usize::from(wanted);
         return is_ready
             .then_some(())
@@ -244,7 +245,8 @@ fn is_well(
 }
 
 async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
-    let (profile, paused) = (&cluster.profile, pause::is_paused(&cluster.profile));
+    let profile = &cluster.profile;
+    let paused = pause::is_paused(&cluster.profile);
     let runs = |name: &str| cluster.processes.find(name);
     let is_stopped = cluster.components().iter().all(|(name, _)| runs(name).is_none());
     let own_address = async { overview::answers(&cluster.client().map_err(|error| explain(&error))?).await };
@@ -253,7 +255,8 @@ async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
         _ => (None, Ok(())),
     };
     let component = |(name, address): (String, std::net::Ipv4Addr)| {
-        let (process, address) = (runs(&name), address.to_string());
+        let process = runs(&name);
+        let address = address.to_string();
         let said = match profile.machine(&name) {
             _ if process.is_none() => Err("not running".to_owned()),
             _ if paused => Err(format!(

@@ -92,7 +92,8 @@ pub fn names_in(archive: &Path) -> BTreeSet<String> {
         );
         serde_json::from_str::<Value>(&text.unwrap_or_default()).unwrap_or_default()
     };
-    let (index, manifest) = (read("index.json"), read("manifest.json"));
+    let index = read("index.json");
+    let manifest = read("manifest.json");
     names_of(&index, &manifest)
 }
 

@@ -55,7 +55,8 @@ impl<'a> Node<'a> {
 
 pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
     let cluster = Cluster::open(&options.selected.profile)?;
-    let (profile, output) = (&cluster.profile, options.format.output);
+    let profile = &cluster.profile;
+    let output = options.format.output;
     if output == Output::Text && !is_for_person() {
         let no_states = BTreeMap::new();
         for node in Node::all(profile, &no_states) {

@@ -86,10 +86,8 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     if Path::new(RESOLV_CONF).exists() {
         binds.push((names, RESOLV_CONF.into()));
     }
-    let (mounts, host_name) = (
-        format!("--mount={}", files.mounts.display()),
-        format!("--uts={}", files.host_name.display()),
-    );
+    let mounts = format!("--mount={}", files.mounts.display());
+    let host_name = format!("--uts={}", files.host_name.display());
     let mut args = vec![
         &*mounts,
         &host_name,

@@ -165,7 +165,9 @@ fn make_lan(profile: &Profile) -> anyhow::Result<()> {
 }
 
 fn make_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
-    let (lan, namespace, port) = (profile.lan_namespace(), profile.namespace_of(node), port(node));
+    let lan = profile.lan_namespace();
+    let namespace = profile.namespace_of(node);
+    let port = port(node);
     make_namespace(&namespace)?;
     if interface_exists(Some(&namespace), "eth0") {
         return Ok(());
@@ -218,7 +220,9 @@ fn make_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
 
 /// Masquerades the nodes' traffic, so that they reach what the host reaches, such as image registries.
 fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
-    let (table, subnet, host) = (table(profile), profile.subnet(), host_interface(profile));
+    let table = table(profile);
+    let subnet = profile.subnet();
+    let host = host_interface(profile);
     let mut rules = String::new();
     writeln!(rules, "add table ip {table}")?;
     writeln!(rules, "flush table ip {table}")?;

@@ -36,7 +36,8 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     if options.name == "list" && !options.url {
         return list(&client, &way, options).await;
     }
-    let (namespace, name) = (options.namespace.as_deref().unwrap_or("default"), &options.name);
+    let namespace = options.namespace.as_deref().unwrap_or("default");
+    let name = &options.name;
     let service = api::service(&client, namespace, name).await?;
     let ports = node_ports(&service);
     if ports.is_empty() {

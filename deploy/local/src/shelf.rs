@@ -259,10 +259,8 @@ mod tests {
         for done in 0..=6 {
             let directory = tempfile::tempdir().unwrap();
             let shelf = changed(&directory);
-            let (copy, scrap) = (
-                shelf.take_out("one").unwrap(),
-                shelf.new_scratch_directory().unwrap(),
-            );
+            let copy = shelf.take_out("one").unwrap();
+            let scrap = shelf.new_scratch_directory().unwrap();
             let [incoming, placing] = [INCOMING, PLACING].map(|name| shelf.directory().join(name));
             let steps: [&dyn Fn() -> anyhow::Result<()>; 6] = [
                 &|| rename(&copy, &incoming),

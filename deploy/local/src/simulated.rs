@@ -121,7 +121,8 @@ pub fn refuse(name: &str) -> anyhow::Result<()> {
 
 /// Like [`profile::lock`].
 pub fn lock(name: &str) -> anyhow::Result<Guard> {
-    let (root, directory) = (root()?, directory(name)?);
+    let root = root()?;
+    let directory = directory(name)?;
     files::private_directory(&root)?;
     let guard = profile::lock_in(&root, name)?;
     shelf(&directory).finish_restore()?;

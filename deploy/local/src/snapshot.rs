@@ -41,7 +41,8 @@ pub async fn run(cluster: &impl Subject, command: &Snapshot) -> anyhow::Result<(
 }
 
 async fn save(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
-    let (shelf, was_running) = (cluster.shelf(), cluster.is_running());
+    let shelf = cluster.shelf();
+    let was_running = cluster.is_running();
     shelf.ensure_free(name)?;
     shelf.check().and_then(|()| cluster.check())?;
     let steps = Steps::begin_quietly(&format!("saving snapshot `{name}`"));

@@ -72,7 +72,8 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
 /// Gives a running twin the file's settings.
 pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
     let cluster = Cluster::open(name)?;
-    let (access, twin) = (cluster.access()?, adapt(file, &cluster.profile));
+    let access = cluster.access()?;
+    let twin = adapt(file, &cluster.profile);
     if !trireme_machines::commands::follow(&access, &twin, false).await? {
         println!("nothing to change");
     }

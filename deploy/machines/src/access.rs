@@ -31,8 +31,10 @@ impl Access {
     /// Creates access with the administrator's certificate in `keys`. If that directory has no server configuration,
     /// the store is taken to have a single member at `store`.
     pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
-        let (env, pki) = (Env::production(), Pki::new(keys));
-        let (ca_pem, credentials) = (pki.ca()?, Credentials::Certificate(pki.identity(Holder::Admin)?));
+        let env = Env::production();
+        let pki = Pki::new(keys);
+        let ca_pem = pki.ca()?;
+        let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
         Ok(Self {
             client: api::client(
                 &env,
@@ -65,7 +67,8 @@ impl Access {
 
     /// Creates access that uses only the API, not the store.
     pub fn remote(entry: &kubeconfig::Access) -> anyhow::Result<Self> {
-        let (env, credentials) = (Env::production(), entry.credentials.clone());
+        let env = Env::production();
+        let credentials = entry.credentials.clone();
         Ok(Self {
             client: api::client(
                 &env,

@@ -186,10 +186,8 @@ pub async fn write(
 /// Reads the server's keys and settings, but waits for the end of a trial. A restored server might not start with settings
 /// that are being tried.
 async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Contents> {
-    let (local, deadline) = (
-        Local::new(keys, Part::Server),
-        Instant::now() + TRIAL_WAIT_TIMEOUT,
-    );
+    let local = Local::new(keys, Part::Server);
+    let deadline = Instant::now() + TRIAL_WAIT_TIMEOUT;
     let mut has_waited = false;
     loop {
         let is_late = Instant::now() >= deadline;

@@ -62,7 +62,8 @@ fn administrator(target: &Target, local: LocalClient) -> anyhow::Result<kube::Cl
 }
 
 async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Result<()> {
-    let (env, target) = (Env::production(), &options.target);
+    let env = Env::production();
+    let target = &options.target;
     let right = match (options.for_server, options.for_store) {
         (true, _) => TokenRole::Server,
         (_, true) => TokenRole::Store,

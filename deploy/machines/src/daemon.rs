@@ -213,7 +213,8 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
     }
     integrity::record(&options);
     if !options.store_only {
-        let (scheduler, controllers) = (options.scheduler(), options.controllers());
+        let scheduler = options.scheduler();
+        let controllers = options.controllers();
         let api = options.apiserver(&known)?;
         // The API server also serves the metrics of the scheduler and the controllers.
         let metrics = Registry::new();
@@ -223,7 +224,8 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         // The scheduler and the controllers wait for this token, because the API server rejects their requests until
         // its bootstrap objects exist.
         let ready = CancellationToken::new();
-        let (server, signal) = (options.clone(), ready.clone());
+        let server = options.clone();
+        let signal = ready.clone();
         support::spawn(supervise("readiness check", move || {
             readiness::of_server(server.clone(), signal.clone())
         }));
@@ -334,8 +336,10 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
             .labels
             .insert(server_label::SERVER_LABEL.to_owned(), String::new());
     }
-    let (env, stop) = (clock::env(), cancel.child_token());
-    let (agent, since) = (options.clone(), env.clock.now());
+    let env = clock::env();
+    let stop = cancel.child_token();
+    let agent = options.clone();
+    let since = env.clock.now();
     support::spawn(supervise("readiness check", move || {
         readiness::of_agent(agent.clone(), since)
     }));

@@ -87,10 +87,8 @@ impl UnverifiedServer {
 
     /// Like [`UnverifiedServer::authority`], for the CA that a token names, or that the server proves to a prepared one.
     pub fn authority_for(&self, token: &Token) -> anyhow::Result<String> {
-        let (names, mut hashes) = (
-            self.names(),
-            self.chain.iter().filter_map(|der| hash_of(der).ok()),
-        );
+        let names = self.names();
+        let mut hashes = self.chain.iter().filter_map(|der| hash_of(der).ok());
         let proven = hashes.find(|hash| names.contains(&token.proof(hash)));
         self.authority(proven.as_ref().unwrap_or(&token.authority))
     }
@@ -254,9 +252,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_authority_that_the_token_names_is_taken() {
-        let ((_directory, pki), (_other_directory, other)) = (keys(), keys());
+        let (_directory, pki) = keys();
+        let (_other_directory, other) = keys();
         let server = server_with(&pki.identity(Holder::ApiServer).expect("an identity")).await;
-        let (ca, other) = (pki.ca().expect("a CA"), other.ca().expect("a CA"));
+        let ca = pki.ca().expect("a CA");
+        let other = other.ca().expect("a CA");
         let found = server.authority(&authority_hash(&ca).expect("a hash"));
         assert_eq!(found.expect("found").trim(), ca.trim());
         assert_eq!(server.verify(&ca).expect("verified"), server.called);
@@ -273,7 +273,8 @@ mod tests {
     #[tokio::test]
     async fn a_prepared_token_accepts_only_the_authority_that_its_proof_is_for() {
         let [ours, other] = [1, 2].map(|seed| crate::token::Token::prepare(&Random::seeded(seed), false));
-        let ((_directory, pki), (_other_directory, impostor)) = (keys(), keys());
+        let (_directory, pki) = keys();
+        let (_other_directory, impostor) = keys();
         let mut names = trireme_config::pki::Names::of(&[]);
         names
             .own

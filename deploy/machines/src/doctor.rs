@@ -89,7 +89,8 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
             findings
         }
         None => {
-            let (mut subject, mut of_cluster) = (options.subject()?, Vec::new());
+            let mut subject = options.subject()?;
+            let mut of_cluster = Vec::new();
             if subject.pki.is_some() && directories.admin().exists() {
                 (of_cluster, subject) = cluster::examine(&directories.admin(), subject).await?;
             } else if subject.pki.is_some() && subject.node.is_some() {
@@ -132,7 +133,8 @@ impl Doctor {
             }
             return findings;
         }
-        let (address, data) = (subject.address, &self.directories.server_data);
+        let address = subject.address;
+        let data = &self.directories.server_data;
         let note = (subject.network.as_mut()).and_then(|network| choose_pod_range(network, address, data));
         let mut findings = examine(&subject).await;
         findings.extend(note.map(|note| RANGES.ok(note)));

@@ -44,8 +44,10 @@ impl Children {
                 .arg(directories.config(*part))
                 .env(PARENT, std::process::id().to_string())
                 .stdin(Stdio::null());
-            let (stop, guard) = (running.stop.clone(), running.ended.clone().drop_guard());
-            let (part, agent_run) = (*part, directories.agent_run.clone());
+            let stop = running.stop.clone();
+            let guard = running.ended.clone().drop_guard();
+            let part = *part;
+            let agent_run = directories.agent_run.clone();
             support::spawn(async move {
                 supervise(part, command, &agent_run, stop).await;
                 drop(guard);

@@ -127,7 +127,8 @@ impl GivenFlags {
     /// # Errors
     /// Fails if the text is invalid, or flags would change immutable settings. The error lists all such flags.
     pub fn apply(&self, part: Part, saved: &str) -> anyhow::Result<Applied> {
-        let (role, before) = (role(part), settings(part, saved)?);
+        let role = role(part);
+        let before = settings(part, saved)?;
         let mut wanted = Vec::new();
         for (flag, value) in &self.0 {
             let Some(key) = key(part, &role, flag) else {

@@ -27,18 +27,19 @@ use trireme_host::output::explain;
 /// # Errors
 /// Fails if a runtime rejects the archive, or neither a node nor this machine keeps it. All nodes are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-    let (nodes, file, now) = (
-        nodes(access).await?,
-        file_name(archive),
-        access.env.clock.now().as_second(),
-    );
+    let nodes = nodes(access).await?;
+    let file = file_name(archive);
+    let now = access.env.clock.now().as_second();
     // The record comes first. Otherwise a server would delete the archive if an earlier load of it is outdated.
     Catalog::change(&access.client, |catalog| catalog.load(&file, now)).await?;
     let kept = access
         .own_server()?
         .map(|server| keep(&server.data, archive))
         .transpose()?;
-    let (mut names, mut reached, mut rejections, mut missed) = (None, Vec::new(), Vec::new(), Vec::new());
+    let mut names = None;
+    let mut reached = Vec::new();
+    let mut rejections = Vec::new();
+    let mut missed = Vec::new();
     for node in nodes {
         let name = node.name_any();
         let sending = async {
@@ -101,7 +102,8 @@ pub struct Inventory {
 /// Asks all nodes for their images, and warns of those that don't tell.
 pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
     let nodes = nodes(access).await?;
-    let (mut images, mut agents) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+    let mut images = BTreeMap::<_, Vec<String>>::new();
+    let mut agents = Vec::new();
     for node in &nodes {
         let asking = async {
             let agent = Agent::of(access, node)?;
@@ -134,7 +136,8 @@ pub async fn remove(
     access: &Access,
     choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
 ) -> anyhow::Result<BTreeSet<String>> {
-    let (inventory, catalog) = (list(access).await?, Catalog::read(&access.client).await?);
+    let inventory = list(access).await?;
+    let catalog = Catalog::read(&access.client).await?;
     let mut known = catalog.names();
     known.extend(inventory.images.keys().map(|(name, _)| name.as_str()));
     let names = choose(&known)?;
@@ -170,7 +173,8 @@ fn why(error: &anyhow::Error) -> String {
 }
 
 async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
-    let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
+    let nodes: Api<Node> = Api::all(access.client.clone());
+    let real: _ = real_nodes();
     Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 

@@ -41,7 +41,8 @@ pub fn prepare(server: &Server) -> anyhow::Result<()> {
 /// # Errors
 /// Names the file that is missing or damaged, and the remedy.
 pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
-    let (pki, external) = (&server.keys.pki, &server.external);
+    let pki = &server.keys.pki;
+    let external = &server.external;
     let mut holders = server.holders().to_vec();
     holders.retain(|holder| match holder {
         Holder::StoreMember => external.urls.is_empty(),
@@ -129,7 +130,8 @@ pub(crate) fn has_been_set_up(directories: &Directories) -> anyhow::Result<bool>
 /// Records the keys of a server whose store has opened. A failure is only logged, because the disk may be full.
 pub(crate) fn record(server: &Server) {
     let attempt = || {
-        let (file, current) = (fingerprints(server), Fingerprints::of(&server.keys.pki)?);
+        let file = fingerprints(server);
+        let current = Fingerprints::of(&server.keys.pki)?;
         if file.load()?.as_ref() != Some(&current) {
             if !server.data.exists() {
                 files::private_directory(&server.data)?;
@@ -157,7 +159,8 @@ fn fingerprints(server: &Server) -> Checkpoint<Fingerprints> {
 
 impl Fingerprints {
     fn of(directory: &Path) -> anyhow::Result<Self> {
-        let (pki, hash) = (Pki::new(directory), |key: &[u8]| hex::encode(Sha256::digest(key)));
+        let pki = Pki::new(directory);
+        let hash = |key: &[u8]| hex::encode(Sha256::digest(key));
         Ok(Self {
             ca: hash(pki.ca_key()?.as_bytes()),
             encryption: pki.encryption_keys()?.iter().map(|key| hash(key)).collect(),

@@ -47,7 +47,8 @@ pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
 }
 
 fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
-    let (now, pki) = (Timestamp::now(), Pki::new(directory));
+    let now = Timestamp::now();
+    let pki = Pki::new(directory);
     let authorities = pki.authorities();
     let mut ends = [pki.ends(), authorities.clone()].concat();
     if ends.is_empty() {
@@ -102,7 +103,8 @@ fn renew(directory: &Path) -> anyhow::Result<()> {
 }
 
 fn make(options: &MakeKeys) -> anyhow::Result<()> {
-    let (env, pki) = (Env::production(), Pki::new(&options.pki));
+    let env = Env::production();
+    let pki = Pki::new(&options.pki);
     pki.ensure(&options.addresses, &env.random, env.clock.now())?;
     let first = options.addresses.first().context("an address is required")?;
     let path = options.pki.join("admin.conf");

@@ -155,7 +155,8 @@ impl Leaving {
                 ),
             }
         }
-        let (given, may_lack) = (&options.directories, options.force || is_continued);
+        let given = &options.directories;
+        let may_lack = options.force || is_continued;
         let has = |part| given.config(part).exists();
         let server = usable(has(Part::Server).then(|| given.server()), may_lack)?;
         let agent = usable(has(Part::Agent).then(|| given.node()), may_lack)?;
@@ -320,7 +321,8 @@ impl Leaving {
 
     /// Returns what is kept.
     fn remove_files(&self, ownership: &Ownership, keep_volumes: bool) -> anyhow::Result<Vec<PathBuf>> {
-        let (directories, pki) = (&self.directories, &self.directories.pki);
+        let directories = &self.directories;
+        let pki = &self.directories.pki;
         let mut places = Vec::new();
         if self.agent.is_some() || directories.config(Part::Agent).exists() {
             places.extend(OF_NODE);

@@ -63,7 +63,8 @@ impl Ownership {
     /// # Errors
     /// Fails if the agent would overwrite or delete somebody else's files.
     pub fn survey(directories: &Directories, parts: &[Part]) -> anyhow::Result<Self> {
-        let (mut ownership, present) = (Self::load(directories)?, directories.parts());
+        let mut ownership = Self::load(directories)?;
+        let present = directories.parts();
         let is_new = |part| parts.contains(&part) && !present.contains(&part);
         if present.is_empty() {
             ownership.claim(Place::Keys)?;

@@ -38,7 +38,8 @@ pub struct Settings {
 
 /// Publishes the cluster's settings for joining machines.
 pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<()> {
-    let (network, store) = (&server.network, server.own_store()?);
+    let network = &server.network;
+    let store = server.own_store()?;
     let settings = json!({
         "metadata": {"name": SETTINGS, "namespace": SYSTEM},
         "data": {

@@ -64,7 +64,8 @@ impl Running {
     pub fn log_tail(&self) -> Option<String> {
         let log = self.entry("fd/2");
         let size = log.metadata().ok().filter(|found| found.is_file())?.len();
-        let (mut file, mut end) = (std::fs::File::open(log).ok()?, Vec::new());
+        let mut file = std::fs::File::open(log).ok()?;
+        let mut end = Vec::new();
         file.seek(SeekFrom::Start(size.saturating_sub(LAST_BYTES))).ok()?;
         file.take(LAST_BYTES).read_to_end(&mut end).ok()?;
         let text = String::from_utf8_lossy(&end);

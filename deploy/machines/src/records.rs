@@ -43,7 +43,8 @@ async fn update(env: &Env, server: &Server, store: &mut Option<StoreClient>) -> 
         Some(store) => store,
         None => store.insert(StoreClient::new(env, server)?),
     };
-    let (own, present) = (record(server)?, all(store).await?);
+    let own = record(server)?;
+    let present = all(store).await?;
     if present.contains(&own) {
         return Ok(());
     }
@@ -63,7 +64,8 @@ async fn update(env: &Env, server: &Server, store: &mut Option<StoreClient>) -> 
 
 fn record(server: &Server) -> anyhow::Result<Machine> {
     // After the store migrates to dedicated machines, the server keeps running without a member.
-    let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
+    let own = server.peer_url();
+    let known = members::known(&server.keys.pki)?;
     let has_moved = known.iter().any(KnownMember::is_dedicated)
         && !server.store_only
         && !known.iter().any(|member| member.peer_urls.contains(&own));

@@ -13,7 +13,8 @@ use trireme_roles::member::recover_store;
 /// # Errors
 /// Fails if this machine has no member, the store still has a quorum, or the member is still running.
 pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
-    let (server, pki) = (directories.server()?, &directories.pki);
+    let server = directories.server()?;
+    let pki = &directories.pki;
     unfinished::reject_if_restoring(pki)?;
     ensure!(
         server.external.urls.is_empty(),

@@ -202,7 +202,8 @@ async fn refuse_if_quorum(
     others: &[String],
     may_replace: bool,
 ) -> anyhow::Result<()> {
-    let (saved, present) = (Pki::new(&exchange.keys()), Pki::new(&server.keys.pki));
+    let saved = Pki::new(&exchange.keys());
+    let present = Pki::new(&server.keys.pki);
     let (with_saved, with_present) = tokio::join!(
         quorum::find(env, &saved, others),
         // Also try to connect with the machine's current keys, because the keys may have been rotated since the backup.
@@ -238,7 +239,8 @@ pub(crate) async fn install(
     contents: &Contents,
     nodes: Nodes,
 ) -> anyhow::Result<Vec<String>> {
-    let (server, machine) = (&settings.server, &settings.init.machine);
+    let server = &settings.server;
+    let machine = &settings.init.machine;
     let directories = &machine.directories;
     let mut remarks = contents.named.put_back(server)?;
     remarks.extend(exchange.swap(&mut ownership)?);

@@ -92,7 +92,8 @@ pub fn has_expired(file: &Path) -> bool {
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
 pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()> {
     let pki = Pki::new(directory);
-    let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
+    let ca_pem = pki.ca()?;
+    let identity = pki.identity(Holder::Admin)?;
     let endpoints = server.shared_endpoints().into_iter().map(|endpoint| {
         let address = match endpoint.parse::<std::net::IpAddr>() {
             Ok(ip) => std::net::SocketAddr::new(ip, 6443).to_string(),
@@ -127,7 +128,8 @@ pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyho
 
 /// Waits until this machine's store member is a voter. Updates its peer URL if the store has an old one.
 pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<()> {
-    let (pki, peer_url) = (Pki::new(&server.keys.pki), server.peer_url());
+    let pki = Pki::new(&server.keys.pki);
+    let peer_url = server.peer_url();
     let known = members::known(&server.keys.pki)?;
     let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
     let all = Members::new(env, &pki, server.store_endpoints(&known))?;

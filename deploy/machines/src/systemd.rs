@@ -33,7 +33,8 @@ pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
         );
     }
     let config = directories.config(part);
-    let (text, present) = (unit(part, &program, &config), std::fs::read_to_string(file(part)));
+    let text = unit(part, &program, &config);
+    let present = std::fs::read_to_string(file(part));
     let is_new = present.as_ref().ok() != Some(&text);
     if is_new {
         let former = self::program(&directories.pki, part).unwrap_or(program);
@@ -83,7 +84,8 @@ pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let Some(program) = program(pki, part) else {
         return Ok(false);
     };
-    let (present, config) = (trireme_host::files::read(&file(part))?, config(pki, part));
+    let present = trireme_host::files::read(&file(part))?;
+    let config = config(pki, part);
     let wanted = unit(part, &program, &config);
     if present == wanted || !is_unedited(&present, part, &program, &config) {
         return Ok(false);
@@ -119,7 +121,8 @@ pub fn is_starting(pki: &Path, part: Part) -> bool {
 
 /// Returns the last lines of the server's or the agent's journal.
 pub fn log_tail(part: Part) -> Option<String> {
-    let (unit, lines) = (part.unit(), LAST_LINES.to_string());
+    let unit = part.unit();
+    let lines = LAST_LINES.to_string();
     let flags = [
         "--unit",
         &unit,
@@ -151,7 +154,8 @@ fn file(part: Part) -> PathBuf {
 
 /// Renders the server's or the agent's unit file.
 pub fn unit(part: Part, program: &Path, config: &Path) -> String {
-    let (role, score) = (part.role(), oom_score(part));
+    let role = part.role();
+    let score = oom_score(part);
     let (what, special) = unit_settings(part);
     let after = match part {
         Part::Server => "",
@@ -164,7 +168,8 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
         .replace('%', "%%")
         .replace('\n', " ");
     let sandbox = crate::sandbox::settings(part, program, config);
-    let (program, config) = (quoted(program), argument(config));
+    let program = quoted(program);
+    let config = argument(config);
     let body = format!(
         "[Unit]\n\
          Description={what}\n\
@@ -220,8 +225,10 @@ fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
         return written == digest(body);
     }
     // Units from earlier releases have no digest, so compare the whole text.
-    let (role, (what, special)) = (part.role(), unit_settings(part));
-    let (program, config) = (program.display(), config.display());
+    let role = part.role();
+    let (what, special) = unit_settings(part);
+    let program = program.display();
+    let config = config.display();
     text == format!(
         "[Unit]\nDescription={what}\nWants=network-online.target\nAfter=network-online.target\n\n[Service]\nType=notify\n\
          ExecStart={program} {role} --config {config}\n{COMMON}{special}{INSTALL}"
@@ -285,10 +292,8 @@ mod tests {
 
     #[test]
     fn only_units_that_nobody_has_edited_are_replaced() {
-        let (program, config) = (
-            Path::new("/usr/bin/trireme"),
-            Path::new("/etc/trireme/agent.yaml"),
-        );
+        let program = Path::new("/usr/bin/trireme");
+        let config = Path::new("/etc/trireme/agent.yaml");
         let released = "[Unit]\nDescription=Trireme node agent\nWants=network-online.target\nAfter=network-online.target\n\n\
                         [Service]\nType=notify\nExecStart=/usr/bin/trireme agent --config /etc/trireme/agent.yaml\n\
                         Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\nLimitNOFILE=1048576\n\

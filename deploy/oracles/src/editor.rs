@@ -75,11 +75,13 @@ impl<A: Actor> Editor<'_, A> {
             Reply::Object(mut tally) => {
                 let parse = |pointer| tally.pointer(pointer)?.as_str()?.parse::<i64>().ok();
                 let number = |pointer| parse(pointer).unwrap_or(0);
-                let (version, count) = (number("/metadata/resourceVersion"), number("/data/count"));
+                let version = number("/metadata/resourceVersion");
+                let count = number("/data/count");
                 tally["data"]["count"] = (count + 1).to_string().into();
                 // Pause, so that other users read the same version.
                 self.user.think(0, 200).await;
-                let (parameters, tally) = (PostParams::default(), config_map(tally));
+                let parameters = PostParams::default();
+                let tally = config_map(tally);
                 let replacing = self.api.replace(TALLY, &parameters, &tally);
                 self.call(TALLY, Edit::Replace(version), replacing, object).await;
             }

@@ -15,7 +15,8 @@ pub fn check(changes: &[Change]) -> Result<(), Breach> {
                 .map(|object| text(object, "/metadata/uid").to_owned());
             uid.filter(|uid| !uid.is_empty())
         };
-        let (before, after) = (uid(&change.before), uid(&change.after));
+        let before = uid(&change.before);
+        let after = uid(&change.after);
         if let Some(uid) = &after
             && let Some((key, revision)) = dead.get(uid)
         {

@@ -24,7 +24,8 @@ pub fn check(changes: &[Change]) -> Result<(), Breach> {
         let (Some(before), Some(after)) = (&change.before, &change.after) else {
             continue;
         };
-        let (old, new) = (holder(before), holder(after));
+        let old = holder(before);
+        let new = holder(after);
         let is_offered =
             text(before, "/metadata/annotations/trireme~1lease-offered") == format!("true {old}");
         if is_offered || old.is_empty() || new.is_empty() || old == new {

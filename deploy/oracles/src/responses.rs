@@ -72,7 +72,8 @@ impl Object<'_> {
                 _ => true,
             };
             if !fits {
-                let (oldest, newest) = (self.version(oldest), self.version(newest));
+                let oldest = self.version(oldest);
+                let newest = self.version(newest);
                 return Err(self.violation(&format!(
                     "{} fits no state from revision {oldest} to {newest}",
                     describe(call)

@@ -85,7 +85,8 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
             let place = Arc::clone(&places).acquire_owned().await?;
             match listener.accept().await {
                 Ok((client, _)) => {
-                    let (env, backends) = (env.clone(), Arc::clone(&backends));
+                    let env = env.clone();
+                    let backends = Arc::clone(&backends);
                     panics::spawn("connection", async move {
                         if let Err(error) = relay::relay(client, &env, &backends).await {
                             tracing::debug!(%error, "a connection ended");

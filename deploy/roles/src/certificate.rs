@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn every_certificate_and_authority_has_its_end() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+        let pki = Pki::new(directory.path());
+        let now = Timestamp::now();
         pki.ensure(&[], &Random::from_os(), now).expect("made");
         let text = ends(&pki);
         for name in ["ca", "store-ca", "apiserver", "admin"] {

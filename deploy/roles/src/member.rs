@@ -102,7 +102,8 @@ async fn run_once(
     work: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let member = Member::new(config, Env::production())?;
-    let (ready, cancel) = (member.ready(), CancellationToken::new());
+    let ready = member.ready();
+    let cancel = CancellationToken::new();
     let mut running = tokio::spawn(member.run(cancel.clone()));
     tokio::select! {
         biased;

@@ -48,10 +48,13 @@ impl SimulatedCluster {
     }
 
     async fn serve(&self, cancel: CancellationToken) -> anyhow::Result<()> {
-        let (env, server) = (Env::production(), self.server()?);
-        let (for_clients, for_peers) = (Reservation::any()?, Reservation::any()?);
+        let env = Env::production();
+        let server = self.server()?;
+        let for_clients = Reservation::any()?;
+        let for_peers = Reservation::any()?;
         let member = member(&server, for_clients.address, for_peers.address).context("store")?;
-        let (store, store_is_ready) = (member.cluster().map(|id| id.0), member.ready());
+        let store = member.cluster().map(|id| id.0);
+        let store_is_ready = member.ready();
         let mut supervisor = Supervisor::default();
         supervisor.start("store", |stop| {
             threads::apart(

@@ -101,7 +101,8 @@ pub(crate) async fn run_all(
     pki: Pki,
     configs: impl Stream<Item = NodeAgentConfig>,
 ) -> anyhow::Result<()> {
-    let (clock, ca) = (Env::production().clock, pki.ca()?);
+    let clock = Env::production().clock;
+    let ca = pki.ca()?;
     let mut nodes = JoinSet::<(String, anyhow::Result<()>)>::new();
     let mut configs = pin!(configs);
     let (name, ended) = loop {
@@ -110,7 +111,8 @@ pub(crate) async fn run_all(
             Some(ended) = nodes.join_next() => break ended?,
             else => bail!("there are no nodes"),
         };
-        let (name, now) = (config.node_name.clone(), clock.now());
+        let name = config.node_name.clone();
+        let now = clock.now();
         config.ca_pem = Some(ca.clone());
         config.identity = Some(pki.node_identity(&name, now)?);
         let serving = pki.node_serving_identity(&name, config.node_ip, now)?;

@@ -45,7 +45,8 @@ pub fn check(flag: VirtualIp) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if the server has no virtual IP, or its keys can't be read.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
-    let (env, address) = (Env::production(), server.virtual_ip.virtual_ip);
+    let env = Env::production();
+    let address = server.virtual_ip.virtual_ip;
     let machine = Machine {
         address: address.context("no virtual IP is set")?,
     };
@@ -113,7 +114,9 @@ async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -
             stored = changes.recv().await.new;
             continue;
         };
-        let (since, mut announced_at, mut due) = (Instant::now(), Instant::now(), Instant::now());
+        let since = Instant::now();
+        let mut announced_at = Instant::now();
+        let mut due = Instant::now();
         loop {
             tokio::select! {
                 biased;

@@ -40,10 +40,8 @@ fn complete_subcommands(parent: Command, prefix: &str, examples: &Examples) -> C
 fn grouped(program: Command) -> Command {
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let width = names.map(|name| name.len()).max().unwrap_or_default();
-    let (header, literal) = (
-        program.get_styles().get_header(),
-        program.get_styles().get_literal(),
-    );
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
     let mut page = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         page += &format!("{header}{heading}:{header:#}\n");

@@ -130,7 +130,8 @@ fn commands_that_show_something_take_the_same_flags() {
     let mut showing = 0;
     for (path, command) in all(&program, "") {
         let flag = |long| command.get_arguments().find(|flag| flag.get_long() == Some(long));
-        let (profile, output) = (flag("profile"), flag("output"));
+        let profile = flag("profile");
+        let output = flag("output");
         if let Some(profile) = profile {
             assert_eq!(profile.get_short(), Some('p'), "{path}");
             assert_eq!(profile.get_env(), Some("TRIREME_PROFILE".as_ref()), "{path}");

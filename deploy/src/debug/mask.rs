@@ -60,7 +60,8 @@ impl Mask {
     pub fn new(secrets: &[Secret]) -> anyhow::Result<Self> {
         let mut values: BTreeMap<Vec<u8>, String> = BTreeMap::new();
         for secret in secrets {
-            let (metadata, kind) = (&secret.metadata, secret.type_.as_deref().unwrap_or_default());
+            let metadata = &secret.metadata;
+            let kind = secret.type_.as_deref().unwrap_or_default();
             let public = PUBLIC.iter().find(|(type_, _)| *type_ == kind);
             let name = format!(
                 "(content of Secret {}/{})",

@@ -32,7 +32,8 @@ pub fn remove(object: &mut Value, parent: &str, field: &str) {
 
 /// Returns a unified diff that is safe for a terminal. `None` stands for an object that doesn't exist.
 pub fn lines(before: Option<&Value>, after: Option<&Value>) -> anyhow::Result<Vec<String>> {
-    let (before, after) = (manifest(before)?, manifest(after)?);
+    let before = manifest(before)?;
+    let after = manifest(after)?;
     let difference = TextDiff::configure()
         .timeout(SEARCH_TIMEOUT)
         .diff_lines(&before, &after);

@@ -57,7 +57,8 @@ pub async fn get<T: serde::de::DeserializeOwned>(client: &kube::Client, path: &s
 
 /// Returns the latest changes, at most `most`.
 pub async fn changes(client: &kube::Client, query: &Query, most: usize) -> anyhow::Result<Listing> {
-    let (mut query, mut changes) = (query.clone(), Vec::new());
+    let mut query = query.clone();
+    let mut changes = Vec::new();
     loop {
         let mut page: Listing = match get(client, &query.path(most.clamp(CHANGES_PAGE / 10, CHANGES_PAGE)))
             .await

@@ -53,7 +53,8 @@ impl Step {
 
     /// Lets a claim that is created ask for a new volume if it can't have its own. Returns what is lost.
     pub fn settle_volume(&mut self, volume: &Volume) -> Option<String> {
-        let (claim, name) = (self.label(), self.volume()?.to_owned());
+        let claim = self.label();
+        let name = self.volume()?.to_owned();
         let fate = match volume {
             // A pending claim keeps a StatefulSet from starting with an empty volume.
             Volume::Unreadable => {
@@ -64,7 +65,8 @@ impl Step {
             }
             Volume::Gone => "is gone",
             Volume::Found(volume) => {
-                let (holder, spec) = (&volume["spec"]["claimRef"], &volume["spec"]);
+                let holder = &volume["spec"]["claimRef"];
+                let spec = &volume["spec"];
                 let is_holder = |claim: &Value| holder["uid"] == claim["metadata"]["uid"];
                 if self.present.as_ref().is_some_and(is_holder) {
                     return None;

@@ -25,7 +25,8 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
     if aim.scope.resource.is_empty() {
         await_termination(client, &aim.scope.namespace).await?;
     }
-    let (after, listing) = (aim.point.after(), changes(client, aim).await?);
+    let after = aim.point.after();
+    let listing = changes(client, aim).await?;
     let mut plan = Plan::default();
     // Without the right to list namespaces, a user can still bring back what is in one.
     let forbidden = Vec::from_iter(
@@ -75,7 +76,8 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
 
 /// Lists the changes since the point of return, newest first.
 async fn changes(client: &kube::Client, aim: &Aim) -> anyhow::Result<Listing> {
-    let (since, after) = (aim.point.since(), aim.point.after());
+    let since = aim.point.since();
+    let after = aim.point.after();
     let query = Query {
         since,
         after,
@@ -113,7 +115,8 @@ pub async fn plans(
         BTreeSet::from_iter(listing.changes.into_iter().map(|entry| entry.subject.namespace));
     // This plan names what the user may not list.
     namespaces.extend((!listing.forbidden.is_empty()).then(String::new));
-    let (mut plans, mut aim) = (Vec::new(), aim.clone());
+    let mut plans = Vec::new();
+    let mut aim = aim.clone();
     for namespace in namespaces {
         aim.scope.namespace.clone_from(&namespace);
         plans.push((namespace, plan(client, catalog, &aim).await?));

@@ -84,7 +84,8 @@ async fn repair_owners(
 ) -> anyhow::Result<()> {
     let mut owners = Vec::new();
     for owner in items(&object["metadata"]["ownerReferences"]) {
-        let (kind, name) = (text(&owner["kind"]), text(&owner["name"]));
+        let kind = text(&owner["kind"]);
+        let name = text(&owner["name"]);
         let mut uid = None;
         if let Some(resource) = catalog.of_kind(text(&owner["apiVersion"]), kind) {
             match get::<Value>(

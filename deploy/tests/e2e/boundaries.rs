@@ -50,7 +50,8 @@ async fn no_boundary_value_stops_the_cluster() {
     let mut processes = Processes::of(&world);
     // For each field, how many of its values were accepted.
     let mut accepted: BTreeMap<&str, usize> = BTreeMap::new();
-    let (mut sent, mut errors) = (0, BTreeSet::new());
+    let mut sent = 0;
+    let mut errors = BTreeSet::new();
     for number in 0..rounds {
         let round = Round::begin(&world, &documents, number).await;
         let share = futures::stream::iter(cases.iter().skip(number).step_by(shares));

@@ -193,7 +193,8 @@ impl<'a> Scene<'a> {
             ("bootstrap", "nodeclient", JOINER),
             ("certificate-rotation", "selfnodeclient", node),
         ] {
-            let (before, after) = (format!("before-{binding}"), format!("after-{binding}"));
+            let before = format!("before-{binding}");
+            let after = format!("after-{binding}");
             self.request(&before, KUBELET_CLIENT, subject, &user);
             self.issued(&before);
 

@@ -84,10 +84,8 @@ fn in_three_regions() {
 #[test]
 fn bugs_of_an_operator_are_found_and_shrunk() {
     // The operator's four watches share one backoff. After a 410 for each, its delays can add up to 24 s.
-    let (fleets, flags) = (
-        fleets::Fleets::new("fleets"),
-        ["--max-recovery", "30s", "--settle", "2s"],
-    );
+    let fleets = fleets::Fleets::new("fleets");
+    let flags = ["--max-recovery", "30s", "--settle", "2s"];
     let said = fleets.finds("needs-event", "expired-watch", &flags);
     assert!(
         said.contains("blue-1: expected absent, found present") && said.contains("it gets 410"),

@@ -12,7 +12,8 @@ fn a_local_cluster_replaces_nothing_that_is_lost_and_deletes_only_its_own_files(
     let state = Path::new("/var/lib/trireme").join(&world.profile);
     // The lock on subnets isn't held here, so `profile.json` stays: another test's cluster could take the subnet.
     for name in ["store", "pki", "pki/encryption.key", "pki/sa.key"] {
-        let (path, aside) = (state.join(name), state.join("aside"));
+        let path = state.join(name);
+        let aside = state.join("aside");
         fs::rename(&path, &aside).expect("moved");
         for command in ["start", "up", "start"] {
             let output = world.trireme_command(&[command]).output().expect("trireme");
@@ -31,7 +32,8 @@ fn a_local_cluster_replaces_nothing_that_is_lost_and_deletes_only_its_own_files(
         "dmFsdWU="
     );
 
-    let (backup, linked) = (state.join("my.backup"), world.file("linked", "theirs"));
+    let backup = state.join("my.backup");
+    let linked = world.file("linked", "theirs");
     fs::write(&backup, "theirs").expect("written");
     std::os::unix::fs::symlink(linked.parent().expect("a directory"), state.join("store/link"))
         .expect("a link");

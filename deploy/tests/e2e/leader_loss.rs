@@ -75,7 +75,9 @@ impl Plane {
     fn start() -> Self {
         let directory = tempfile::tempdir().expect("a folder");
         let pki = make_keys(directory.path());
-        let (client, peer, api) = (free_port(), free_port(), free_port());
+        let client = free_port();
+        let peer = free_port();
+        let api = free_port();
         let url = |port: u16| format!("https://127.0.0.1:{port}");
         let mut store = trireme();
         store.arg("kvstore").arg("--pki").arg(&pki);

@@ -95,10 +95,8 @@ fn restore(version: &str, object: &str) {
 #[test]
 fn released_stores_keep_their_keys_and_become_private() {
     for (version, before) in [("77c4e30", 0o755), ("6da0040", 0o755), ("a032b507", 0o700)] {
-        let (data, logs) = (
-            unpack(&format!("{version}.store.tar.xz")),
-            tempfile::tempdir().expect("a folder"),
-        );
+        let data = unpack(&format!("{version}.store.tar.xz"));
+        let logs = tempfile::tempdir().expect("a folder");
         assert_eq!(mode(data.path()), before);
         let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
         let mut store = trireme();

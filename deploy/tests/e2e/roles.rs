@@ -18,7 +18,8 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
             .arg(&pki)
             .arg("--data-dir")
             .arg(directory.path().join(format!("m{number}")));
-        let (client, peer) = (url(ports[number].0), url(ports[number].1));
+        let client = url(ports[number].0);
+        let peer = url(ports[number].1);
         command.args(["--name", &format!("m{number}")]);
         command.args([
             "--listen-client-urls",
@@ -121,7 +122,9 @@ fn a_store_starts_on_a_directory_that_it_does_not_own() {
 fn the_api_server_runs_on_a_stock_etcd() {
     let directory = tempfile::tempdir().expect("a folder");
     let pki = make_keys(directory.path());
-    let (client, peer, api) = (free_port(), free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
+    let api = free_port();
     let mut etcd = Command::new("etcd");
     etcd.arg("--data-dir").arg(directory.path().join("etcd"));
     let url = |port: u16| format!("http://127.0.0.1:{port}");
@@ -194,7 +197,8 @@ fn the_api_server_runs_on_a_stock_etcd() {
 fn links_named_etcd_and_kube_apiserver_serve_envtest() {
     let directory = tempfile::tempdir().expect("a folder");
     let pki = make_keys(directory.path());
-    let (client, api) = (free_port(), free_port());
+    let client = free_port();
+    let api = free_port();
     let command = |program: &str, arguments: &str| {
         let mut command = Command::new("setpriv");
         command.args(["--bounding-set=-all", "--inh-caps=-all", program]);

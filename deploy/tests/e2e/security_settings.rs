@@ -21,7 +21,8 @@ const FAILING: &str = "/api/v1/namespaces/failing/pods";
 
 #[test]
 fn a_cluster_works_with_oidc_webhooks_and_an_audit_log() {
-    let (provider, mut server) = (Provider::start(), Server::prepare());
+    let provider = Provider::start();
+    let mut server = Server::prepare();
     std::fs::write(server.path("provider.crt"), &provider.ca_pem).expect("written");
     server.write("webhook.conf", &provider.kubeconfig());
     let rules = "- &robot {level: Metadata, users: [robot], verbs: [list]}\n\
@@ -78,8 +79,10 @@ authorization-webhook-config-file: webhook.conf
 
 #[test]
 fn a_cluster_works_with_files_for_authentication_and_authorization() {
-    let (provider, mut server) = (Provider::start(), Server::prepare());
-    let (url, ca) = (&provider.url, json!(provider.ca_pem));
+    let provider = Provider::start();
+    let mut server = Server::prepare();
+    let url = &provider.url;
+    let ca = json!(provider.ca_pem);
     server.write("webhook.conf", &provider.kubeconfig());
     let issuers = format!(
         r#"{AUTHENTICATION}
@@ -118,7 +121,8 @@ authorizers:
     assert_eq!(server.status(None, "/readyz"), 200);
     assert_eq!(server.status(None, "/version"), 401);
     let token = |issuer, name| provider.id_token(issuer, json!({"aud": "kubernetes", "sub": name}));
-    let (ann, bob) = (token("staff", "ann"), token("guests", "bob"));
+    let ann = token("staff", "ann");
+    let bob = token("guests", "bob");
     assert_eq!(server.user_of(&ann)["username"], "staff:ann");
     assert_eq!(server.user_of(&bob)["username"], "guest:bob");
     assert_eq!(server.status(Some(&token("guests", "eve")), GRANTED), 401);

@@ -73,7 +73,8 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     ]);
     let directory = tempfile::tempdir().expect("a folder");
     let file = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
-    let (key, backup) = (file("key"), file("backup"));
+    let key = file("key");
+    let backup = file("backup");
     std::fs::write(&key, "a passphrase\n").expect("a file");
     timed("a backup", || {
         world.trireme(&["backup", "save", &backup, "--key-file", &key]);
@@ -264,10 +265,13 @@ impl Writers {
     fn start(world: &World) -> Self {
         static ROUNDS: AtomicUsize = AtomicUsize::new(0);
         let round = ROUNDS.fetch_add(1, Ordering::Relaxed);
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::default();
         let threads = (0..2).map(|writer| {
-            let (stop, written) = (Arc::clone(&stop), Arc::clone(&written));
-            let (kubeconfig, prefix) = (world.kubeconfig(), format!("w{round}-{writer}"));
+            let stop = Arc::clone(&stop);
+            let written = Arc::clone(&written);
+            let kubeconfig = world.kubeconfig();
+            let prefix = format!("w{round}-{writer}");
             std::thread::spawn(move || write(&prefix, &kubeconfig, &stop, &written))
         });
         Self {

@@ -86,7 +86,9 @@ fn a_request_is_traced_from_the_client_to_the_store() {
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
     runtime.spawn(collector.clone().serve(listener));
 
-    let (client, peer, api) = (free_port(), free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
+    let api = free_port();
     let url = |port: u16| format!("https://127.0.0.1:{port}");
     let mut store = trireme();
     store.arg("kvstore").arg("--pki").arg(&pki);

@@ -179,9 +179,11 @@ impl Callers {
         let stop = Arc::new(AtomicBool::new(false));
         let threads = (0..2)
             .map(|_| {
-                let (stop, url) = (Arc::clone(&stop), url.to_owned());
+                let stop = Arc::clone(&stop);
+                let url = url.to_owned();
                 std::thread::spawn(move || {
-                    let (mut answers, mut failures) = (0, Vec::new());
+                    let mut answers = 0;
+                    let mut failures = Vec::new();
                     while !stop.load(Ordering::Relaxed) {
                         match get(&url) {
                             Ok(_) => answers += 1,

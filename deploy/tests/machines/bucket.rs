@@ -243,10 +243,8 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
         );
         put(server, "/var/log/cluster.yaml", &text);
     };
-    let (flags, apply) = (
-        "--no-node --config /var/log/cluster.yaml",
-        "apply -f /var/log/cluster.yaml",
-    );
+    let flags = "--no-node --config /var/log/cluster.yaml";
+    let apply = "apply -f /var/log/cluster.yaml";
     describe(&server, "");
     put(&server, "/var/log/key", "a passphrase");
     assert!(

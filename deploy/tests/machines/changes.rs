@@ -9,7 +9,8 @@ const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 #[test]
 fn machines_change_their_addresses_and_leave_without_a_trace() {
     let lan = lan();
-    let (mut server, mut worker) = (lan.machine(1), lan.machine(2));
+    let mut server = lan.machine(1);
+    let mut worker = lan.machine(2);
     let before = traces(&worker);
     let tokens = init(&mut server, "");
     worker.resolves(&[("m1", &server.address)]);

@@ -14,7 +14,9 @@ const NEXT: &str = "/var/backups/next";
 #[test]
 fn machines_follow_the_loaded_images_and_the_release() {
     let lan = lan();
-    let (mut server, mut first, mut later) = (lan.machine(1), lan.machine(2), lan.machine(3));
+    let mut server = lan.machine(1);
+    let mut first = lan.machine(2);
+    let mut later = lan.machine(3);
     let token = init(&mut server, "--no-node").node;
     let join = format!("join {} --token {token}", server.address);
     first.start_until_ready(&join);

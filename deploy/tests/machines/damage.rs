@@ -51,7 +51,8 @@ fn a_damaged_server_has_all_data_or_refuses_and_changes_nothing() {
     server.run("cp", &["-a", "/etc/trireme", "/var/backups"]);
 
     let script = "find /etc/trireme /var/lib/trireme-server/trireme-keys.json /var/lib/trireme-server/history -type f -size +0 | sort";
-    let (mut cases, mut refused) = (0, 0);
+    let mut cases = 0;
+    let mut refused = 0;
     for file in server.run("sh", &["-c", script]).lines() {
         let name = file.rsplit('/').next().expect("a name");
         // The server may have dropped a file of its history meanwhile.
@@ -127,7 +128,9 @@ fn nothing_lost_is_created_again(server: &Machine) {
 
 /// Returns false if there is no older copy of the file.
 fn apply(server: &Machine, file: &str, intact: &[u8], damage: Damage) -> bool {
-    let (path, mut bytes, middle) = (server.path(file), intact.to_vec(), intact.len() / 2);
+    let path = server.path(file);
+    let mut bytes = intact.to_vec();
+    let middle = intact.len() / 2;
     match damage {
         Removed => {
             fs::remove_file(path).expect("removed");
@@ -152,7 +155,8 @@ fn apply(server: &Machine, file: &str, intact: &[u8], damage: Damage) -> bool {
 
 /// Starts the server once. Returns whether it has refused, which it must do with the name of the damaged file.
 fn refuses_or_serves(server: &Machine, name: &str) -> bool {
-    let (before, log) = (contents(server), server.path("/var/log/start"));
+    let before = contents(server);
+    let log = server.path("/var/log/start");
     let mut command = server.command(TRIREME, &["server", "--config", "/etc/trireme/server.yaml"]);
     let mut process = command
         .stderr(fs::File::create(&log).expect("a log"))

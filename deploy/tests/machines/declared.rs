@@ -15,7 +15,8 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     let lan = lan();
     let mut machines: Vec<Machine> = (1..=5).map(|number| lan.machine(number)).collect();
     let listed = machines[..3].iter().map(|server| {
-        let (name, address) = (server.name(), &server.address);
+        let name = server.name();
+        let address = &server.address;
         format!("- {{name: {name}, address: {address}, role: server, no-node: true}}\n")
     });
     let listed: String = listed.collect();
@@ -39,7 +40,8 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     for machine in &mut machines[..4] {
         machine.says("ready", 1);
     }
-    let (server, apply) = (&machines[0], format!("apply -f {FILE}"));
+    let server = &machines[0];
+    let apply = format!("apply -f {FILE}");
     let pods = "get nodes -o jsonpath={.items[*].status.capacity.pods}";
     assert_eq!(server.kubectl(pods), "50");
     assert!(server.trireme(&apply).contains("nothing to change"));
@@ -181,7 +183,9 @@ fn while_writing(machines: &mut [Machine], change: impl FnOnce(&Machine) -> Stri
     )
     .expect("copied");
     machines[4].start(&format!("balancer --kubeconfig {kubeconfig}"));
-    let (server, client, done) = (&machines[0], &machines[4], AtomicBool::new(false));
+    let server = &machines[0];
+    let client = &machines[4];
+    let done = AtomicBool::new(false);
     test_machines::wait("the balancer's probes", || {
         let log = read_to_string(client.log()).expect("a log");
         (log.matches("health=Ready").count() >= 3)

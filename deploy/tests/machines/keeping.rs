@@ -63,7 +63,8 @@ fn later_machines_get_loaded_images_and_use_backups() {
             Err(images)
         }
     });
-    let ((first, _), began) = (backup(&server, None), Instant::now());
+    let (first, _) = backup(&server, None);
+    let began = Instant::now();
     // The next one replaces it, even without the record, which earlier releases didn't write.
     server.run("rm", &["/etc/trireme/scheduled-backups.json"]);
     let (_, second) = backup(&server, Some(&first));

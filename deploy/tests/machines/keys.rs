@@ -27,7 +27,8 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
     let token = "get secret forever -o jsonpath={.data.token}";
     let old_token = server.kubectl_until(token, |token| !token.is_empty());
     server.kubectl("create secret generic kept --from-literal=key=value");
-    let (old_ca, old_admin) = (read(&server, "ca.crt"), read(&server, "admin.conf"));
+    let old_ca = read(&server, "ca.crt");
+    let old_admin = read(&server, "admin.conf");
     let bearer = format!(
         "Authorization: Bearer {}",
         server.kubectl("create token default").trim()
@@ -43,7 +44,8 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
     let old_front_proxy = server.kubectl_until(front_proxy, |ca| !ca.is_empty());
 
     let began = Instant::now();
-    let (over, mut written) = (AtomicBool::new(false), 0);
+    let over = AtomicBool::new(false);
+    let mut written = 0;
     std::thread::scope(|scope| {
         let writing = scope.spawn(|| write_until(&server, &over));
         let said = server.trireme("keys rotate --token-grace 1s");
@@ -129,7 +131,8 @@ fn certificates_are_renewed_on_demand(server: &Machine) {
             "openssl s_client -connect 127.0.0.1:6443 </dev/null 2>/dev/null | openssl x509 -noout -serial";
         server.run("sh", &["-c", line])
     };
-    let (before, admin) = (serial(server), read(server, "admin.conf"));
+    let before = serial(server);
+    let admin = read(server, "admin.conf");
     let said = server.trireme("keys renew");
     assert!(said.contains("apiserver") && said.contains("admin"), "{said}");
     wait("the new certificate", || {

@@ -7,7 +7,8 @@ use test_machines::wait;
 #[test]
 fn start_join_balancer_upgrade_and_status_work_without_anonymous_requests() {
     let lan = lan();
-    let (mut server, mut node) = (lan.machine(1), lan.machine(2));
+    let mut server = lan.machine(1);
+    let mut node = lan.machine(2);
     let tokens = init(&mut server, "--no-node");
     server.stop();
     let config = server.path("/etc/trireme/server.yaml");

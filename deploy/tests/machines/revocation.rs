@@ -16,7 +16,8 @@ pub fn is_refused(machine: &Machine) {
 #[test]
 fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate() {
     let lan = lan();
-    let (mut server, mut worker) = (lan.machine(1), lan.machine(2));
+    let mut server = lan.machine(1);
+    let mut worker = lan.machine(2);
     let tokens = init(&mut server, "--no-node");
     let join = format!("join {} --token {}", server.address, tokens.node);
     worker.start_until_ready(&join);

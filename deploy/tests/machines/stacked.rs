@@ -92,10 +92,8 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
 
     // A server that works takes its member and its node with it.
     machines[0].trireme("leave");
-    let (nodes, servers) = (
-        machines[1].kubectl("get nodes"),
-        machines[1].trireme("server list"),
-    );
+    let nodes = machines[1].kubectl("get nodes");
+    let servers = machines[1].trireme("server list");
     assert!(!(nodes + &servers).contains(machines[0].name()), "{servers}");
 }
 
@@ -264,7 +262,8 @@ fn everything_goes_on_past_the_end_of_the_first_certificates() {
         let line = "openssl s_client -connect 127.0.0.1:6443 -showcerts </dev/null 2>/dev/null | openssl x509 -noout -serial";
         server.run("sh", &["-c", line])
     };
-    let (first, began) = (shown(&server), Instant::now());
+    let first = shown(&server);
+    let began = Instant::now();
     // The first certificates were issued before `began`.
     while began.elapsed() < Duration::from_secs(35) {
         server.kubectl("create configmap now");

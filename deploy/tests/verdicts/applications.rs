@@ -30,10 +30,8 @@ fn a_single_replica_is_lost_with_its_node() {
 
 #[test]
 fn a_slow_start_without_a_readiness_probe_gets_requests_too_early() {
-    let (case, flags) = (
-        Case::new("early", &[]),
-        [&PROBE[..], &["--min-success", "85"]].concat(),
-    );
+    let case = Case::new("early", &[]);
+    let flags = [&PROBE[..], &["--min-success", "85"]].concat();
     let slow = Application::new(3, &format!("[ -e /www/index.html ] && sleep 15; {SERVE}"));
     case.deploy(&Application {
         is_probed: false,
@@ -51,10 +49,8 @@ fn a_slow_start_without_a_readiness_probe_gets_requests_too_early() {
 
 #[test]
 fn a_replica_that_hangs_stays_in_its_service_without_a_probe() {
-    let (case, flags) = (
-        Case::new("hangs", &[]),
-        [&PROBE[..], &["--min-success", "80"]].concat(),
-    );
+    let case = Case::new("hangs", &[]);
+    let flags = [&PROBE[..], &["--min-success", "80"]].concat();
     case.deploy(&Application {
         is_probed: false,
         ..Application::new(3, SERVE)
@@ -94,10 +90,8 @@ fn a_replica_that_comes_back_half_initialised_never_recovers() {
 #[test]
 fn a_lookup_for_each_request_fails_with_dns() {
     const LOOKUP: &str = "timeout 1 nslookup -type=a kubernetes.default.svc.cluster.local";
-    let (case, probe) = (
-        Case::new("lookup", &[]),
-        ["--probe", "http://app.default.svc/cgi-bin/run"],
-    );
+    let case = Case::new("lookup", &[]);
+    let probe = ["--probe", "http://app.default.svc/cgi-bin/run"];
     case.deploy(&Application::new(1, &handler(LOOKUP)));
     case.fails(
         &format!("fault: dns, target: '{POD}', for: 10s"),
@@ -150,10 +144,8 @@ fn a_write_that_is_not_synced_is_lost_in_a_power_cut() {
 
 #[test]
 fn a_log_in_the_path_of_a_request_hangs_with_its_disk() {
-    let (case, probe) = (
-        Case::new("log", &["--volume-disk", "256Mi"]),
-        ["--probe", "http://app.default.svc/cgi-bin/run"],
-    );
+    let case = Case::new("log", &["--volume-disk", "256Mi"]);
+    let probe = ["--probe", "http://app.default.svc/cgi-bin/run"];
     let logging = |script: String| Application {
         has_volume: true,
         ..Application::new(1, &script)
@@ -211,7 +203,8 @@ fn a_forced_deletion_runs_a_pod_of_a_stateful_set_twice() {
             "sleep 3; if [ \"$({ready})\" = 'False Running' ]; then kubectl delete pod app-0 --wait=false {how}; fi; true"
         )
     };
-    let (forcing, waiting) = (healer("--force --grace-period=0"), healer(""));
+    let forcing = healer("--force --grace-period=0");
+    let waiting = healer("");
     let fault = format!("fault: cut, target: '{NODE}', for: 35s");
     case.fails(
         &fault,

@@ -13,10 +13,8 @@ fn example(file: &str) -> String {
 
 /// `cargo xtask verdicts` has made the root file system.
 fn image(case: &Case) -> PathBuf {
-    let (root, archive) = (
-        std::env::var_os("TRIREME_PATRONI_ROOT").expect("set by xtask"),
-        case.0.file("patroni.tar", ""),
-    );
+    let root = std::env::var_os("TRIREME_PATRONI_ROOT").expect("set by xtask");
+    let archive = case.0.file("patroni.tar", "");
     pack_layer(&std::fs::read(root).unwrap(), "localhost/patroni:1", &archive);
     archive
 }
@@ -24,7 +22,8 @@ fn image(case: &Case) -> PathBuf {
 #[test]
 fn patroni_loses_writes_unless_its_replication_is_synchronous() {
     let case = Case::new("patroni", &["-n", "3"]);
-    let (world, ledger) = (&case.0, example("ledger"));
+    let world = &case.0;
+    let ledger = example("ledger");
     world.trireme(&["image", "load", &image(&case).to_string_lossy()]);
     world.kubectl(&["apply", "-f", &example("db.yaml")]);
     world.kubectl(&["rollout", "status", "statefulset/db", "--timeout=10m"]);
@@ -35,11 +34,9 @@ fn patroni_loses_writes_unless_its_replication_is_synchronous() {
             .args(["-c", &format!("{ledger} start")])
             .current_dir(case.shared());
         succeed(start);
-        let (write, verify, scenario) = (
-            format!("{ledger} write"),
-            format!("{ledger} verify"),
-            example("partition.yaml"),
-        );
+        let write = format!("{ledger} write");
+        let verify = format!("{ledger} verify");
+        let scenario = example("partition.yaml");
         case.run(&[
             "--scenario",
             &scenario,

@@ -62,7 +62,8 @@ fn bill(
     let mut components = BTreeMap::new();
     for package in libraries(metadata)? {
         let text = |field: &str| package[field].as_str().unwrap_or_default().to_owned();
-        let (name, version) = (text("name"), text("version"));
+        let name = text("name");
+        let version = text("version");
         let address = format!("pkg:cargo/{name}@{version}");
         let mut component = json!({
             "type": "library", "bom-ref": address, "purl": address, "name": name, "version": version,

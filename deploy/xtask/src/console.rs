@@ -42,7 +42,8 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         "--outDir",
         "node_modules/.built",
     ])?;
-    let (built, committed) = (files(&built)?, files(&directory.join("dist"))?);
+    let built = files(&built)?;
+    let committed = files(&directory.join("dist"))?;
     let names = built.keys().chain(committed.keys());
     let mut other: Vec<&str> = names
         .filter(|name| built.get(*name) != committed.get(*name))

@@ -218,7 +218,8 @@ fn maintainer(environment: impl Fn(&str) -> Option<String>) -> String {
 /// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
 /// platform.
 fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
-    let (mut is_release, mut platform) = (true, None);
+    let mut is_release = true;
+    let mut platform = None;
     let mut options = options.iter();
     while let Some(option) = options.next() {
         match *option {
@@ -467,7 +468,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a folder");
         let inside = directory.path().join("usr/bin");
         std::fs::create_dir_all(&inside).expect("made");
-        let (program, text) = (inside.join("program"), inside.join("text"));
+        let program = inside.join("program");
+        let text = inside.join("text");
         for (file, mode) in [(&program, 0o700), (&text, 0o600)] {
             std::fs::write(file, [0; 1025]).expect("written");
             std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).expect("changed");

@@ -92,7 +92,8 @@ impl Stage<'_> {
     fn grow(&self, existing_pods: u32, report: &mut Report) -> anyhow::Result<()> {
         let added = existing_pods..self.size.pods;
         workload::create_policies_and_services(self.api, &added, self.options.services)?;
-        let (start, nodes) = (Instant::now(), self.size.nodes.to_string());
+        let start = Instant::now();
+        let nodes = self.size.nodes.to_string();
         self.cluster.run(&["up", "--simulated-nodes", &nodes])?;
         report.time(
             "nodes_ready_s",
@@ -179,7 +180,8 @@ impl Stage<'_> {
 
     fn lose_zone(&self, report: &mut Report) -> anyhow::Result<()> {
         self.cluster.run(&["fault", "kill", "sim-1"])?;
-        let (start, zone) = (Instant::now(), self.cluster.zone(1));
+        let start = Instant::now();
+        let zone = self.cluster.zone(1);
         let patience = self.options.patience;
         Self::wait("the zone's nodes to be lost", MIN_POLL_INTERVAL, patience, || {
             let ready = workload::ready_nodes(self.api, &zone)?;
@@ -216,7 +218,8 @@ impl Stage<'_> {
                 .and_then(|word| word.parse::<f64>().ok());
             counter.context("the node has no counter of received bytes")
         };
-        let (before, start) = (received()?, Instant::now());
+        let before = received()?;
+        let start = Instant::now();
         work()?;
         Ok(Traffic {
             bytes: received()? - before,
@@ -231,7 +234,8 @@ impl Stage<'_> {
     }
 
     fn missing_pods(&self) -> anyhow::Result<Option<String>> {
-        let (ready, wanted) = (workload::ready(self.api)?, self.size.pods);
+        let ready = workload::ready(self.api)?;
+        let wanted = self.size.pods;
         Ok((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")))
     }
 
@@ -246,7 +250,8 @@ impl Stage<'_> {
         patience: Duration,
         obstacle: impl Fn() -> anyhow::Result<Option<String>>,
     ) -> anyhow::Result<()> {
-        let (start, mut printed) = (Instant::now(), Instant::now());
+        let start = Instant::now();
+        let mut printed = Instant::now();
         loop {
             match obstacle() {
                 Ok(None) => return Ok(()),

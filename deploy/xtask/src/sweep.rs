@@ -39,10 +39,8 @@ struct MemoryLimit(PathBuf);
 
 impl MemoryLimit {
     fn enter() -> std::io::Result<Self> {
-        let (mount, own) = (
-            Path::new("/sys/fs/cgroup"),
-            fs::read_to_string("/proc/self/cgroup")?,
-        );
+        let mount = Path::new("/sys/fs/cgroup");
+        let own = fs::read_to_string("/proc/self/cgroup")?;
         let (parent, setting) = match own.lines().find_map(|line| line.split_once(":memory:/")) {
             Some((_, own)) => (mount.join("memory").join(own), "memory.limit_in_bytes"),
             // In cgroup v2, only the root cgroup can contain both processes and child cgroups with limits.

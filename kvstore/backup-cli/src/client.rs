@@ -92,7 +92,8 @@ impl ConnectOptions {
             password: password.to_owned(),
         };
         let response = repeat_read(move || {
-            let (mut client, request) = (AuthClient::new(channel.clone()), request.clone());
+            let mut client = AuthClient::new(channel.clone());
+            let request = request.clone();
             async move { client.authenticate(request).await }
         })
         .await;

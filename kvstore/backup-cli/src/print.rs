@@ -108,7 +108,8 @@ fn human_bytes(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }
-    let (mut unit, mut divisor) = (0, 1_u64);
+    let mut unit = 0;
+    let mut divisor = 1_u64;
     while bytes / divisor >= 1000 && unit + 1 < UNITS.len() {
         divisor = divisor.saturating_mul(1000);
         unit += 1;
@@ -119,7 +120,8 @@ fn human_bytes(bytes: u64) -> String {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
     } else {
         // Whole numbers are rounded half to even, as Go's `%.0f` does.
-        let (whole, rest) = (tenths / 10, tenths % 10);
+        let whole = tenths / 10;
+        let rest = tenths % 10;
         let up = rest > 5 || (rest == 5 && whole % 2 == 1);
         format!("{} {}", whole + u128::from(up), UNITS[unit])
     }

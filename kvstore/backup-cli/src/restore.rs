@@ -288,7 +288,8 @@ fn check_own_urls(options: &RestoreOptions, peers: &[ClusterPeer]) -> Result<(),
         .iter()
         .find(|peer| peer.name == options.name)
         .ok_or_else(|| RestoreError::NotInCluster(options.name.clone()))?;
-    let (mut cluster, mut advertised) = (me.peer_urls.clone(), options.peer_urls.clone());
+    let mut cluster = me.peer_urls.clone();
+    let mut advertised = options.peer_urls.clone();
     cluster.sort_unstable();
     advertised.sort_unstable();
     if cluster == advertised {

@@ -88,7 +88,8 @@ fn append<W: Write + Seek>(
     mut last: Revision,
     events: &mut dyn Iterator<Item = io::Result<Event>>,
 ) -> Result<BTreeSet<i64>, ExtendError> {
-    let (mut leases, mut previous) = (BTreeSet::new(), None);
+    let mut leases = BTreeSet::new();
+    let mut previous = None;
     for event in events {
         let event = event?;
         let tombstone = event.r#type() == EventType::Delete;

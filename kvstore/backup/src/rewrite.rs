@@ -47,7 +47,8 @@ pub fn rewrite<S: Source, W: Write + Seek>(
     let buckets = database.buckets()?;
     let bucket = |name: &[u8]| buckets.iter().find(|bucket| bucket.name == name);
     let events = bucket(schema::KEY).ok_or(RewriteError::NoKeys)?;
-    let (mut current, mut revision) = (BTreeMap::new(), Revision::FIRST);
+    let mut current = BTreeMap::new();
+    let mut revision = Revision::FIRST;
     each_record(database, events, |at, kv| {
         revision = at.main;
         if at.tombstone {

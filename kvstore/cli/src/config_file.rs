@@ -216,9 +216,8 @@ mod tests {
 
     #[test]
     fn keys_and_values_may_be_spelled_as_for_etcd() {
-        let (quota, text) = (Value::Int(8_000_000_000), |text: &str| {
-            Value::Text(text.to_owned())
-        });
+        let quota = Value::Int(8_000_000_000);
+        let text = |text: &str| Value::Text(text.to_owned());
         for (file, flag, value) in [
             ("quota-backend-bytes: 8e+09", "quota-backend-bytes", quota.clone()),
             ("quota-backend-bytes: 8_000_000_000", "quota-backend-bytes", quota),

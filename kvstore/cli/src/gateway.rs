@@ -48,7 +48,8 @@ impl Default for Flags {
 impl Flags {
     /// Parses flags before and after the word `start`.
     fn parse(arguments: &[String]) -> Result<Self, ConfigError> {
-        let (mut flags, mut started) = (Self::default(), false);
+        let mut flags = Self::default();
+        let mut started = false;
         let mut words = arguments.iter();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--") else {

@@ -76,7 +76,8 @@ impl Options {
         let http = self.listen_client_http.iter().map(|url| (url, Serves::Http));
         let mut listeners: Vec<ClientListener> = Vec::new();
         for (url, serves) in urls.chain(http) {
-            let (address, security) = (url.bind_address(), security(url));
+            let address = url.bind_address();
+            let security = security(url);
             match listeners.iter_mut().find(|listener| listener.address == address) {
                 Some(listener) if listener.security != security => {
                     listener.security = ListenerSecurity::Either;

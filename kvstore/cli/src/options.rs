@@ -59,7 +59,8 @@ impl Options {
             }
             urls.iter().map(|url| Url::new(scheme, url.host())).collect()
         };
-        let (listen_client, listen_peer) = (urls("listen-client-urls"), urls("listen-peer-urls"));
+        let listen_client = urls("listen-client-urls");
+        let listen_peer = urls("listen-peer-urls");
         let advertised = |name: &str, listen: &[Url]| -> Vec<Url> {
             // 0.0.0.0 can't be advertised, so use this machine's address (etcd `UpdateDefaultClusterFromName`).
             match (listen.first(), host) {

@@ -137,7 +137,8 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
         print!("{}", help::version());
         return ExitCode::SUCCESS;
     }
-    let (env, surroundings) = (Env::production(), Surroundings::of_process());
+    let env = Env::production();
+    let surroundings = Surroundings::of_process();
     match prepare(settings, rest, &surroundings, &env)
         .map(|(config, traces)| run(config, rejoins, traces.as_ref(), env, &surroundings))
     {
@@ -217,10 +218,8 @@ fn run(
         } else {
             Member::new(config, env)?
         };
-        let (ready, manager) = (
-            member.ready(),
-            surroundings.variables.get(NOTIFY_VARIABLE).cloned(),
-        );
+        let ready = member.ready();
+        let manager = surroundings.variables.get(NOTIFY_VARIABLE).cloned();
         support::spawn(async move {
             ready.cancelled().await;
             if let Some(Err(error)) = manager.map(|socket| readiness::notify(&socket)) {

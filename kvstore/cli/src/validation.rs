@@ -99,7 +99,8 @@ fn advertised(options: &Options) -> Result<(), ConfigError> {
 
 fn bootstrap_flags(settings: &Settings) -> Result<(), ConfigError> {
     let endpoints = settings.list("discovery-endpoints");
-    let (dns, v3) = (!settings.text("discovery-srv").is_empty(), !endpoints.is_empty());
+    let dns = !settings.text("discovery-srv").is_empty();
+    let v3 = !endpoints.is_empty();
     let named = settings.is_set("initial-cluster") && !settings.text("initial-cluster").is_empty();
     if [named, dns, v3].into_iter().filter(|set| *set).count() > 1 {
         return reject(
@@ -123,10 +124,8 @@ fn bootstrap_flags(settings: &Settings) -> Result<(), ConfigError> {
 }
 
 fn timing(settings: &Settings) -> Result<(), ConfigError> {
-    let (heartbeat, election) = (
-        settings.uint("heartbeat-interval"),
-        settings.uint("election-timeout"),
-    );
+    let heartbeat = settings.uint("heartbeat-interval");
+    let election = settings.uint("election-timeout");
     if heartbeat == 0 {
         return reject("--heartbeat-interval must be >0 (set to 0ms)");
     }
@@ -155,7 +154,8 @@ fn tls_versions(settings: &Settings) -> Result<(), ConfigError> {
             "unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
         )),
     };
-    let (min, max) = (number("tls-min-version")?, number("tls-max-version")?);
+    let min = number("tls-min-version")?;
+    let max = number("tls-max-version")?;
     if max != 0 && min > max {
         return reject(format!(
             "min version ({}) is greater than max version ({})",
@@ -174,13 +174,15 @@ fn tls_files(options: &Options) -> Result<(), ConfigError> {
     let settings = &options.settings;
     for prefix in ["", "peer-"] {
         let file = |name: &str| settings.text(&format!("{prefix}{name}"));
-        let (cert, key) = (file("cert-file"), file("key-file"));
+        let cert = file("cert-file");
+        let key = file("key-file");
         if cert.is_empty() != key.is_empty() {
             return reject(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
             ));
         }
-        let (cert, key) = (file("client-cert-file"), file("client-key-file"));
+        let cert = file("client-cert-file");
+        let key = file("client-key-file");
         if cert.is_empty() != key.is_empty() {
             return reject(format!(
                 "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"
@@ -254,7 +256,8 @@ pub fn bootstrap(
     options: &Options,
     resolve: impl Fn(&str) -> std::io::Result<Vec<String>>,
 ) -> Result<(), ConfigError> {
-    let (name, cluster) = (&options.name, &options.initial_cluster);
+    let name = &options.name;
+    let cluster = &options.initial_cluster;
     let Some(own) = cluster.get(name) else {
         return reject(format!(
             "couldn't find local name {name:?} in the initial cluster configuration"
@@ -283,7 +286,8 @@ fn matching(
             .map(ToString::to_string)
             .collect()
     };
-    let (unadvertised, unlisted) = (missing(own, advertised), missing(advertised, own));
+    let unadvertised = missing(own, advertised);
+    let unlisted = missing(advertised, own);
     if unadvertised.is_empty() && unlisted.is_empty() {
         return Ok(());
     }

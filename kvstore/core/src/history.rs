@@ -43,7 +43,9 @@ pub fn history_page(
         next_revision: to + 1,
     };
     let compacted = Meta::read(view)?.compacted;
-    let (mut visited, mut bytes, mut current) = (0, 0, Revision::NONE);
+    let mut visited = 0;
+    let mut bytes = 0;
+    let mut current = Revision::NONE;
     let mut cursor = view.cursor(Space::History);
     cursor.seek(&encoding::history_key(Position {
         revision: from,

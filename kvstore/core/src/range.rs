@@ -84,7 +84,8 @@ pub fn encoded_range(
         return Ok(Some(response));
     }
     let mut taken = 0;
-    let (mut chunks, mut last) = (Chunks::default(), Bytes::new());
+    let mut chunks = Chunks::default();
+    let mut last = Bytes::new();
     let collect = |record: &[u8]| {
         taken += 1;
         if taken <= selection.limit {

@@ -83,7 +83,8 @@ pub fn check_lease(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
 
 /// Executes a put that has passed its checks.
 pub fn put(mutation: &mut Mutation<'_, '_>, request: &PutRequest) -> Result<PutResponse, Error> {
-    let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
+    let mut value = request.value.clone();
+    let mut lease = LeaseId(request.lease);
     if (request.ignore_value || request.ignore_lease)
         && let Some(kept) = mutation.get(&request.key)?
     {

@@ -79,7 +79,8 @@ mod tests {
                 version: 7,
                 lease: 1,
             };
-            let (value, versions) = (history_value(Kind::Put, &kv), version_key(key, Revision(300)));
+            let value = history_value(Kind::Put, &kv);
+            let versions = version_key(key, Revision(300));
             assert_eq!(version_bytes(&kv), record_bytes(&value, &versions));
         }
     }

@@ -33,7 +33,9 @@ struct Figures {
 
 #[tokio::main]
 async fn main() {
-    let (mut members, mut round_trips, mut syncs) = (vec![3, 5], vec![0, 20, 80, 150, 300], vec![0, 50, 200]);
+    let mut members = vec![3, 5];
+    let mut round_trips = vec![0, 20, 80, 150, 300];
+    let mut syncs = vec![0, 50, 200];
     let mut kills = 3;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {

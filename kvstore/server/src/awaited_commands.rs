@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn each_waits_for_its_own_command_until_it_goes_away() {
         let commands = AwaitedCommands::default();
-        let (mut first, mut second) = (commands.expect(1), commands.expect(2));
+        let mut first = commands.expect(1);
+        let mut second = commands.expect(2);
         commands.applied(2, Ok(Response::Done));
         commands.applied(3, Ok(Response::Done));
         assert_eq!(first.reply().now_or_never(), None);

@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_store_that_takes_most_of_its_disk_grows_while_there_is_room() {
-        let (budget, in_use) = (Budget::default(), 30_000 * MIB);
+        let budget = Budget::default();
+        let in_use = 30_000 * MIB;
         budget.renew(disk(1_040, 9_000), in_use, None, &[]);
         assert_eq!(budget.limit(), Some(in_use + 100 * MIB));
         let first = budget.claim(in_use, 60 * MIB);
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn growth_must_fit_a_quorum() {
-        let (budget, others) = (Budget::default(), [MemberId(2), MemberId(3)]);
+        let budget = Budget::default();
+        let others = [MemberId(2), MemberId(3)];
         budget.set_peer_limit(others[0], Some(5));
         for (third, limit) in [(Some(900), 900), (Some(7), 7), (None, 5)] {
             budget.set_peer_limit(others[1], third);
@@ -195,7 +197,8 @@ mod tests {
 
     #[test]
     fn large_updates_are_rationed_and_end_before_small_ones() {
-        let (budget, now) = (Budget::default(), Instant::now());
+        let budget = Budget::default();
+        let now = Instant::now();
         budget.renew(disk(64, 0), 0, None, &[]);
         let passes = |seconds| budget.tolerates(Demand::Passing(3 * MIB), now + Duration::from_secs(seconds));
         assert_eq!([0, 1, 4].map(passes), [true, false, true]);

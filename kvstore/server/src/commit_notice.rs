@@ -66,7 +66,8 @@ impl<N> Notices<N> {
     /// Returns the notice that is held, once it must be sent. This is cancel safe.
     pub async fn due(&mut self) -> Option<N> {
         let offered = self.offered.filter(|_| self.is_holding())?;
-        let (mut awaited, announced) = (self.awaited.0.subscribe(), self.announced);
+        let mut awaited = self.awaited.0.subscribe();
+        let announced = self.announced;
         let needed = awaited.wait_for(|awaited| *awaited > announced);
         drop(tokio::time::timeout_at(offered + MAX_NOTICE_DELAY, needed).await);
         self.held.take()

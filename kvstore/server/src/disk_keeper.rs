@@ -48,7 +48,8 @@ impl DiskKeeper {
     }
 
     fn renew(&self, disk: Option<DiskSpace>) {
-        let (consensus, store) = (&self.consensus, self.consensus.store());
+        let consensus = &self.consensus;
+        let store = self.consensus.store();
         let is_other_voter = |id: &MemberId| *id != consensus.id && consensus.is_voter(*id);
         let others: Vec<MemberId> = consensus.members().into_keys().filter(is_other_voter).collect();
         store
@@ -84,7 +85,8 @@ impl DiskKeeper {
     /// Rewrites files once compacted versions take a good part of what is left. With more space, RocksDB's own pace
     /// is enough.
     async fn reclaim(&self) {
-        let (store, mut reclaimed) = (self.consensus.store(), 0);
+        let store = self.consensus.store();
+        let mut reclaimed = 0;
         loop {
             sleep(INTERVAL).await;
             // A snapshot replaces the counter, so it may also fall.

@@ -154,7 +154,8 @@ impl OpenMember {
             }
             identity = self.identify(&peers) => identity?,
         };
-        let (cluster, id) = (ClusterId(identity.cluster), MemberId(identity.member));
+        let cluster = ClusterId(identity.cluster);
+        let id = MemberId(identity.member);
         let ids = MemberIds { cluster, member: id };
         let contact = Arc::new(Contact::new(
             id,
@@ -242,15 +243,18 @@ impl OpenMember {
                 .map_err(|error| MemberError::Raft(error.into()))?;
         }
         let stop_tasks = services.clone();
-        let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
+        let store = Arc::clone(&self.store);
+        let extra = self.config.election_timeout;
         let lease_clock =
             leadership::run_lease_clock(consensus.clone(), Arc::clone(&store), extra, stop_tasks.clone());
         tasks.spawn(lease_clock.map(Ok));
         let expiry = leadership::expire_leases(consensus.clone(), Arc::clone(&store), stop_tasks.clone());
         tasks.spawn(expiry.map(Ok));
         tasks.spawn({
-            let (store, stop_tasks) = (Arc::clone(&store), stop_tasks.clone());
-            let (pace, clock) = (self.config.compaction_pace, Arc::clone(&self.env.clock));
+            let store = Arc::clone(&store);
+            let stop_tasks = stop_tasks.clone();
+            let pace = self.config.compaction_pace;
+            let clock = Arc::clone(&self.env.clock);
             async move { Ok(compactor::run(store, pace, clock, stop_tasks).await?) }
         });
         self.spawn_maintenance(&mut tasks, &shared, &stop_tasks);
@@ -270,7 +274,8 @@ impl OpenMember {
                 stop_tasks.clone(),
             );
             let name = self.config.name.clone();
-            let (barrier, ready) = (shared.barrier.clone(), self.ready.clone());
+            let barrier = shared.barrier.clone();
+            let ready = self.ready.clone();
             async move {
                 published.await?;
                 tokio::select! {
@@ -347,7 +352,8 @@ impl OpenMember {
             store: Arc::clone(&shared.store),
             soon: Arc::clone(&shared.check_soon),
         };
-        let (consensus, store) = (shared.consensus.clone(), Arc::clone(&shared.store));
+        let consensus = shared.consensus.clone();
+        let store = Arc::clone(&shared.store);
         tasks.spawn(shared.quota.clone().watch(stop_tasks.clone()).map(Ok));
         let mode = self.config.auto_compaction;
         let compaction =
@@ -446,7 +452,8 @@ impl OpenMember {
             (ListenerSecurity::Tls, Some(tls)) => Security::Tls(tls.clone()),
             (ListenerSecurity::Either, Some(tls)) => Security::Either(tls.clone()),
         };
-        let (limits, slow) = (self.config.client_limits, self.config.slow_request);
+        let limits = self.config.client_limits;
+        let slow = self.config.slow_request;
         let shortcuts = self.env.shortcuts.clone();
         let access = AccessControl {
             origins: self.config.cors.clone(),
@@ -462,7 +469,8 @@ impl OpenMember {
             let (health, health_service) = tonic_health::server::health_reporter();
             health.set_serving::<KvServer<KvService>>().await;
             let http = HttpEndpoints::new(shared.clone(), access, gateway);
-            let (metrics, cancel) = (Arc::clone(&shared.store.metrics), shared.cancel.clone());
+            let metrics = Arc::clone(&shared.store.metrics);
+            let cancel = shared.cancel.clone();
             let guard = LearnerGuard::new(shared.consensus.clone());
             let frequent = frequent_methods(&shared, limit);
             let router = Router::default()

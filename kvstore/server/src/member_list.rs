@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_member_is_foreign_where_another_has_its_place_and_it_has_one_too() {
-        let (one, two) = (["http://one".to_owned()], ["http://two".to_owned()]);
+        let one = ["http://one".to_owned()];
+        let two = ["http://two".to_owned()];
         let known = member_list(&[(1, "http://one"), (2, "http://two")]);
         assert_eq!(known.other_at(&one, MemberId(1)), None);
         assert_eq!(known.other_at(&two, MemberId(1)), Some(MemberId(2)));

@@ -40,7 +40,8 @@ impl Reclaimer {
     }
 
     fn begin(&self, turn: OwnedMutexGuard<()>, done: oneshot::Sender<Result<(), StorageError>>) {
-        let (engine, cancel) = (Arc::clone(&self.engine), self.cancel.clone());
+        let engine = Arc::clone(&self.engine);
+        let cancel = self.cancel.clone();
         let work = move || {
             // A disk failure also poisons the engine, which stops the member.
             let outcome = engine.reclaim(&mut || !cancel.is_cancelled());

@@ -101,7 +101,8 @@ pub fn recover(
             env.random.u64().max(1)
         }
     };
-    let (cluster, member) = (ClusterId(id(former.cluster)), MemberId(id(former.member)));
+    let cluster = ClusterId(id(former.cluster));
+    let member = MemberId(id(former.member));
     let mut peer_urls = myself.peer_urls.clone();
     peer_urls.sort_unstable();
     let node = raftpb::Member {
@@ -336,7 +337,8 @@ mod tests {
 
     #[test]
     fn the_same_data_recovered_again_is_another_cluster_at_a_higher_revision() {
-        let (first, second) = (recovered(&survivor().0), recovered(&survivor().0));
+        let first = recovered(&survivor().0);
+        let second = recovered(&survivor().0);
         assert_ne!(first.cluster, second.cluster);
         assert!(first.revision < second.revision);
     }

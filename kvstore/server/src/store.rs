@@ -71,7 +71,8 @@ impl Store {
     ) -> Result<Self, StorageError> {
         let state = StateCache::open(engine)?;
         let view = state.view();
-        let (meta, applied) = (Meta::read(&*view)?, applied_state::read(&*view)?);
+        let meta = Meta::read(&*view)?;
+        let applied = applied_state::read(&*view)?;
         Ok(Self {
             auth: AuthKeeper::open(&*view, token_ttl)?,
             hub: WatchHub::new(meta.revision).with_injected_bug(injected_bug),
@@ -137,7 +138,9 @@ impl Store {
         let mut replies = Vec::with_capacity(entries.len());
         let mut published = Vec::new();
         let mut lease_changes = Vec::new();
-        let (mut compactions, mut alarmed, mut checkpoint) = (Vec::new(), false, None);
+        let mut compactions = Vec::new();
+        let mut alarmed = false;
+        let mut checkpoint = None;
         let mut bytes_added = self.maintenance.added();
         let mut gate = self.auth.gate();
         for (id, entry) in entries {
@@ -262,7 +265,8 @@ impl Store {
         let view = self.view();
         self.auth.installed(&*view)?;
         self.alarms.update(&*view)?;
-        let (meta, applied) = (Meta::read(&*view)?, applied_state::read(&*view)?);
+        let meta = Meta::read(&*view)?;
+        let applied = applied_state::read(&*view)?;
         if let Some(used) = used {
             // Remove the previous state only now, because the old view kept its files in use.
             used.clean();

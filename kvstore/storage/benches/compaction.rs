@@ -98,10 +98,13 @@ fn main() {
     run(&*engine, [compact]);
     let finished = Arc::new(AtomicBool::new(false));
     let compactor = {
-        let (engine, finished) = (Arc::clone(&engine), Arc::clone(&finished));
+        let engine = Arc::clone(&engine);
+        let finished = Arc::clone(&finished);
         std::thread::spawn(move || {
-            let (began, mut worked, mut steps, mut longest) =
-                (Instant::now(), Duration::ZERO, 0, Duration::ZERO);
+            let began = Instant::now();
+            let mut worked = Duration::ZERO;
+            let mut steps = 0;
+            let mut longest = Duration::ZERO;
             let mut visited = VisitedPuts::default();
             loop {
                 let step_began = Instant::now();

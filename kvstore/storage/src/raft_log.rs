@@ -138,7 +138,8 @@ impl RaftLog {
     /// When the disk has failed.
     pub fn append(&self, entries: impl IntoIterator<Item = Entry>) -> Result<(), StorageError> {
         let mut index = self.index()?;
-        let (mut frame, mut bytes) = (LogFrame::default(), 0);
+        let mut frame = LogFrame::default();
+        let mut bytes = 0;
         for entry in entries {
             let length = entry.encoded_len();
             if bytes > 0 && bytes + length > MAX_FRAME {
@@ -170,7 +171,8 @@ impl RaftLog {
                 self.write()?;
                 continue;
             }
-            let (mut entries, mut bytes) = (Vec::new(), 0);
+            let mut entries = Vec::new();
+            let mut bytes = 0;
             for part in parts {
                 let found = match self.read_part(&part) {
                     Ok(found) => found,

@@ -173,7 +173,8 @@ impl Room {
                 let _alone = self.state.lock();
                 self.release(0);
             }
-            let (mut seen, mut unattended) = (0, 0);
+            let mut seen = 0;
+            let mut unattended = 0;
             while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
                 #[allow(
                     clippy::disallowed_methods,

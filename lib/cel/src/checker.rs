@@ -57,10 +57,8 @@ impl Checker<'_> {
     }
 
     fn mismatch(&mut self, at: u32, expected: &Type, found: &Type) -> Type {
-        let (expected, found) = (
-            self.substitutions.resolve(expected, false),
-            self.substitutions.resolve(found, false),
-        );
+        let expected = self.substitutions.resolve(expected, false);
+        let found = self.substitutions.resolve(found, false);
         self.issue(at, format!("expected type '{expected}' but found '{found}'"))
     }
 
@@ -100,7 +98,8 @@ impl Checker<'_> {
                 Type::list(of.unwrap_or_else(|| self.fresh()))
             }
             Kind::Map(entries) => {
-                let (mut key, mut value) = (None, None);
+                let mut key = None;
+                let mut value = None;
                 for entry in entries {
                     let ty = self.check(&mut entry.key);
                     key = Some(self.join(key, ty));

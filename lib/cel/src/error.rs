@@ -49,7 +49,8 @@ impl CompileError {
     }
 
     fn text(&self) -> String {
-        let (mut shown, mut length) = (Vec::new(), 0);
+        let mut shown = Vec::new();
+        let mut length = 0;
         for issue in &self.issues {
             if length > MAX_MESSAGE_BYTES {
                 shown.push(format!(

@@ -185,7 +185,9 @@ impl Lexer<'_> {
     /// Reads a string or bytes literal, if one starts here.
     fn text_literal(&mut self) -> Result<Option<Literal>, Issue> {
         let start = self.at;
-        let (mut raw, mut bytes, mut length) = (false, false, 0);
+        let mut raw = false;
+        let mut bytes = false;
+        let mut length = 0;
         while let Some(c @ ('r' | 'R' | 'b' | 'B')) = self.peek(length) {
             let flag = if matches!(c, 'r' | 'R') {
                 &mut raw

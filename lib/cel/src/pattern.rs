@@ -154,7 +154,9 @@ impl Pattern {
                 return Ok(regex.find_iter(text).take(most).map(|m| m.as_str()).collect());
             }
         };
-        let (mut all, mut from, mut last_end) = (Vec::new(), 0, None);
+        let mut all = Vec::new();
+        let mut from = 0;
+        let mut last_end = None;
         while all.len() < most && from <= text.len() {
             let Some(found) = machine.search(text, from, false, steps)? else {
                 break;

@@ -227,7 +227,8 @@ impl<'a> Run<'a> {
         if let Some(value) = &found.value {
             return value.clone();
         }
-        let (name, program) = (found.name, found.program);
+        let name = found.name;
+        let program = found.program;
         // A composited variable's expression numbers its own local variables from zero, so it needs an empty scope.
         let locals = std::mem::take(&mut self.locals);
         let value = self.eval(&program.root).map_err(|error| {

@@ -133,7 +133,8 @@ impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let offset = Offset::from_seconds(self.offset).unwrap_or(Offset::UTC);
         let local = self.in_zone(&offset.to_time_zone());
-        let (year, clock) = (local.year(), local.clock);
+        let year = local.year();
+        let clock = local.clock;
         write!(
             f,
             "{year:04}-{:02}-{:02}T{}",
@@ -141,7 +142,8 @@ impl fmt::Display for Time {
             clock.day(),
             clock.time()
         )?;
-        let (sign, minutes) = (if self.offset < 0 { '-' } else { '+' }, self.offset.abs() / 60);
+        let sign = if self.offset < 0 { '-' } else { '+' };
+        let minutes = self.offset.abs() / 60;
         match minutes {
             0 => f.write_str("Z"),
             _ => write!(f, "{sign}{:02}:{:02}", minutes / 60, minutes % 60),
@@ -180,7 +182,8 @@ pub fn parse_duration(text: &str) -> Option<i64> {
     }
     let mut total = None;
     for term in TERM.captures_iter(text) {
-        let (count, unit) = (term[1].parse::<i64>().ok()?, term[2].to_ascii_lowercase());
+        let count = term[1].parse::<i64>().ok()?;
+        let unit = term[2].to_ascii_lowercase();
         for (symbols, name, length) in UNITS {
             if symbols.contains(&&*unit) || unit.starts_with(name) {
                 total = Some(count.saturating_mul(length).saturating_add(total.unwrap_or(0)));

@@ -318,7 +318,8 @@ mod tests {
     #[test]
     fn a_parameter_stands_for_one_type() {
         let mut found = Substitutions::new(0);
-        let (a, list) = (Type::Param(0), Type::list(Type::Param(0)));
+        let a = Type::Param(0);
+        let list = Type::list(Type::Param(0));
         assert!(found.fit_all([(&Type::list(Type::Int), &list), (&Type::Int, &a)].into_iter()));
         assert!(!found.fit(&Type::String, &a));
         assert_eq!(found.resolve(&list, true), Type::list(Type::Int));

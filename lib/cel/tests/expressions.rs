@@ -37,7 +37,8 @@ impl Number {
             Self::Literal(value) => Some(*value),
             Self::Negated(of) => of.value()?.checked_neg(),
             Self::Binary(operator, a, b) => {
-                let (a, b) = (a.value()?, b.value()?);
+                let a = a.value()?;
+                let b = b.value()?;
                 match operator {
                     '+' => a.checked_add(b),
                     '-' => a.checked_sub(b),
@@ -84,7 +85,8 @@ impl Truth {
                 _ => None,
             },
             Self::Compared(operator, a, b) => {
-                let (a, b) = (a.value()?, b.value()?);
+                let a = a.value()?;
+                let b = b.value()?;
                 Some(match *operator {
                     "<" => a < b,
                     "<=" => a <= b,

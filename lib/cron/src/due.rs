@@ -36,7 +36,8 @@ impl Schedule {
                 .unwrap_or(due);
         }
         // This is a binary search. The schedule is never due between `end` and `until`.
-        let (mut latest, mut end) = (due, until.as_second());
+        let mut latest = due;
+        let mut end = until.as_second();
         while latest.as_second() < end {
             let middle = latest.as_second() + (end - latest.as_second()) / 2;
             match Timestamp::from_second(middle)
@@ -212,7 +213,8 @@ mod tests {
             ("0,1 0 * * *", "2026-08-10T00:01:00Z"),
             ("@every 10s", "2026-08-10T12:34:50Z"),
         ] {
-            let (due, until) = ("0000-01-01T00:00:00Z", "2026-08-10T12:34:56Z");
+            let due = "0000-01-01T00:00:00Z";
+            let until = "2026-08-10T12:34:56Z";
             let found = parsed(text).latest(due.parse().unwrap(), until.parse().unwrap());
             assert_eq!(found.to_string(), latest, "{text}");
             assert_eq!(parsed(text).next(jiff::Timestamp::MAX), None, "{text}");

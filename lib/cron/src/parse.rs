@@ -45,7 +45,8 @@ impl Schedule {
         if text.is_empty() {
             return Err(ParseError::Empty);
         }
-        let (mut rest, mut zone) = (text, zone);
+        let mut rest = text;
+        let mut zone = zone;
         if let Some(named) = text.strip_prefix("TZ=").or(text.strip_prefix("CRON_TZ=")) {
             let (name, tail) = named.split_once(' ').unwrap_or((named, ""));
             zone = zone::zone(name).ok_or_else(|| ParseError::UnknownZone(name.to_owned()))?;
@@ -63,11 +64,14 @@ impl Schedule {
 fn fields(text: &str) -> Result<When, ParseError> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let [minute, hour, day, month, weekday] = fields.as_slice() else {
-        let (count, fields) = (fields.len(), fields.join(" "));
+        let count = fields.len();
+        let fields = fields.join(" ");
         return Err(ParseError::FieldCount { count, fields });
     };
-    let (minute, hour) = (field(minute, &MINUTES)?, field(hour, &HOURS)?);
-    let (day, month) = (field(day, &DAYS)?, field(month, &MONTHS)?);
+    let minute = field(minute, &MINUTES)?;
+    let hour = field(hour, &HOURS)?;
+    let day = field(day, &DAYS)?;
+    let month = field(month, &MONTHS)?;
     let weekday = field(weekday, &WEEKDAYS)?;
     Ok(When::Fields(Box::new(Fields {
         minute: minute.0,
@@ -100,7 +104,8 @@ fn descriptor(text: &str) -> Result<When, ParseError> {
 
 /// Parses a field. Returns the bit set of its values, and whether it is `*`.
 fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
-    let (mut bits, mut star) = (0, false);
+    let mut bits = 0;
+    let mut star = false;
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (values, is_star) = range(part, bounds)?;
         bits |= values;
@@ -131,7 +136,9 @@ fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
         }
         _ => return Err(ParseError::TooManySlashes(text.to_owned())),
     };
-    let (min, max, range) = (bounds.min, bounds.max, text.to_owned());
+    let min = bounds.min;
+    let max = bounds.max;
+    let range = text.to_owned();
     if start < min {
         return Err(ParseError::BelowMinimum { start, min, range });
     }

@@ -52,7 +52,8 @@ fn after_member<'a>(text: &'a str, opening: &str) -> Option<&'a str> {
 impl Delta {
     /// Compares the texts in pieces that end with a comma. The time is about linear in their lengths.
     pub fn between(key: String, previous: &str, current: &str) -> Self {
-        let (mut offsets, mut offset) = (BTreeMap::new(), 0);
+        let mut offsets = BTreeMap::new();
+        let mut offset = 0;
         for piece in previous.split_inclusive(',') {
             offsets.entry(piece).or_insert(offset);
             offset += piece.len();
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn another_previous_text_and_an_oversized_result_are_refused() {
-        let (before, after) = (slice(1, 0..9), slice(2, 0..10));
+        let before = slice(1, 0..9);
+        let after = slice(2, 0..10);
         let delta = Delta::between(String::new(), &before, &after);
         for other in [slice(1, 1..10), slice(1, 0..2), "ä".repeat(before.len())] {
             assert_eq!(delta.apply(&other, usize::MAX), None);

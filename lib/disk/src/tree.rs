@@ -251,7 +251,8 @@ mod tests {
         fs::create_dir_all(path("theirs/data")).unwrap();
         fs::create_dir_all(path("real/pod/a volume")).unwrap();
         symlink(path("real"), path("link")).unwrap();
-        let (pod, volume) = (path("link/pod"), path("link/pod/a volume"));
+        let pod = path("link/pod");
+        let volume = path("link/pod/a volume");
         rustix::mount::mount_bind(path("theirs"), &volume).expect("this test needs root");
         assert!(is_mount_point(&volume).unwrap() && !is_mount_point(&pod).unwrap());
         let open = fs::File::open(&volume).unwrap();

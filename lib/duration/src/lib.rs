@@ -53,7 +53,8 @@ pub fn parse(text: &str) -> Result<i64, ParseError> {
             "h" => HOUR,
             "" => return Err(ParseError::MissingUnit(text.to_owned())),
             unit => {
-                let (unit, text) = (unit.to_owned(), text.to_owned());
+                let unit = unit.to_owned();
+                let text = text.to_owned();
                 return Err(ParseError::UnknownUnit { unit, text });
             }
         };

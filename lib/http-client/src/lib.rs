@@ -174,7 +174,8 @@ pub async fn fetch(
     limit: usize,
 ) -> Result<Vec<u8>, HttpError> {
     let dial = move |address: String| async move { dial_https(net, &address).await }.boxed();
-    let (mut url, headers) = (Url::parse(url)?, headers(&[], "trireme")?);
+    let mut url = Url::parse(url)?;
+    let headers = headers(&[], "trireme")?;
     let response = follow(&dial, Scope::Verified(tls), &mut url, headers).await?;
     if !response.status().is_success() {
         return Err(HttpError::Status(response.status()));

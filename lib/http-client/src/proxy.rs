@@ -45,7 +45,8 @@ async fn prefer_direct<T>(
     direct: impl Future<Output = io::Result<T>>,
     proxied: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let (mut direct, mut proxied) = (pin!(direct), pin!(proxied));
+    let mut direct = pin!(direct);
+    let mut proxied = pin!(proxied);
     let both = |direct: io::Error, proxied: io::Error| {
         io::Error::new(direct.kind(), format!("{direct}; proxyconnect: {proxied}"))
     };
@@ -114,7 +115,8 @@ async fn tunnel(stream: BoxedIo, address: &str, authorization: Option<String>) -
 }
 
 fn is_exempt(address: &str, no_proxy: &str) -> bool {
-    let (address, no_proxy) = (address.to_ascii_lowercase(), no_proxy.to_ascii_lowercase());
+    let address = address.to_ascii_lowercase();
+    let no_proxy = no_proxy.to_ascii_lowercase();
     let (host, port) = host_and_port(&address);
     let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
     let covers = |entry: &str| {

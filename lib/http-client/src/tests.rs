@@ -20,7 +20,8 @@ async fn exchange(
     given: &[(&str, &str)],
     responses: &[&str],
 ) -> (Result<String, HttpError>, Vec<Vec<u8>>) {
-    let (clients, mut servers) = (Mutex::new(Vec::<BoxedIo>::new()), Vec::new());
+    let clients = Mutex::new(Vec::<BoxedIo>::new());
+    let mut servers = Vec::new();
     for response in responses {
         let (client, mut server) = duplex(1 << 16);
         server.write_all(response.as_bytes()).await.unwrap();

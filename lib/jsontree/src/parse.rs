@@ -146,7 +146,8 @@ impl<'de> Visitor<'de> for Tree {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let (child, mut list) = (self.child()?, Vec::new());
+        let child = self.child()?;
+        let mut list = Vec::new();
         while let Some(item) = items.next_element_seed(child)? {
             list.push(item);
         }
@@ -154,7 +155,8 @@ impl<'de> Visitor<'de> for Tree {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let (child, mut map) = (self.child()?, Map::new());
+        let child = self.child()?;
+        let mut map = Map::new();
         while let Some(key) = entries.next_key()? {
             map.insert(key, entries.next_value_seed(child)?);
         }

@@ -161,7 +161,8 @@ fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
         for byte in 0..=u8::MAX {
             let mut text = TEXT.as_bytes().to_vec();
             text[at] = byte;
-            let (shown, parsed) = (String::from_utf8_lossy(&text), parse(&text).ok());
+            let shown = String::from_utf8_lossy(&text);
+            let parsed = parse(&text).ok();
             assert_eq!(parse_lazily(&text).ok(), parsed, "{shown}");
             let guided = unguided(&text);
             assert!(guided.is_none() || guided == parsed, "{shown}");
@@ -257,7 +258,8 @@ fn no_key_has_a_special_meaning() {
 #[test]
 fn a_size_follows_edits_at_any_depth_and_leaves_copies_alone() {
     let mut value = crate::json!({"a": [{"b": {"c": 1, "d": [1, 2, 3, 4, 5, 6, 7, 8]}}]});
-    let (before, copy) = (value.size(), value.clone());
+    let before = value.size();
+    let copy = value.clone();
     for text in ["longer", "much longer"] {
         value["a"][0]["b"]["c"] = text.into();
         assert_eq!(value.size().bytes, value.to_string().len());
@@ -269,7 +271,8 @@ fn a_size_follows_edits_at_any_depth_and_leaves_copies_alone() {
 fn every_character_is_escaped_as_serde_json_does() {
     for character in (0..=u8::MAX).map(char::from) {
         let text = format!("{character}é and some more{character}{character}");
-        let (expected, value) = (serde_json::to_string(&text).unwrap(), Value::from(text));
+        let expected = serde_json::to_string(&text).unwrap();
+        let value = Value::from(text);
         assert_eq!(value.size().bytes, expected.len());
         assert_eq!(written(&value), expected);
     }

@@ -27,7 +27,8 @@ pub fn replaceable_client(
     let handle = transport.handle();
     let fallback = Arc::new(StatusFallback::default());
     let service = tower::service_fn(move |request| {
-        let (transport, fallback) = (transport.clone(), Arc::clone(&fallback));
+        let transport = transport.clone();
+        let fallback = Arc::clone(&fallback);
         async move { crate::adapter::send(&transport, &fallback, request).await }
     });
     Ok((kube::Client::new(service, "default"), handle))

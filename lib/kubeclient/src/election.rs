@@ -302,7 +302,8 @@ impl LeaderElection {
 
     /// Tries to acquire the lease. Returns `None` if another candidate was faster.
     async fn take(&self, observed: &mut Observed) -> Result<Option<Leadership>, LeaseError> {
-        let (sent_at, now) = (Instant::now(), self.env.clock.now());
+        let sent_at = Instant::now();
+        let now = self.env.clock.now();
         let duration = self.requests.times().lease_duration(Protection::Fence);
         let mut lease = lease::taken(
             observed.lease.as_deref(),

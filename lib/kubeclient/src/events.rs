@@ -205,7 +205,8 @@ impl Writer {
         series.last = now;
         series.last_use = self.uses;
         self.oldest.insert(self.uses, key);
-        let (event_name, count) = (series.name.clone(), series.count);
+        let event_name = series.name.clone();
+        let count = series.count;
         while self.series.len() > MAX_SERIES {
             let Some((_, oldest)) = self.oldest.pop_first() else {
                 break;

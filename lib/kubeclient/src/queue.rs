@@ -108,7 +108,8 @@ impl<T: Ord + Clone> Queue<T> {
     /// Starts to update `meters`. Keys that are already queued count as added now, because a standby has queued them
     /// without working on them.
     pub fn measure(&self, meters: QueueMeters) -> Measured<'_, T> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         for added in state.dirty.values_mut() {
             *added = now;
             meters.adds.inc();

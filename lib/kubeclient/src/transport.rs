@@ -428,7 +428,8 @@ impl Transport {
         if let Some(connection) = channel.usable(settings.generation) {
             return Ok(connection);
         }
-        let (env, settings) = (&self.0.env, &settings);
+        let env = &self.0.env;
+        let settings = &settings;
         let connect = |server: String| async move { connect_http2(env, &server, settings).await };
         let (_, mut connection) = self.connect_any(connect).await?;
         let ping = self.request_for(PING, &connection);
@@ -451,7 +452,8 @@ impl Transport {
         for index in 0.. {
             let next = order.get(index);
             if let Some(server) = next {
-                let (began, attempt) = (Instant::now(), connect(server.clone()));
+                let began = Instant::now();
+                let attempt = connect(server.clone());
                 attempts.push(async move { (index, began, attempt.await) });
             }
             let round_trip = next.and_then(|server| self.choice().round_trip(server));
@@ -488,7 +490,8 @@ impl Transport {
 
     /// Sends an upgrade request on a new HTTP/1.1 connection, which then belongs to the caller.
     async fn upgrade(&self, mut parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
-        let (env, credentials) = (&self.0.env, &self.0.handle.newest().await.credentials);
+        let env = &self.0.env;
+        let credentials = &self.0.handle.newest().await.credentials;
         let connect = |server: String| async move { connect_http1(env, &server, credentials).await };
         let (server, mut sender) = self.connect_any(connect).await?;
         parts.headers.insert(HOST, HeaderValue::try_from(&server)?);

@@ -27,7 +27,8 @@ impl QosClass {
 /// A missing request is taken to equal the limit, as it would after defaulting. Unlike in upstream's `ComputePodQOS`,
 /// an empty `spec.resources` doesn't hide the containers' resources.
 pub fn qos_class(pod: &impl PodResources) -> QosClass {
-    let (mut any, mut guaranteed) = (false, true);
+    let mut any = false;
+    let mut guaranteed = true;
     let mut visit = |requests: Amounts, limits: Amounts| {
         for name in ["cpu", "memory"] {
             let limit = limits.get(name).copied().unwrap_or_default();

@@ -65,7 +65,8 @@ impl Usage {
     /// # Errors
     /// Fails if the object doesn't fit its type in `k8s-openapi`.
     pub fn of_json(resource: &str, object: &Value) -> Result<Self, serde_json::Error> {
-        let (spec, status) = (&object["spec"], &object["status"]);
+        let spec = &object["spec"];
+        let status = &object["status"];
         let metadata = ObjectMeta {
             annotations: Deserialize::deserialize(&object["metadata"]["annotations"])?,
             ..ObjectMeta::default()

@@ -116,7 +116,9 @@ fn total(pod: &impl PodResources, side: Side, options: Options<'_>) -> Amounts {
 /// Returns the peak amount of each resource that the containers need at any one time. Regular containers and sidecars
 /// run together. An init container runs beside the sidecars that started before it.
 fn aggregate<'a>(containers: impl Iterator<Item = Container<'a>>) -> Amounts {
-    let (mut running, mut sidecars, mut starting) = (Amounts::new(), Amounts::new(), Amounts::new());
+    let mut running = Amounts::new();
+    let mut sidecars = Amounts::new();
+    let mut starting = Amounts::new();
     for mut container in containers {
         match container.kind {
             ContainerKind::Regular => add(&mut running, container.amounts),

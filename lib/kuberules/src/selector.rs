@@ -169,7 +169,8 @@ impl Selector {
 
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, values) = (&self.key, self.values.join(","));
+        let key = &self.key;
+        let values = self.values.join(",");
         match self.operator {
             Operator::Equals => write!(f, "{key}={values}"),
             Operator::DoubleEquals => write!(f, "{key}=={values}"),

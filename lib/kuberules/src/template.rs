@@ -73,7 +73,8 @@ mod tests {
                 let rules = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
                 decode(json!({"spec": {"affinity": {"podAntiAffinity": rules}}}))
             };
-            let (absent, empty) = (template(Value::Null), template(json!({})));
+            let absent = template(Value::Null);
+            let empty = template(json!({}));
             assert_ne!(canonical(&absent), canonical(&empty));
             assert_eq!(
                 canonical(&empty),

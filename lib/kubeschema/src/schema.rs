@@ -341,7 +341,8 @@ pub struct ObjectRef<'t> {
 impl<'t> ObjectRef<'t> {
     #[inline]
     pub fn field(&self, json: &str) -> Option<(&'t Field, Schema<'t>)> {
-        let (table, field) = (self.table, self.def.field(json)?);
+        let table = self.table;
+        let field = self.def.field(json)?;
         Some((field, Schema { table, ty: &field.ty }))
     }
 

@@ -52,7 +52,8 @@ fn offset_seconds(text: &str) -> Option<i64> {
         ("-", offset) if has_shape(offset, "00:00") => (-1, offset),
         _ => return None,
     };
-    let (hours, minutes): (i64, i64) = (offset[..2].parse().ok()?, offset[3..].parse().ok()?);
+    let hours: i64 = offset[..2].parse().ok()?;
+    let minutes: i64 = offset[3..].parse().ok()?;
     (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn times_at_the_limits_are_parsed_but_only_four_digit_years_are_formatted() {
-        let (first, last) = (-62_167_219_200, 253_402_300_799);
+        let first = -62_167_219_200;
+        let last = 253_402_300_799;
         for (text, parsed) in [
             ("0000-01-01t00:00:00z", (first, 0)),
             ("0000-01-01T00:00:00+23:59", (first - 86_340, 0)),

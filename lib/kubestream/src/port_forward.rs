@@ -170,7 +170,8 @@ pub async fn over_channels<F>(
     F: Future<Output = io::Result<BoxedIo>>,
 {
     let work = |mut incoming: Incoming, outgoing: Outgoing| async move {
-        let (mut inputs, mut connections) = (BTreeMap::new(), Vec::new());
+        let mut inputs = BTreeMap::new();
+        let mut connections = Vec::new();
         for (channel, port) in (0..u8::MAX).step_by(2).zip(ports) {
             let writers = [channel, channel + 1].map(|at| Writer::Channel(outgoing.clone(), subprotocol, at));
             // The first message on each channel is the number of its port.

@@ -54,7 +54,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn input_arrives_whole_although_output_for_its_sender_fails() {
-        let ((mut client, front), (back, mut backend)) = (duplex(1 << 20), duplex(16));
+        let (mut client, front) = duplex(1 << 20);
+        let (back, mut backend) = duplex(16);
         client.write_all(&[7; 200_000]).await.expect("sent");
         drop(client);
         let started = Instant::now();
@@ -73,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_is_closed_in_one_direction_has_no_deadline() {
-        let ((mut client, front), (back, mut backend)) = (duplex(16), duplex(16));
+        let (mut client, front) = duplex(16);
+        let (back, mut backend) = duplex(16);
         tokio::spawn(relay(Box::new(front), Box::new(back)));
         client.shutdown().await.expect("closed");
         tokio::time::sleep(2 * LINGER_TIMEOUT).await;

@@ -63,7 +63,8 @@ impl Subprotocol {
             Message::Text(text) => text.into(),
             _ => return None,
         };
-        let (channel, data) = (*payload.first()?, payload.slice(1..));
+        let channel = *payload.first()?;
+        let data = payload.slice(1..);
         if !self.base64 {
             return Some((channel, data));
         }
@@ -99,14 +100,10 @@ mod tests {
 
     #[test]
     fn the_first_versions_hear_of_failures_only_and_in_words() {
-        let (success, failure) = (
-            br#"{"status":"Success"}"#.to_vec(),
-            br#"{"status":"Failure","message":"exit code 3"}"#.to_vec(),
-        );
-        let (first, fourth) = (
-            Subprotocol::from_name("channel.k8s.io"),
-            Subprotocol::from_name("v4.channel.k8s.io"),
-        );
+        let success = br#"{"status":"Success"}"#.to_vec();
+        let failure = br#"{"status":"Failure","message":"exit code 3"}"#.to_vec();
+        let first = Subprotocol::from_name("channel.k8s.io");
+        let fourth = Subprotocol::from_name("v4.channel.k8s.io");
         assert_eq!(first.outcome(success.clone()), None);
         assert_eq!(first.outcome(failure), Some(b"exit code 3".to_vec()));
         assert_eq!(fourth.outcome(success.clone()), Some(success));

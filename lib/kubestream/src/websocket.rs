@@ -97,7 +97,8 @@ impl WebSocket {
             {}
             drop((replies, queued));
             // Without the code for success, kubectl reports an error. Sending only fails if the client is gone.
-            let (code, reason) = (CloseCode::Normal, "".into());
+            let code = CloseCode::Normal;
+            let reason = "".into();
             let _ = sink.send(Message::Close(Some(CloseFrame { code, reason }))).await;
             ending.cancel();
         };

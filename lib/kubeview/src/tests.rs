@@ -4,11 +4,11 @@ use jsontree::json;
 
 #[test]
 fn absent_differs_from_empty_only_where_go_has_a_pointer() {
-    let (absent, empty) = (
-        json!({"dnsConfig": null}),
-        json!({"dnsConfig": {}, "nodeName": "", "runtimeClassName": "", "priority": 0, "volumes": []}),
-    );
-    let (absent, empty) = (PodSpec::new(&absent), PodSpec::new(&empty));
+    let absent = json!({"dnsConfig": null});
+    let empty =
+        json!({"dnsConfig": {}, "nodeName": "", "runtimeClassName": "", "priority": 0, "volumes": []});
+    let absent = PodSpec::new(&absent);
+    let empty = PodSpec::new(&empty);
     assert_eq!((absent.node_name(), empty.node_name()), ("", ""));
     assert_eq!((absent.volumes().len(), empty.volumes().len()), (0, 0));
     assert_eq!(

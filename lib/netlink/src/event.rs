@@ -41,7 +41,8 @@ fn decode(message: NetlinkMessage<DefaultMessage>) -> io::Result<Option<Event>> 
     let NetlinkPayload::InnerMessage(inner) = message.payload else {
         return Ok(None);
     };
-    let (kind, payload) = (inner.message_type(), inner.payload());
+    let kind = inner.message_type();
+    let payload = inner.payload();
     Ok(if kind == RTM_NEWLINK as u16 || kind == RTM_DELLINK as u16 {
         let (header, attributes) = split(payload)?;
         Some(Event::Link(Link::decode(header, attributes).name))

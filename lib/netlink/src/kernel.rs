@@ -96,7 +96,8 @@ impl Kernel {
 
     pub fn neighbours(&self, device: &str) -> io::Result<Vec<Neighbour>> {
         let socket = Socket::route()?;
-        let (device, mut all) = (socket.index_of(device)?, Vec::new());
+        let device = socket.index_of(device)?;
+        let mut all = Vec::new();
         for listing in Neighbour::listings(device) {
             all.extend(self.dump(&socket, listing, |header, attributes| {
                 Neighbour::decode(header, attributes, device)
@@ -125,7 +126,8 @@ impl Kernel {
 
     /// Lists the listening TCP sockets. Unlike `/proc/net/tcp`, this doesn't visit every connection.
     pub fn tcp_listeners(&self) -> io::Result<Vec<SocketAddr>> {
-        let (socket, mut all) = (Socket::diagnostics()?, Vec::new());
+        let socket = Socket::diagnostics()?;
+        let mut all = Vec::new();
         for family in [AF_INET, AF_INET6] {
             all.extend(self.dump(&socket, listener::listing(family), |header, _| {
                 listener::decode(header)

@@ -38,7 +38,8 @@ impl Request {
     }
 
     pub fn encode(self, flags: u16) -> io::Result<Vec<u8>> {
-        let (mut header, mut bytes) = (NetlinkHeader::default(), Vec::new());
+        let mut header = NetlinkHeader::default();
+        let mut bytes = Vec::new();
         header.flags = NLM_F_REQUEST | flags;
         let message = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(self));
         message.emit(&mut bytes).map_err(io::Error::other)?;

@@ -80,7 +80,8 @@ impl Socket {
         receive: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<Outcome> {
         retry_on_intr(|| send(&self.socket, request, SendFlags::empty()))?;
-        let (mut buffer, mut outcome) = (vec![0; DATAGRAM_BYTES], Outcome::Done);
+        let mut buffer = vec![0; DATAGRAM_BYTES];
+        let mut outcome = Outcome::Done;
         loop {
             for message in messages(self.receive(&mut buffer)?) {
                 let (header, payload) = message?.into_parts();

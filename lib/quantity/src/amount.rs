@@ -92,7 +92,8 @@ fn saturate(value: i128) -> i64 {
 
 /// Rounds away from zero, as upstream does.
 fn div_away(value: i128, by: i128) -> i128 {
-    let (quotient, rest) = (value / by, value % by);
+    let quotient = value / by;
+    let rest = value % by;
     quotient + rest.signum()
 }
 

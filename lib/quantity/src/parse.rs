@@ -135,7 +135,8 @@ fn decimal(whole: &str, fraction: &str, power: i32) -> i128 {
     let length = i64::try_from(whole.len()).unwrap_or(i64::MAX);
     // This is the number of digits before the decimal point once the value is in billionths.
     let point = length.saturating_add(i64::from(power) + 9);
-    let (mut nanos, mut finer) = (0i128, false);
+    let mut nanos = 0i128;
+    let mut finer = false;
     let mut at = 0;
     for digit in whole.bytes().chain(fraction.bytes()) {
         if at < point {

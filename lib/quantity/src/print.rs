@@ -26,7 +26,8 @@ impl fmt::Display for Quantity {
         let small = whole.abs() < 1024;
         if self.format == Format::BinarySi && !small && self.is_integer() {
             const SUFFIXES: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-            let (mut value, mut power) = (whole, 0);
+            let mut value = whole;
+            let mut power = 0;
             while value % 1024 == 0 && power < 6 {
                 value /= 1024;
                 power += 1;
@@ -34,7 +35,8 @@ impl fmt::Display for Quantity {
             return write!(f, "{value}{}", SUFFIXES[power]);
         }
         const SUFFIXES: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
-        let (mut value, mut thousands) = (self.nanos, 0);
+        let mut value = self.nanos;
+        let mut thousands = 0;
         while value % 1000 == 0 {
             value /= 1000;
             thousands += 1;

@@ -195,7 +195,8 @@ enum NoBlock {
 /// Joins the HEADERS frame at the start of `bytes` with its CONTINUATION frames. Returns the header block, and the
 /// length of these frames.
 fn assemble(bytes: &[u8], stream: u32) -> Result<(Vec<u8>, usize), NoBlock> {
-    let (mut block, mut end) = (Vec::new(), 0);
+    let mut block = Vec::new();
+    let mut end = 0;
     for number in 0..MAX_FRAGMENTS {
         let head = Head::read(&bytes[end..]).ok_or(NoBlock::Incomplete)?;
         let kind = if number == 0 { HEADERS } else { CONTINUATION };

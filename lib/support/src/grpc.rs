@@ -74,7 +74,9 @@ fn connector(
     let env = env.clone();
     let target = address.to_owned();
     tower::service_fn(move |_: Uri| {
-        let (env, target, tls) = (env.clone(), target.clone(), tls.clone());
+        let env = env.clone();
+        let target = target.clone();
+        let tls = tls.clone();
         async move {
             let stream = connect(&env, &target, tls.as_ref(), CONNECT_TIMEOUT).await;
             stream.map(TokioIo::new)
@@ -266,7 +268,9 @@ fn accept(
                     continue;
                 }
             };
-            let (sender, security, rejected) = (sender.clone(), security.clone(), rejected.clone());
+            let sender = sender.clone();
+            let security = security.clone();
+            let rejected = rejected.clone();
             let handshake = handshakes.begin();
             crate::panics::spawn("TLS handshake", async move {
                 let accepted = match security {

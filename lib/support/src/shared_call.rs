@@ -66,7 +66,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_the_next_call_but_never_one_that_has_begun() {
-        let (shared, calls) = (SharedCall::default(), Cell::new(0));
+        let shared = SharedCall::default();
+        let calls = Cell::new(0);
         let get = || {
             shared.run(async {
                 let number = calls.replace(calls.get() + 1);
@@ -81,7 +82,8 @@ mod tests {
 
     #[test]
     fn a_caller_gets_the_result_without_waiting_for_those_before_it() {
-        let (shared, gate) = (SharedCall::default(), &Semaphore::new(0));
+        let shared = SharedCall::default();
+        let gate = &Semaphore::new(0);
         let call = |number| async move { gate.acquire().await.map(|_| number).ok() };
         let mut callers = [0, 1, 2, 3].map(|number| Box::pin(shared.run(call(number))));
         let mut poll = |index: usize| {

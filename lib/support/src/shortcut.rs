@@ -151,7 +151,8 @@ impl Offer {
     pub fn token(&self, request: &HeaderMap, serve: impl FnOnce(Calls)) -> Option<HeaderValue> {
         let open = || {
             let token = HeaderValue::try_from(self.shortcuts.random.uuid()).expect("a UUID is visible ASCII");
-            let ((sender, queue), closed) = (mpsc::unbounded_channel(), CancellationToken::new());
+            let (sender, queue) = mpsc::unbounded_channel();
+            let closed = CancellationToken::new();
             let shortcut = Shortcut {
                 queue: sender,
                 streams: Arc::clone(&self.streams),

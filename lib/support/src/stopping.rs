@@ -6,7 +6,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Returns a token that is cancelled when the process gets SIGTERM or SIGINT. Must be called inside a tokio runtime.
 pub fn shutdown_signal() -> io::Result<CancellationToken> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let cancel = CancellationToken::new();
     let asked = cancel.clone();
     tokio::spawn(async move {

@@ -91,7 +91,8 @@ impl Event {
             namespace,
             name,
         } = &self.key;
-        let (metadata, spec) = (&self.object["metadata"], &self.object["spec"]);
+        let metadata = &self.object["metadata"];
+        let spec = &self.object["spec"];
         let finalizers = &metadata["finalizers"];
         let who = format!("{} {} {plural} {namespace}/{name}", self.by, self.verb);
         match *plural {

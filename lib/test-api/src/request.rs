@@ -36,7 +36,8 @@ pub(crate) fn handle(api: &Api, by: &str, call: &Call) -> ApiResponse {
 fn is_current(api: &Api, fence: &str) -> bool {
     api.list("leases").iter().any(|lease| {
         let text = |pointer: &str| lease.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let (namespace, name) = (text("/metadata/namespace"), text("/metadata/name"));
+        let namespace = text("/metadata/namespace");
+        let name = text("/metadata/name");
         fence
             == format!(
                 "{namespace}/{name} {} {}",

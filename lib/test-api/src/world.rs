@@ -81,7 +81,8 @@ impl World {
     /// When that takes longer than five simulated minutes, or an invariant is violated.
     pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), Violation>) {
         const QUIET: Duration = Duration::from_millis(1500);
-        let (started, mut since) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut since = None;
         loop {
             if let Some(violation) = self.api.violation() {
                 panic!("seed {}: {violation}", self.seed);

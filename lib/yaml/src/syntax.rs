@@ -17,7 +17,8 @@ const INDENTATION: &str = "                ";
 
 pub(crate) fn parse(text: &str) -> Result<Document, Error> {
     let mut text = Cow::Borrowed(text);
-    let (mut corrections, mut reparsed) = (0, 0);
+    let mut corrections = 0;
+    let mut reparsed = 0;
     loop {
         let error = match load(&text) {
             Ok(document) => return Ok(document),

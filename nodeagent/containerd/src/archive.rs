@@ -163,10 +163,8 @@ impl Blob {
     /// Reads `limit` bytes at `offset`, or fewer at the end.
     pub fn read(&self, offset: u64, limit: usize) -> io::Result<Bytes> {
         let offset = offset.min(self.size);
-        let (start, length) = (
-            self.start + offset,
-            (self.size - offset).min(limit as u64) as usize,
-        );
+        let start = self.start + offset;
+        let length = (self.size - offset).min(limit as u64) as usize;
         match &self.source {
             Source::Memory(bytes) => Ok(bytes.slice(start as usize..start as usize + length)),
             Source::File(file) => {
@@ -180,7 +178,8 @@ impl Blob {
 
 impl Files {
     fn scan(reader: &mut dyn Read, source: &Source) -> io::Result<Self> {
-        let (mut files, mut links) = (BTreeMap::new(), Vec::new());
+        let mut files = BTreeMap::new();
+        let mut links = Vec::new();
         for entry in tar::Archive::new(reader).entries()? {
             let mut entry = entry?;
             let path = clean(&String::from_utf8_lossy(&entry.path_bytes()));
@@ -190,11 +189,14 @@ impl Files {
                 EntryType::Symlink => links.push((clean(&format!("{path}/../{target}")), path)),
                 EntryType::Link => links.push((clean(&target), path)),
                 EntryType::Regular => {
-                    let (start, size, mut hash) = (entry.raw_file_position(), entry.size(), Sha256::new());
+                    let start = entry.raw_file_position();
+                    let size = entry.size();
+                    let mut hash = Sha256::new();
                     if io::copy(&mut entry, &mut hash)? != size {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
-                    let (source, digest) = (source.clone(), oci::digest(hash));
+                    let source = source.clone();
+                    let digest = oci::digest(hash);
                     files.insert(
                         path,
                         Blob {

@@ -57,7 +57,8 @@ impl Client {
                 return Ok(());
             }
             // The first offset is the end if another namespace has the blob.
-            let (offset, blob) = (response.offset, blob.clone());
+            let offset = response.offset;
+            let blob = blob.clone();
             let data = blocking(move || Ok(blob.read(offset.cast_unsigned(), CHUNK_BYTES)?)).await?;
             action = if data.is_empty() {
                 WriteAction::Commit
@@ -112,7 +113,8 @@ impl Client {
 
     /// Follows indexes to the manifest for this machine. The blobs of other platforms may be absent.
     pub(crate) async fn resolve(&self, target: &Descriptor) -> Result<Resolved> {
-        let (mut target, mut parents) = (target.clone(), Vec::new());
+        let mut target = target.clone();
+        let mut parents = Vec::new();
         while oci::INDEXES.contains(&target.media_type.as_str()) && parents.len() < MAX_NESTED_INDEXES {
             let index: Index = self.json(&target.digest).await?;
             parents.push((target.digest, child_labels("m", &index.manifests)));

@@ -47,7 +47,8 @@ impl Client {
         for (name, target, _) in &unpacked {
             self.set_name(name, target).await?;
         }
-        let (mut names, deadline) = (Vec::new(), Instant::now() + CRI_TIMEOUT);
+        let mut names = Vec::new();
+        let deadline = Instant::now() + CRI_TIMEOUT;
         for (name, _, id) in unpacked {
             if timeout_at(deadline, self.wait_for_cri(&name, &id)).await.is_err() {
                 tracing::warn!(image = %name, "failed to find an imported image through the CRI");

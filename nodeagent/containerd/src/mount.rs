@@ -37,7 +37,8 @@ impl Client {
     async fn mount_shared(&self, name: &str, dir: &Path) -> Result<()> {
         let image = self.unpacked(name).await?;
         let key = format!("trireme-view-{}", image.top);
-        let (mounts, dir) = (self.view(&image, &key).await?, dir.to_owned());
+        let mounts = self.view(&image, &key).await?;
+        let dir = dir.to_owned();
         self.keep_with(&image, "/trireme-view", &key).await?;
         blocking(move || mount_all(&mounts, &dir)).await
     }
@@ -45,7 +46,8 @@ impl Client {
     async fn read_leased(&self, name: &str, path: &str, dir: &Path) -> Result<io::Result<Vec<u8>>> {
         let image = self.unpacked(name).await?;
         let mounts = self.view(&image, &self.lease).await?;
-        let (file, dir) = (dir.join(path), dir.to_owned());
+        let file = dir.join(path);
+        let dir = dir.to_owned();
         blocking(move || {
             mount_all(&mounts, &dir)?;
             let content = std::fs::read(file);

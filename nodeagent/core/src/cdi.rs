@@ -103,7 +103,8 @@ pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpe
 fn edit(config: &mut ContainerConfig, id: &str, edits: &Edits) -> Result<(), CdiError> {
     let has_items = |value: &Value| value.as_array().is_some_and(|items| !items.is_empty());
     if let Some((what, _)) = edits.others.iter().find(|(_, value)| has_items(value)) {
-        let (id, edit) = (id.to_owned(), what.clone());
+        let id = id.to_owned();
+        let edit = what.clone();
         return Err(CdiError::Unsupported { id, edit });
     }
     for variable in &edits.env {

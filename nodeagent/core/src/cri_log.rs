@@ -28,7 +28,9 @@ pub struct LogOptions {
 /// Parses one log entry without its newline. Returns `None` if it is malformed.
 pub fn parse_line(line: &[u8]) -> Option<LogLine<'_>> {
     let mut parts = line.splitn(4, |b| *b == b' ');
-    let (time_text, stream, tag) = (parts.next()?, parts.next()?, parts.next()?);
+    let time_text = parts.next()?;
+    let stream = parts.next()?;
+    let tag = parts.next()?;
     let text = parts.next().unwrap_or_default();
     let stderr = match stream {
         b"stdout" => false,

@@ -264,10 +264,8 @@ mod tests {
 
     #[test]
     fn the_group_is_given_where_no_other_node_writes_unless_the_driver_decides() {
-        let (one, many) = (
-            persistent(&["ReadWriteOnce"], "ext4"),
-            persistent(&["ReadWriteMany"], "ext4"),
-        );
+        let one = persistent(&["ReadWriteOnce"], "ext4");
+        let many = persistent(&["ReadWriteMany"], "ext4");
         assert!(one.needs_fs_group(None) && !many.needs_fs_group(None));
         assert!(!persistent(&["ReadWriteOnce"], "").needs_fs_group(None));
         assert!(many.needs_fs_group(Some("File")) && !one.needs_fs_group(Some("None")));

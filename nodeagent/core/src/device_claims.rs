@@ -85,7 +85,8 @@ pub fn drivers_for(claim: &ResourceClaim, of: &PodClaim, pod: &Pod) -> Result<BT
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let mut owners = claim.metadata.owner_references.iter().flatten();
     if of.is_own && !owners.any(|owner| owner.controller == Some(true) && owner.uid == uid) {
-        let (claim, pod) = (of.claim.clone(), name.to_owned());
+        let claim = of.claim.clone();
+        let pod = name.to_owned();
         return Err(ClaimError::NotOwned { claim, pod });
     }
     let status = claim.status.as_ref();
@@ -378,7 +379,8 @@ mod tests {
 
     #[test]
     fn containers_get_the_devices_that_they_name() {
-        let (pod, mut table) = (pod("p"), ClaimTable::default());
+        let pod = pod("p");
+        let mut table = ClaimTable::default();
         let container = |index: usize| &pod.spec.as_ref().expect("a spec").containers[index];
         assert!(table.cdi_ids(&pod, container(0)).is_err());
         for (name, devices) in [

@@ -317,7 +317,8 @@ mod tests {
 
     #[test]
     fn each_device_serves_one_pod_until_that_has_ended() {
-        let (mut table, healthy) = (DeviceTable::default(), ids(&["0", "1", "2"]));
+        let mut table = DeviceTable::default();
+        let healthy = ids(&["0", "1", "2"]);
         let one = |uid: &str, amount| model(uid, &json!([]), &json!([asks("c", amount)]));
         assert_eq!(give_all(&mut table, &one("p", 2), &healthy), Ok(()));
         let full = "requested number of devices unavailable for example.com/gpu. Requested: 2, Available: 1";

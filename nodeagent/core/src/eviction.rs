@@ -108,7 +108,8 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<(&'static str, String)
         ));
     }
     let (name, limit) = spec.containers.iter().find_map(|container| {
-        let (limit, used) = (limit(container)?, used.containers.get(&container.name)?);
+        let limit = limit(container)?;
+        let used = used.containers.get(&container.name)?;
         (1..*used)
             .contains(&whole(limit))
             .then_some((&container.name, limit))

@@ -142,10 +142,8 @@ mod tests {
             image("loaded", false),
         ];
         let set = |ids: &[&str]| -> BTreeSet<String> { ids.iter().map(|id| (*id).to_owned()).collect() };
-        let (start, mut history) = (
-            Timestamp::UNIX_EPOCH + SignedDuration::from_hours(1),
-            ImageHistory::default(),
-        );
+        let start = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(1);
+        let mut history = ImageHistory::default();
         history.note(&images, &set(&["recent", "busy"]), start);
         let later = start + SignedDuration::from_mins(5);
         history.note(&images, &set(&["busy"]), later);

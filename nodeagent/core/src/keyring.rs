@@ -189,8 +189,10 @@ fn key(location: &str) -> String {
 
 fn matches(key: &str, registry: &str, path: &str) -> bool {
     let (pattern, prefix) = split_path(key);
-    let ((pattern, wanted_port), (host, port)) = (split_port(pattern), split_port(registry));
-    let (patterns, parts) = (pattern.split('.'), host.split('.'));
+    let (pattern, wanted_port) = split_port(pattern);
+    let (host, port) = split_port(registry);
+    let patterns = pattern.split('.');
+    let parts = host.split('.');
     wanted_port == port
         && path.starts_with(prefix)
         && patterns.clone().count() == parts.clone().count()

@@ -214,7 +214,9 @@ mod tests {
                 .unwrap()
         };
         let [open, unserved, misbound] = ["10.0.0.5:80", "10.0.0.5:81", "10.0.0.5:82"].map(at);
-        let (pod, mut check, mut all) = (Pod::default(), PortCheck::default(), ServiceTargets::default());
+        let pod = Pod::default();
+        let mut check = PortCheck::default();
+        let mut all = ServiceTargets::default();
         all.add(&slice(json!([{"port": 80}, {"port": 81}, {"port": 82}])), "n");
         check.note_open(open);
         for _ in 0..QUICK_CHECKS {

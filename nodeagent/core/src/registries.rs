@@ -199,7 +199,8 @@ impl Registries {
         // containerd 1.6 ignores a `hosts.toml` that has no `[host]` table.
         text += "\n[host]\n";
         for endpoint in &endpoints {
-            let (url, settings) = (toml_string(&endpoint.url), self.host_settings(endpoint));
+            let url = toml_string(&endpoint.url);
+            let settings = self.host_settings(endpoint);
             let _ = write!(text, "\n[host.{url}]\n{settings}");
         }
         text

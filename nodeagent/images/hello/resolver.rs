@@ -92,7 +92,8 @@ fn first_address(answer: &[u8], mut at: usize) -> Option<IpAddr> {
                 length => at += 1 + usize::from(length),
             }
         }
-        let (kind, length) = (number(answer, at)?, usize::from(number(answer, at + 8)?));
+        let kind = number(answer, at)?;
+        let length = usize::from(number(answer, at + 8)?);
         at += 10;
         let data = answer.get(at..at + length)?;
         if kind == TYPE_A {

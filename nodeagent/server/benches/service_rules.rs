@@ -80,7 +80,8 @@ fn slice(index: usize, round: usize) -> Arc<EndpointSlice> {
 fn summary(mut times: Vec<Duration>) -> String {
     times.sort();
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
-    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let longest = times[times.len() - 1];
     format!(
         "{:7.1} ms, at most {:.1} ms",
         milliseconds(median),
@@ -92,7 +93,8 @@ fn main() {
     let namespace = Namespace::new();
     namespace.enter();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (runtime, kernel) = (runtime.expect("a runtime"), Nft::default());
+    let runtime = runtime.expect("a runtime");
+    let kernel = Nft::default();
     let objects: Vec<_> = (0..SERVICES)
         .map(|index| (service(index), slice(index, 0)))
         .collect();
@@ -102,7 +104,8 @@ fn main() {
         service_cidr: "10.96.0.0/16".parse().ok(),
         ..ProxySettings::default()
     };
-    let (mut plans, mut loads) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut loads = Vec::new();
     let mut rules = Ruleset::default();
     for _ in 0..LOADS {
         let start = Instant::now();
@@ -123,10 +126,13 @@ fn main() {
     println!("all rules             {}", summary(loads));
     println!("  without the kernel  {}", summary(plans));
 
-    let (mut plans, mut changes) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut changes = Vec::new();
     for round in 1..=CHANGES {
-        let (index, key) = (77, "ns/s77");
-        let (old, new) = (slice(index, round - 1), slice(index, round));
+        let index = 77;
+        let key = "ns/s77";
+        let old = slice(index, round - 1);
+        let new = slice(index, round);
         let start = Instant::now();
         rules.set_slice(key, Some(&old), Some(new));
         let change = rules.change().expect("a change");

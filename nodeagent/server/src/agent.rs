@@ -332,7 +332,9 @@ impl NodeAgent {
             (running(), manifests),
             |((context, pods), manifests)| pod::watch_manifests(context, pods, manifests),
         ));
-        let (pods, services, stop) = (Arc::new(pods), Arc::new(services), cancel.clone());
+        let pods = Arc::new(pods);
+        let services = Arc::new(services);
+        let stop = cancel.clone();
         tasks.spawn(supervised(
             "pod manager",
             (Arc::clone(&manager), statics.clone()),

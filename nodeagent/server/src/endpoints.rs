@@ -77,7 +77,8 @@ pub(crate) async fn serve(
                 None => certificates.self_signed()?,
             };
             let tls = ServerTls::new(&identity, Some(&ca_pem), false)?;
-            let (client, replaced) = (context.client.clone(), tls.clone());
+            let client = context.client.clone();
+            let replaced = tls.clone();
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = replaced.replace(identity) {
@@ -133,7 +134,8 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let info = stream.info().clone();
     let service = service_fn(move |request: http::Request<_>| {
         let is_head = request.method() == Method::HEAD;
-        let (endpoints, identity) = (Arc::clone(&endpoints), info.identity.clone());
+        let endpoints = Arc::clone(&endpoints);
+        let identity = info.identity.clone();
         async move {
             let response =
                 panics::contained("request", router::handle(endpoints, request, identity.as_deref()));

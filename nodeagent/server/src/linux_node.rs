@@ -160,7 +160,8 @@ fn preload(
     ready: Arc<Notify>,
 ) -> (watch::Receiver<Preload>, AbortOnDropHandle<()>) {
     let (progress, images) = watch::channel(Preload::Nothing);
-    let (config, runtime) = (config.clone(), runtime.clone());
+    let config = config.clone();
+    let runtime = runtime.clone();
     let task = support::spawn(async move {
         ready.notified().await;
         tasks::supervise("image import", || {

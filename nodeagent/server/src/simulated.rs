@@ -113,7 +113,8 @@ impl Simulation {
         let identity = config.identity.clone();
         let api = config.api_client(identity.map_or(Credentials::Anonymous, Credentials::Certificate));
         let heartbeats = keep_lease(env.clone(), api, config.node_name.clone());
-        let (name, lists) = (config.node_name.clone(), Arc::clone(&self.lists));
+        let name = config.node_name.clone();
+        let lists = Arc::clone(&self.lists);
         let agent = NodeAgent::new(config, env, Arc::new(runtime), host)
             .with_service_rules(Arc::new(NoKernel))
             .with_client_layer(move |client| narrowing::client(client, name.clone(), Arc::clone(&lists)));

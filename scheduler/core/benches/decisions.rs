@@ -48,7 +48,8 @@ fn busy_us() -> f64 {
 
 /// Microseconds per preemption when many high-priority pods arrive at once and each is nominated in turn.
 fn measure_preemption() -> f64 {
-    let (mut cluster, volumes) = (cluster(), Volumes::default());
+    let mut cluster = cluster();
+    let volumes = Volumes::default();
     for index in 0..NODES * 4 {
         let small =
             json!({"priority": 1, "containers": [{"name": "c", "resources": {"requests": {"cpu": "1"}}}]});
@@ -75,7 +76,9 @@ fn measure_preemption() -> f64 {
 
 /// Microseconds per decision.
 fn measure(spec: &Value, group: Option<&Selector>) -> f64 {
-    let (mut cluster, volumes, mut turn) = (cluster(), Volumes::default(), 0_u64);
+    let mut cluster = cluster();
+    let volumes = Volumes::default();
+    let mut turn = 0_u64;
     let pick = move |count: u64| {
         turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (turn >> 33) % count

@@ -96,7 +96,8 @@ impl<'a> PreFiltered<'a> {
     /// # Errors
     /// Returns the first reason why the pod doesn't fit.
     pub(crate) fn check(&self, cluster: &Cluster, slot: NodeSlot, node: &NodeInfo) -> Result<(), Reason> {
-        let (pod, name) = (self.pod, cluster.node_name(slot));
+        let pod = self.pod;
+        let name = cluster.node_name(slot);
         if node.unschedulable && !pod.tolerations.ignores_cordon {
             return Err(Reason::Unschedulable);
         }

@@ -177,7 +177,8 @@ fn on_node(
         rank(one).cmp(&rank(other)).then_with(|| one.key.cmp(&other.key))
     });
     let (violating, others) = split_by_budget(lesser, budgets);
-    let (mut victims, mut violations) = (Vec::new(), 0);
+    let mut victims = Vec::new();
+    let mut violations = 0;
     for (group, violates) in [(violating, true), (others, false)] {
         for (lesser, info) in group {
             cluster.put_back(lesser);

@@ -80,7 +80,8 @@ impl SchedulingQueue {
         {
             let gated = !pod.gates.is_empty();
             let old = std::mem::replace(&mut entry.pod, pod);
-            let (state, new) = (entry.state, Arc::clone(&entry.pod));
+            let state = entry.state;
+            let new = Arc::clone(&entry.pod);
             match state {
                 // The current attempt continues with the old pod. The changed pod is tried again afterwards.
                 State::InAttempt { .. } => self.note(Plugins::ALL),

@@ -65,7 +65,8 @@ impl Resources {
     fn from_quantities(quantities: BTreeMap<String, Quantity>) -> Self {
         let mut resources = Self::default();
         for (name, quantity) in quantities {
-            let (amounts, whole) = (&mut resources.amounts, quantity.value().max(0));
+            let amounts = &mut resources.amounts;
+            let whole = quantity.value().max(0);
             match name.as_str() {
                 "cpu" => amounts.milli_cpu = quantity.milli_value().max(0),
                 "memory" => amounts.memory = whole,

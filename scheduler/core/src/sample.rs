@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn each_sample_has_other_nodes_from_all_zones() {
-        let (mut cursor, mut seen) = (0, vec![false; 5000]);
+        let mut cursor = 0;
+        let mut seen = vec![false; 5000];
         for _ in 0..10 {
             let mut zones = [0; 5];
             for slot in walk(5000, &mut cursor).take(500) {

@@ -179,10 +179,8 @@ impl Leading {
     fn attempt(&mut self, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let pod = attempt.pod;
         if self.view.suspects.has_pod(&pod.uid) {
-            let (message, now) = (
-                "internal error: the scheduler panicked on this pod",
-                self.view.now(),
-            );
+            let message = "internal error: the scheduler panicked on this pod";
+            let now = self.view.now();
             self.events
                 .event(reference(&pod), EventKind::Warning, "FailedScheduling", message);
             return self.view.queue.failed(&pod.key, now);
@@ -193,7 +191,8 @@ impl Leading {
         } else {
             None
         };
-        let (random, began) = (self.env.random.clone(), Instant::now());
+        let random = self.env.random.clone();
+        let began = Instant::now();
         let decision = schedule(
             &mut self.view.cluster,
             &self.view.volumes,
@@ -236,7 +235,8 @@ impl Leading {
         let info = self.view.cluster.node(&node);
         let volumes = info.map(|info| self.view.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.view.cluster.devices.actions(&pod, &node, info));
-        let (volumes, devices) = (volumes.unwrap_or_default(), devices.unwrap_or_default());
+        let volumes = volumes.unwrap_or_default();
+        let devices = devices.unwrap_or_default();
         if !self.env.injected_bug.is(support::Bug::AssumptionForgotten) {
             self.view.cluster.assume(&pod, &node);
         }
@@ -298,7 +298,8 @@ impl Leading {
             self.view.cluster.devices.forget(&binding.devices);
             self.view.wake(Plugins::DYNAMIC_RESOURCES);
         }
-        let (pod, now) = (&binding.pod, self.view.now());
+        let pod = &binding.pod;
+        let now = self.view.now();
         self.view.volumes.forget(&binding.volumes);
         // Check the UID, because another pod with the same name may be in the queue by now.
         let waits = self.view.queue.holds(pod);
@@ -354,7 +355,8 @@ impl Leading {
             None
         } else {
             let budgets = self.view.budgets.get_or_insert_with(|| budgets(&self.watches));
-            let (cluster, candidates) = (&mut self.view.cluster, &no_fit.candidates);
+            let cluster = &mut self.view.cluster;
+            let candidates = &no_fit.candidates;
             preempt(cluster, &self.view.volumes, pod, budgets, candidates)
         };
         match found {
@@ -484,7 +486,9 @@ impl Leading {
             return self.report_lanes.finish(&pod.namespace);
         };
         let was_false = current.unscheduled.is_some();
-        let (client, env, leadership) = (self.client.clone(), self.env.clone(), self.leadership.clone());
+        let client = self.client.clone();
+        let env = self.env.clone();
+        let leadership = self.leadership.clone();
         self.reports.spawn(async move {
             let write = pod_status::write(client, env, &pod, &change, was_false);
             if let Ok(Ok(Err(error))) = panics::contained("status write", leadership.fenced(write)).await {

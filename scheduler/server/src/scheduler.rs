@@ -58,7 +58,8 @@ impl Scheduler {
         .with_lane(config.lease_lane.clone());
         let progress = Progress::default();
         let election = election.with_check({
-            let (watches, progress) = (watches.clone(), progress.clone());
+            let watches = watches.clone();
+            let progress = progress.clone();
             move |led_for| {
                 watches
                     .degraded()

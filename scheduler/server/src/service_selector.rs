@@ -26,7 +26,8 @@ impl ServiceSelector {
 
     /// The values of the index form a trie: a path is the namespace, followed by the selector's labels in order.
     pub(crate) fn paths(&self) -> Vec<String> {
-        let (mut path, mut paths) = (self.namespace.clone(), Vec::new());
+        let mut path = self.namespace.clone();
+        let mut paths = Vec::new();
         for label in self.selector.requirements.iter().take(INDEXED_LABELS) {
             path = extended(&path, &label.key, &label.values.concat());
             paths.push(path.clone());

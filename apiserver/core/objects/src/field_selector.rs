@@ -82,7 +82,8 @@ pub fn parse(text: &str) -> Result<FieldSelector, ParseError> {
 /// Splits the selector at unescaped commas.
 fn split_terms(text: &str) -> Vec<&str> {
     let mut terms = Vec::new();
-    let (mut start, mut escaped) = (0, false);
+    let mut start = 0;
+    let mut escaped = false;
     for (i, c) in text.char_indices() {
         match c {
             _ if escaped => escaped = false,

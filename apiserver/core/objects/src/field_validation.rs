@@ -169,7 +169,8 @@ fn check_custom_kind(value: &Value, expected: &GroupVersionKind) -> Result<(), A
 
 /// Fills in a missing `apiVersion` and `kind`, and rejects unexpected ones.
 fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), ApiError> {
-    let (given_version, given_kind) = (tree::text(value, &["apiVersion"]), tree::text(value, &["kind"]));
+    let given_version = tree::text(value, &["apiVersion"]);
+    let given_kind = tree::text(value, &["kind"]);
     let api_version = expected.api_version();
     if !given_kind.is_empty() && given_kind != expected.kind {
         return Err(ApiError::bad_request(format!(

@@ -76,7 +76,9 @@ pub fn validate(selector: meta_v1::LabelSelector<'_>, path: &FieldPath) -> Error
     }
     for (i, expression) in selector.match_expressions().iter().enumerate() {
         let path = path.child("matchExpressions").index(i);
-        let (key, operator, values) = (expression.key(), expression.operator(), expression.values());
+        let key = expression.key();
+        let operator = expression.operator();
+        let values = expression.values();
         match Operator::from_name(operator) {
             Some(Operator::In | Operator::NotIn) if values.is_empty() => {
                 let why = "must be specified when `operator` is 'In' or 'NotIn'";

@@ -64,7 +64,9 @@ fn validate_owners(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let owners = metadata.owner_references();
     let mut controller = None;
     for owner in owners {
-        let (api_version, kind, name) = (owner.api_version(), owner.kind(), owner.name());
+        let api_version = owner.api_version();
+        let kind = owner.kind();
+        let name = owner.name();
         let version = api_version
             .split_once('/')
             .map_or(api_version, |(_, version)| version);

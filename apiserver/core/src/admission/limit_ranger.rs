@@ -52,7 +52,8 @@ pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Conte
 
 /// Returns the default requests and limits of containers. If a resource has several defaults, the last one wins.
 fn container_defaults(range: &Value) -> (BTreeMap<&str, &Value>, BTreeMap<&str, &Value>) {
-    let (mut requests, mut limits) = (BTreeMap::new(), BTreeMap::new());
+    let mut requests = BTreeMap::new();
+    let mut limits = BTreeMap::new();
     for item in items(range, "Container") {
         requests.extend(item.default_request().iter());
         limits.extend(item.default().iter());
@@ -102,7 +103,8 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         for limit in items(&range, "Container") {
             for container in spec.containers().iter().chain(spec.init_containers()) {
                 let resources = container.resources();
-                let (requests, limits) = (amounts(resources.requests()), amounts(resources.limits()));
+                let requests = amounts(resources.requests());
+                let limits = amounts(resources.limits());
                 check_bounds("Container", limit, &requests, &limits, &mut errors);
             }
         }
@@ -201,7 +203,8 @@ fn check_bounds(
             exact => exact,
         };
         // Tests limit / request > ratio by multiplying. The product of two 64-bit numbers fits in an i128.
-        let (given, requested) = (i128::from(given), i128::from(requested));
+        let given = i128::from(given);
+        let requested = i128::from(requested);
         if given * 1000 > requested * i128::from(ratio.milli_value()) {
             // Print the ratio with six decimal places, as upstream does.
             let millionths = given * 1_000_000 / requested;
@@ -224,7 +227,8 @@ mod tests {
 
     fn judged(limit: &Value, resources: &Value) -> Vec<String> {
         let resources = ResourceRequirements::new(resources);
-        let (requests, limits) = (amounts(resources.requests()), amounts(resources.limits()));
+        let requests = amounts(resources.requests());
+        let limits = amounts(resources.limits());
         let mut errors = Vec::new();
         check_bounds(
             "Container",

@@ -47,7 +47,8 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         if blocked_before.contains(owner.uid()) || may_finalize("*", "*", "", "*") {
             continue;
         }
-        let (api_version, kind) = (owner.api_version(), owner.kind());
+        let api_version = owner.api_version();
+        let kind = owner.kind();
         let gvk = GroupVersionKind::from_api_version(api_version, kind);
         let Some(resource) = context.registry.by_kind(&gvk) else {
             return Err(request.forbidden(format!(

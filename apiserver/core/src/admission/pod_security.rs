@@ -105,7 +105,8 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> O
         return Err(ApiError::invalid("", "Namespace", tree::name(new), &errors));
     }
     if exemptions.has_namespace(tree::name(new)) {
-        let (enforce, before) = (policies.enforce, before.map_or(*defaults, |(before, _)| before));
+        let enforce = policies.enforce;
+        let before = before.map_or(*defaults, |(before, _)| before);
         if enforce.level != Level::Privileged && enforce != before.enforce {
             context.warnings.push(format!(
                 "namespace \"{}\" is exempt from Pod Security, and the policy (enforce={enforce}) will be ignored",
@@ -117,7 +118,8 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> O
     let Some((before, _)) = before else {
         return Ok(());
     };
-    let (now, before) = (policies.enforce, before.enforce);
+    let now = policies.enforce;
+    let before = before.enforce;
     let is_relaxed = now.minor == before.minor && now.level <= before.level;
     if now.level == Level::Privileged || is_relaxed {
         return Ok(());

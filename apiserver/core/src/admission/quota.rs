@@ -87,7 +87,8 @@ impl QuotaCharge {
         let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
         let view = ResourceQuota::new(quota);
         let quota_name = view.metadata().name();
-        let (hard, used) = (amounts(view.status().hard()), amounts(view.status().used()));
+        let hard = amounts(view.status().hard());
+        let used = amounts(view.status().used());
         let resource = self.resource.to_string();
         let mut names: Vec<&str> = hard.keys().map(String::as_str).collect();
         names.retain(|name| applies_to(name, &resource));
@@ -119,7 +120,8 @@ impl QuotaCharge {
         }
         let old = self.old.as_ref().filter(|old| old.is_in_scope(&spec));
         let mut next = quota.clone();
-        let (mut changed, mut exceeded) = (false, [Vec::new(), Vec::new(), Vec::new()]);
+        let mut changed = false;
+        let mut exceeded = [Vec::new(), Vec::new(), Vec::new()];
         for name in names {
             let of = |amounts: &Amounts| amounts.get(name).copied().unwrap_or_default();
             let more = of(&new.amounts) - old.map(|old| of(&old.amounts)).unwrap_or_default();

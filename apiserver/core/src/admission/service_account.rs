@@ -59,7 +59,8 @@ fn account_of(
     spec: PodSpec<'_>,
     context: &Context<'_>,
 ) -> Result<Arc<Value>, ApiError> {
-    let (namespace, name) = (request.namespace, spec.service_account_name());
+    let namespace = request.namespace;
+    let name = spec.service_account_name();
     context
         .objects
         .get("", "serviceaccounts", namespace, name)

@@ -284,7 +284,8 @@ fn a_new_node_takes_no_pods_until_it_is_ready() {
 
 #[test]
 fn a_pod_gets_no_new_image_while_the_policy_of_its_namespace_is_unknown() {
-    let (old, mut new) = (pod(), pod());
+    let old = pod();
+    let mut new = pod();
     new["spec"]["containers"][0]["image"] = json!("other");
     let case = Case {
         operation: Operation::Update,

@@ -46,7 +46,8 @@ pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Conte
     let Some(mut spec) = pod.spec().present() else {
         return Ok(());
     };
-    let (chosen, short) = (context.tolerations, DefaultTolerations::default());
+    let chosen = context.tolerations;
+    let short = DefaultTolerations::default();
     for (key, chosen, short) in [
         (NOT_READY, chosen.not_ready_seconds, short.not_ready_seconds),
         (UNREACHABLE, chosen.unreachable_seconds, short.unreachable_seconds),

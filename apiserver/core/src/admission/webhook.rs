@@ -146,7 +146,8 @@ impl Webhook {
             if given != uid {
                 return Err(wrong(&format!("expected response.uid={uid:?}, got {given:?}")));
             }
-            let (version, kind) = (body.api_version(), body.kind());
+            let version = body.api_version();
+            let kind = body.kind();
             if (version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
                 let shown = GroupVersionKind::from_api_version(version, kind);
                 return Err(wrong(&format!(
@@ -202,7 +203,8 @@ impl Webhook {
     /// Converts the status of a webhook's denial to the error for the client. Follows `webhook/errors/statuserror.go`.
     fn denial_error(&self, status: Status<'_>) -> ApiError {
         let denied = format!("admission webhook {:?} denied the request", self.name);
-        let (message, reason) = (status.message(), status.reason());
+        let message = status.message();
+        let reason = status.reason();
         let message = match (message, reason) {
             ("", "") => format!("{denied} without explanation"),
             ("", reason) => format!("{denied}: {reason}"),

@@ -267,7 +267,8 @@ impl FieldSet {
     pub(super) fn intersection(&self, other: &Self) -> Self {
         let mut common = Self::default();
         for (key, _) in self.smaller(other).children() {
-            let (own, theirs) = (self.child(key), other.child(key));
+            let own = self.child(key);
+            let theirs = other.child(key);
             let below = own.below.intersection(&theirs.below);
             common.attach(
                 || PathElement(key.to_owned()),

@@ -128,7 +128,8 @@ impl ManagedFields {
                 api_version: version_in_key.to_owned(),
                 subresource: entry.subresource().to_owned(),
             };
-            let (api_version, time) = (entry.api_version().to_owned(), entry.time().map(str::to_owned));
+            let api_version = entry.api_version().to_owned();
+            let time = entry.time().map(str::to_owned);
             managed.entries.insert(
                 key,
                 ManagerEntry {

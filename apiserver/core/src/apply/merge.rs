@@ -56,7 +56,8 @@ fn indexed<'v>(list: &'v [Value], rule: ListRule<'_>) -> Vec<(PathElement, &'v V
 }
 
 fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
-    let (left, right) = (indexed(old, rule), indexed(new, rule));
+    let left = indexed(old, rule);
+    let right = indexed(new, rule);
     let mut in_old: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &left {
         // Duplicate items can't be merged, so the configuration's item replaces all of them.
@@ -77,7 +78,8 @@ fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
         let counterpart = in_old.get(element).copied().flatten();
         out.extend(merge(counterpart, Some(item), rule.item));
     };
-    let (mut l, mut r) = (0, 0);
+    let mut l = 0;
+    let mut r = 0;
     while l < left.len() || r < right.len() {
         if let (Some((old_element, _)), Some((new_element, new_item))) = (left.get(l), right.get(r)) {
             if old_element == new_element {

@@ -171,7 +171,8 @@ fn added_fields_have_the_text_of_the_same_fields_when_removed() {
     let pod = json!({"spec": {"containers": [{"name": "a\"\n", "args": ["x"], "resources": {"limits": {"é\\": "1"}},
         "env": [{"name": "z", "value": "1"}, {"name": "twice"}, {"name": "twice"}, null], "ports": []}]}});
     let node = typed::Node::new(kubeschema::schema_for("", "v1", "Pod"));
-    let (creation, mut text) = (compare::compare(&json!({}), &pod, node), String::new());
+    let creation = compare::compare(&json!({}), &pod, node);
+    let mut text = String::new();
     assert!(creation.has_item_without_key);
     creation.added.into_value().write(&mut text);
     let removed = compare::compare(&pod, &json!({}), node).removed;

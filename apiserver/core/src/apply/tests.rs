@@ -315,7 +315,8 @@ fn old_update_managers_are_folded() {
     for i in 1..14 {
         let mut new = live.clone();
         new["metadata"]["annotations"][format!("a{i}")] = "x".into();
-        let (manager, now) = (format!("m{i:02}"), format!("2024-01-01T00:00:{i:02}Z"));
+        let manager = format!("m{i:02}");
+        let now = format!("2024-01-01T00:00:{i:02}Z");
         track_update(
             schema(),
             Some(&live),

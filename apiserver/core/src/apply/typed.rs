@@ -138,7 +138,8 @@ type Items<'v> = BTreeMap<PathElement, [Vec<&'v Value>; 2]>;
 impl ListRule<'_> {
     /// Groups the items of two lists by their path elements. Also returns whether an item has none.
     pub(super) fn by_element(self, lists: [Option<&Value>; 2]) -> (Items<'_>, bool) {
-        let (mut items, mut has_item_without_key) = (Items::new(), false);
+        let mut items = Items::new();
+        let mut has_item_without_key = false;
         for (side, list) in lists.into_iter().enumerate() {
             for item in list.and_then(Value::as_array).into_iter().flatten() {
                 match self.element(item) {

@@ -64,11 +64,13 @@ impl Rule {
 
 impl GroupResources {
     fn matches(&self, info: &RequestInfo) -> bool {
-        let (resource, subresource) = (info.resource.as_str(), info.subresource.as_str());
+        let resource = info.resource.as_str();
+        let subresource = info.subresource.as_str();
         let named = |pattern: &String| match pattern.split_once('/') {
             None => pattern == "*" || (pattern == resource && subresource.is_empty()),
             Some((first, second)) => {
-                let (any_first, any_second) = (first == "*", second == "*");
+                let any_first = first == "*";
+                let any_second = second == "*";
                 (any_first && !subresource.is_empty() || first == resource)
                     && (any_second || second == subresource)
             }

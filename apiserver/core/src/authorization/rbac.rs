@@ -43,7 +43,8 @@ pub struct RbacIndex {
 impl RbacIndex {
     /// Adds or replaces a Role, ClusterRole, RoleBinding or ClusterRoleBinding. Other resources are ignored.
     pub fn upsert(&mut self, resource: &str, object: &Value) {
-        let (namespace, name) = (tree::namespace(object).to_owned(), tree::name(object).to_owned());
+        let namespace = tree::namespace(object).to_owned();
+        let name = tree::name(object).to_owned();
         match resource {
             "roles" | "clusterroles" => {
                 self.roles.insert((namespace, name), rules_of(object));

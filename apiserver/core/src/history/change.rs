@@ -143,11 +143,9 @@ impl Change {
         };
         let removed = old.keys().filter(|name| !new.contains_key(*name));
         for name in new.keys().chain(removed) {
-            let (path, old, new) = (
-                format!("{path}[{name}]"),
-                old.get(name).copied(),
-                new.get(name).copied(),
-            );
+            let path = format!("{path}[{name}]");
+            let old = old.get(name).copied();
+            let new = new.get(name).copied();
             if old == new {
                 continue;
             }

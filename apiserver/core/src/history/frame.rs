@@ -173,7 +173,8 @@ impl Batch {
 
     /// Encodes the frame that follows the revision `after`.
     pub fn into_frame(self, after: i64) -> Vec<u8> {
-        let (mut blocks, mut body) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut body = Vec::new();
         for (directory, of_directory) in self.blocks {
             for (index, values) in of_directory {
                 blocks.push(Block {

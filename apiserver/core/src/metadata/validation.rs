@@ -76,7 +76,8 @@ pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
         }
     }
     if new.generate_name() != old.generate_name() {
-        let (base, path) = (new.generate_name(), path.child("generateName"));
+        let base = new.generate_name();
+        let path = path.child("generateName");
         errors.extend(invalid(&path, base, names::path_segment(base, true)));
     }
     errors.extend(validate_common(new, &path));

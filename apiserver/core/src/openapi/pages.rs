@@ -79,10 +79,8 @@ pub(super) fn all(catalog: &Catalog) -> Vec<Page> {
         let mut words = group.name.trim_end_matches(".k8s.io").split('.');
         let first = words.next().unwrap_or_default().to_owned();
         let tag = words.fold(first, |tag, word| tag + &capital(word));
-        let (path, id) = (
-            format!("apis/{}", group.name),
-            format!("get{}APIGroup", capital(&tag)),
-        );
+        let path = format!("apis/{}", group.name);
+        let id = format!("get{}APIGroup", capital(&tag));
         pages.push(page(
             [&path, &tag, &id],
             "get information of a group",

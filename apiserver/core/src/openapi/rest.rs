@@ -155,7 +155,8 @@ impl OperationBuilder<'_> {
     }
 
     fn operation(&self, method: &'static str, action: &'static str, id: String, what: &str) -> Operation {
-        let (group, gvr) = (self.short_group(), &self.resource.gvr);
+        let group = self.short_group();
+        let gvr = &self.resource.gvr;
         Operation {
             method,
             action,

@@ -57,7 +57,8 @@ fn simplify(map: &mut Map) {
             map.remove(keyword);
         }
     }
-    let (nullable, open) = (on(map, "nullable"), on(map, OPEN));
+    let nullable = on(map, "nullable");
+    let open = on(map, OPEN);
     if let Some(Value::Array(mut required)) = map.remove("required") {
         let may_be_null = |name: &Value| {
             let field = map

@@ -34,7 +34,8 @@ pub(super) fn order(
     patched.sort_by_key(|item| position(patch_order, item, key));
     server.sort_by_key(|item| position(server_order, item, key));
     let mut out = Vec::with_capacity(patched.len() + server.len());
-    let (mut left, mut right) = (server.into_iter().peekable(), patched.into_iter().peekable());
+    let mut left = server.into_iter().peekable();
+    let mut right = patched.into_iter().peekable();
     loop {
         let from_left = match (left.peek(), right.peek()) {
             (Some(l), Some(r)) => match (position(server_order, l, key), position(server_order, r, key)) {

@@ -75,7 +75,8 @@ pub fn released(new: Option<&Value>, old: &Value) -> Allocated {
         new.map(Service::new).unwrap_or_default().spec(),
         Service::new(old).spec(),
     );
-    let (kept_ips, kept_ports) = (ips_of(new), ports_of(new));
+    let kept_ips = ips_of(new);
+    let kept_ports = ports_of(new);
     Allocated {
         ips: ips_of(old)
             .into_iter()
@@ -100,10 +101,8 @@ impl ServiceAllocator {
     ) -> Result<Allocated, ErrorList> {
         let mut errors = ErrorList::new();
         let mut allocated = Allocated::default();
-        let (mut service, old) = (
-            Service::edit(service),
-            old.map(Service::new).unwrap_or_default().spec(),
-        );
+        let mut service = Service::edit(service);
+        let old = old.map(Service::new).unwrap_or_default().spec();
         let spec = &mut service.spec();
         if !spec.view().cluster_ip().is_empty() && spec.view().cluster_ips().is_empty() {
             let ip = spec.view().cluster_ip().to_owned();
@@ -138,7 +137,8 @@ impl ServiceAllocator {
             return Vec::new();
         }
         // An update can only add addresses. Validation rejects a change of the existing ones.
-        let (kept, families) = (old.cluster_ips().len(), spec.view().ip_families());
+        let kept = old.cluster_ips().len();
+        let families = spec.view().ip_families();
         let path = FieldPath::new("spec.clusterIPs");
         let mut given = Vec::new();
         for (i, wanted) in families.iter().enumerate().skip(kept) {
@@ -204,7 +204,8 @@ impl ServiceAllocator {
         let mut by_port: Vec<(i64, String, u16)> = Vec::new();
         let path = FieldPath::new("spec.ports");
         for (i, mut port) in spec.ports().enumerate() {
-            let (number, protocol) = (port.view().port(), port.view().protocol().to_owned());
+            let number = port.view().port();
+            let protocol = port.view().protocol().to_owned();
             let asked = port.view().node_port();
             let path = path.index(i).child("nodePort");
             if asked != 0 {
@@ -273,7 +274,8 @@ impl ServiceAllocator {
                 return None;
             }
             _ => {
-                let (first, last) = (self.node_ports.start(), self.node_ports.end());
+                let first = self.node_ports.start();
+                let last = self.node_ports.end();
                 format!("provided port is not in the valid range. The range of valid ports is {first}-{last}")
             }
         };

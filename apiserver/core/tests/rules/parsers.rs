@@ -290,7 +290,8 @@ fn a_strategic_patch_merges_containers_by_name() {
             schema: kubeschema::schema_for("", "v1", "Pod"),
             validation: FieldValidation::Strict,
         };
-        let (from, change_text) = (pod(&before), pod(&change).to_string());
+        let from = pod(&before);
+        let change_text = pod(&change).to_string();
         let done = patch(PatchType::Strategic, change_text.as_bytes(), &from, target);
         let done = done
             .map_err(|error| TestCaseError::fail(error.to_string()))?

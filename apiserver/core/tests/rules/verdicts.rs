@@ -41,7 +41,8 @@ fn writes_get_the_verdicts_of_kube_apiserver() {
         .map(|file| file.unwrap().path());
     let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     let registry = Registry::built_in();
-    let (mut count, mut differences) = (0, Vec::new());
+    let mut count = 0;
+    let mut differences = Vec::new();
     for file in files.collect::<BTreeSet<_>>() {
         let name = file.file_stem().unwrap().to_str().unwrap();
         let groups: Vec<Group> = yaml::from_slice(&std::fs::read(&file).unwrap()).expect(name);
@@ -63,7 +64,8 @@ fn writes_get_the_verdicts_of_kube_apiserver() {
         }
     }
     assert!(count > 0, "found no cases");
-    let (different, list) = (differences.len(), differences.join("\n"));
+    let different = differences.len();
+    let list = differences.join("\n");
     assert!(different == 0, "{different} of {count} verdicts differ:\n{list}");
 }
 

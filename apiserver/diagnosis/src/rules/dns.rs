@@ -83,7 +83,8 @@ pub(super) fn unread_settings(context: &Context<'_>, config_map: &Value) -> Opti
     if context.age(config_map) < GRACE_PERIOD || !is_served_by_nodes(context, &service) {
         return None;
     }
-    let (name, all) = (metadata(config_map).name(), Selector::default());
+    let name = metadata(config_map).name();
+    let all = Selector::default();
     let is_read = context.pods(NAMESPACE, &all)?.any(|pod| {
         let mut volumes = Pod::new(&pod).spec().volumes().iter();
         volumes.any(|volume| volume.config_map().name() == name)

@@ -102,7 +102,8 @@ fn refusal(context: &Context<'_>, service: &Value, pod: &Value) -> Option<Refusa
     let has_family = |one: &SocketAddr| {
         families.is_empty() || families.contains(if one.is_ipv6() { "IPv6" } else { "IPv4" })
     };
-    let (mut targets, mut is_total) = (Vec::new(), true);
+    let mut targets = Vec::new();
+    let mut is_total = true;
     for port in spec.ports().iter().take(4 * SAMPLE) {
         let target = port
             .target_port()

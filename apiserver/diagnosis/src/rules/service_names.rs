@@ -82,7 +82,8 @@ fn check(context: &Context<'_>, pod: PodSpec<'_>, name: &Reference, port: Option
         }
         Lookup::Unknown => return None,
     };
-    let (spec, port) = (Service::new(&service).spec(), i64::from(port?));
+    let spec = Service::new(&service).spec();
+    let port = i64::from(port?);
     let ports = Vec::from_iter(spec.ports().iter().map(|one| one.port()));
     let is_proxied = spec.type_() != "ExternalName" && spec.cluster_ip() != "None";
     (is_proxied && !ports.contains(&port)).then(|| {

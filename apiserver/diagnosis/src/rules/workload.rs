@@ -100,7 +100,8 @@ pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding
 
 /// Reports outdated pods that the workload's own settings keep. That may be intended, so it is a warning.
 fn held_rollout(workload: &Value, wanted: i64) -> Option<Finding> {
-    let (set, daemons) = (StatefulSet::new(workload), DaemonSet::new(workload).status());
+    let set = StatefulSet::new(workload);
+    let daemons = DaemonSet::new(workload).status();
     let (present, updated) = match Kind::of(workload) {
         kind::DAEMON_SET => (
             daemons.current_number_scheduled(),

@@ -96,7 +96,8 @@ pub(super) async fn mutate(
         if !order.webhooks.should_invoke(&key) {
             continue;
         }
-        let (body, uid) = (prepared.body, &prepared.uid);
+        let body = prepared.body;
+        let uid = &prepared.uid;
         let verdict = call_webhook(state, subject, webhook, body, uid, Phase::Admit).await?;
         order.webhooks.invoked(&key, webhook.reinvoked);
         let key_suffix = format!(
@@ -217,7 +218,8 @@ pub(super) async fn validate(
     for (index, webhook) in webhooks.iter().enumerate() {
         if let Some(prepared) = build_request(state, subject, webhook, object).await? {
             calls.push(async move {
-                let (body, uid) = (prepared.body, &prepared.uid);
+                let body = prepared.body;
+                let uid = &prepared.uid;
                 let outcome = call_webhook(state, subject, webhook, body, uid, Phase::Validating).await;
                 (index, webhook, outcome)
             });
@@ -264,7 +266,8 @@ async fn build_request(
         }
         _ => Ok(None),
     };
-    let (new, old) = (seen(review.object).await?, seen(review.old).await?);
+    let new = seen(review.object).await?;
+    let old = seen(review.old).await?;
     let review = Review {
         object: new.as_ref().or(review.object),
         old: old.as_ref().or(review.old),

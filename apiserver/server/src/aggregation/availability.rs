@@ -29,7 +29,8 @@ pub(super) struct Unavailable {
 
 /// Fetches the list of resources from an aggregated server.
 pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resource>, Unavailable> {
-    let (namespace, service) = (&remote.namespace, &remote.service);
+    let namespace = &remote.namespace;
+    let service = &remote.service;
     let services = state
         .built_in("", "services")
         .map_err(|error| failed(remote, &error))?;

@@ -55,7 +55,8 @@ pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) ->
         .await;
     }
     publish(state, &ca.cert_pem).await?;
-    let (mut writer, options) = (Writer::loopback(state.now()), DeleteOptions::default());
+    let mut writer = Writer::loopback(state.now());
+    let options = DeleteOptions::default();
     delete_object(state, &secrets, &mut writer, NAMESPACE, SECRET, &options).await?;
     Ok(())
 }

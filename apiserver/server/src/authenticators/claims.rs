@@ -186,7 +186,8 @@ impl Claims {
 
     /// Builds the rules from a `jwt` entry of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt) -> anyhow::Result<Self> {
-        let (issuer, mappings) = (&jwt.issuer, &jwt.claim_mappings);
+        let issuer = &jwt.issuer;
+        let mappings = &jwt.claim_mappings;
         ensure!(!issuer.audiences.is_empty(), "issuer.audiences: Required value");
         ensure!(
             issuer.audience_match_policy == "MatchAny"
@@ -209,7 +210,8 @@ impl Claims {
             .context("claimMappings.username: claim or expression is required")?;
         let mut extra = Vec::new();
         for (i, mapping) in mappings.extra.iter().enumerate() {
-            let (field_path, key) = (format!("claimMappings.extra[{i}]"), &mapping.key);
+            let field_path = format!("claimMappings.extra[{i}]");
+            let key = &mapping.key;
             ensure!(
                 key.contains('/') && *key == key.to_lowercase(),
                 "{field_path}.key: {key:?} must be a lower-case path with a domain, such as example.com/role"
@@ -218,7 +220,8 @@ impl Claims {
             let expression = Expression::compile(&env, &mapping.value_expression, &field_path)?;
             extra.push((key.clone(), expression));
         }
-        let (mut required, mut rules) = (Vec::new(), Vec::new());
+        let mut required = Vec::new();
+        let mut rules = Vec::new();
         for (i, rule) in jwt.claim_validation_rules.iter().enumerate() {
             let field_path = format!("claimValidationRules[{i}]");
             match (rule.claim.as_str(), rule.expression.as_str()) {

@@ -146,7 +146,8 @@ impl Authenticators {
     /// When the document is invalid. The error names the field.
     pub(crate) fn read(&mut self, text: &str, env: &Env) -> anyhow::Result<()> {
         let document: Document = yaml::from_slice_strict(text.as_bytes())?;
-        let (version, kind) = (&document.api_version, &document.kind);
+        let version = &document.api_version;
+        let kind = &document.kind;
         ensure!(
             kind == "AuthenticationConfiguration" && version.starts_with(GROUP),
             "{version:?} {kind:?} isn't an AuthenticationConfiguration of apiserver.config.k8s.io"

@@ -73,7 +73,8 @@ impl PublicKey {
                     .data()
                     .strip_prefix(&[4])
                     .filter(|it| it.len() == 2 * size)?;
-                let (x, y) = (text(&coordinates[..size]), text(&coordinates[size..]));
+                let x = text(&coordinates[..size]);
+                let y = text(&coordinates[size..]);
                 if algorithm == Algorithm::ES256 {
                     // The tokens of earlier releases have the hash of the point as their id. Verifiers outside of the
                     // cluster need to find the key by it.

@@ -24,7 +24,8 @@ pub(super) async fn authenticate(
     token: &str,
     claims: &SecretClaims,
 ) -> Result<Option<UserInfo>, ApiError> {
-    let (namespace, account) = (&claims.namespace, &claims.account);
+    let namespace = &claims.namespace;
+    let account = &claims.account;
     if claims.sub != format!("system:serviceaccount:{namespace}:{account}") {
         return Ok(None);
     }

@@ -57,7 +57,8 @@ impl Authorizers {
         webhook_results: &[WebhookDecision],
     ) -> Result<AccessDecision, &WebhookAuthorizer> {
         let mut webhook_results = webhook_results.iter();
-        let (mut reasons, mut errors) = (Vec::new(), Vec::new());
+        let mut reasons = Vec::new();
+        let mut errors = Vec::new();
         for entry in &self.entries {
             let decision = match entry {
                 ChainEntry::Node => rules.by_node(attributes),

@@ -114,13 +114,15 @@ impl AuthorizerConfig {
     /// When the document is invalid. The error names the field.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
         let document: Document = yaml::from_slice_strict(text.as_bytes())?;
-        let (version, kind) = (&document.api_version, &document.kind);
+        let version = &document.api_version;
+        let kind = &document.kind;
         ensure!(
             kind == "AuthorizationConfiguration" && version.starts_with(GROUP),
             "{version:?} {kind:?} isn't an AuthorizationConfiguration of apiserver.config.k8s.io"
         );
         ensure!(!document.authorizers.is_empty(), "authorizers: Required value");
-        let (mut names, mut kinds) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut kinds = BTreeSet::new();
         let read = document.authorizers.into_iter().enumerate().map(|(i, entry)| {
             let Entry { kind, name, webhook } = entry;
             ensure!(!name.is_empty(), "authorizers[{i}].name: Required value");

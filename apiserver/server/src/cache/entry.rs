@@ -159,7 +159,8 @@ impl Entry {
                 json(&value).ok_or(Defect::Malformed)?
             }
         };
-        let (object, names) = (Object::new(&value), Arc::clone(&decoding.field_names));
+        let object = Object::new(&value);
+        let names = Arc::clone(&decoding.field_names);
         let same_spec = previous.filter(|_| value["spec"].has_text_of(&old["spec"]));
         let values = names.iter().enumerate().map(|(index, name)| match same_spec {
             Some(previous) if name.starts_with("spec.") => previous.fields.values[index].clone(),

@@ -99,7 +99,8 @@ impl Event {
     /// wouldn't save at least half of the bytes.
     pub(crate) fn delta_line(&self) -> Option<Bytes> {
         let build = || {
-            let (previous, current) = (self.previous.as_ref()?, self.current.as_ref()?);
+            let previous = self.previous.as_ref()?;
+            let current = self.current.as_ref()?;
             let [old, new] =
                 [previous, current].map(|entry| entry.json_as(WITHOUT_MANAGED_FIELDS, entry.revision));
             // A list encodes an object anew unless it begins with its type, so the client may have another text.

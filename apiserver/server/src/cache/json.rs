@@ -53,7 +53,8 @@ impl Json {
         let metadata = fields
             .span()
             .filter(|_| !fields.contains_key("resourceVersion"))?;
-        let (inside, member) = (metadata.start + 1, format!("{NAME}{revision}\","));
+        let inside = metadata.start + 1;
+        let member = format!("{NAME}{revision}\",");
         let shared = if text.len() < LARGE_BYTES {
             common_pieces(object, metadata.end)
         } else {
@@ -63,20 +64,24 @@ impl Json {
         let mut own = Vec::with_capacity(text.len() + member.len() - shared_bytes);
         own.extend_from_slice(&text[..inside]);
         own.extend_from_slice(member.as_bytes());
-        let (mut copied, mut cuts) = (inside, Vec::new());
+        let mut copied = inside;
+        let mut cuts = Vec::new();
         for piece in &shared {
             own.extend_from_slice(&text[copied..piece.start]);
             cuts.push(own.len());
             copied = piece.end;
         }
         own.extend_from_slice(&text[copied..]);
-        let (own, mut parts, mut start) = (Bytes::from(own), Vec::with_capacity(2 * shared.len() + 1), 0);
+        let own = Bytes::from(own);
+        let mut parts = Vec::with_capacity(2 * shared.len() + 1);
+        let mut start = 0;
         for (piece, cut) in shared.iter().zip(cuts) {
             parts.extend([own.slice(start..cut), pool.piece(&text[piece.clone()])]);
             start = cut;
         }
         parts.push(own.slice(start..));
-        let (added, version_end) = (member.len(), inside + member.len() - "\",".len());
+        let added = member.len();
+        let version_end = inside + member.len() - "\",".len();
         let moved = |at: usize| if at < inside { at } else { at + added };
         let spec = object["spec"].as_object().and_then(Map::span).unwrap_or_default();
         Some(Self {

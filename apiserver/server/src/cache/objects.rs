@@ -32,7 +32,8 @@ impl Sorted {
             return (0, 0);
         };
         let run = later.partition_point(|run| run[0].key.as_str() <= key);
-        let (entries, wanted) = (&self.runs[run], hash(key));
+        let entries = &self.runs[run];
+        let wanted = hash(key);
         match self.hashes[run].iter().position(|hash| *hash == wanted) {
             Some(index) if entries[index].key == key => (run, index),
             _ => (run, entries.partition_point(|entry| entry.key.as_str() < key)),

@@ -36,7 +36,8 @@ pub(super) async fn reflect(
     cancel: CancellationToken,
     staleness: impl Fn(bool),
 ) {
-    let (source, since) = (Source::new(), AtomicI64::new(since));
+    let source = Source::new();
+    let since = AtomicI64::new(since);
     let work = || async {
         let mut backoff = Backoff::new(
             Duration::from_millis(50),
@@ -92,9 +93,13 @@ async fn fill(
 ) -> Result<(), StoreError> {
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
-    let (mut pinned, mut limit, mut pager) = (revision, PAGE, Pager::default());
-    let (mut objects, mut unreadable) = (Objects::default(), BTreeMap::new());
-    let (mut items, mut more): (Vec<Stored>, _) = (Vec::new(), true);
+    let mut pinned = revision;
+    let mut limit = PAGE;
+    let mut pager = Pager::default();
+    let mut objects = Objects::default();
+    let mut unreadable = BTreeMap::new();
+    let mut items: Vec<Stored> = Vec::new();
+    let mut more: _ = true;
     while more || !items.is_empty() {
         let fetching = async {
             if more {
@@ -168,7 +173,8 @@ async fn watch_store(
             // The store was restored from a backup and has a different history, so the cache must list again.
             return StoreError::Compacted;
         }
-        let (resumed_at, began) = (cache.revision(), Instant::now());
+        let resumed_at = cache.revision();
+        let began = Instant::now();
         let skipped = i64::from(env.injected_bug.is(support::Bug::CacheSkipsAtResumption));
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
@@ -206,7 +212,8 @@ async fn run(
     source: &Source,
     was_silent: Option<&mut bool>,
 ) -> StoreError {
-    let (exact_progress, mut never) = (was_silent.is_some(), false);
+    let exact_progress = was_silent.is_some();
+    let mut never = false;
     let was_silent = was_silent.unwrap_or(&mut never);
     // When the oldest unanswered progress request was sent.
     let mut requested_at: Option<Instant> = None;

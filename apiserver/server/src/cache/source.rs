@@ -38,7 +38,8 @@ impl Source {
         connectivity: &Connectivity,
         changed: impl Fn(bool),
     ) {
-        let (mut progress, mut losses) = (self.0.subscribe(), connectivity.losses());
+        let mut progress = self.0.subscribe();
+        let mut losses = connectivity.losses();
         loop {
             let deadline = progress
                 .borrow_and_update()

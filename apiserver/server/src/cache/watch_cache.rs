@@ -218,7 +218,8 @@ impl WatchCache {
         drop(state);
 
         // The state at `revision` of each object that has changed since, and the number of objects then.
-        let (mut before, mut count) = (BTreeMap::new(), present.len);
+        let mut before = BTreeMap::new();
+        let mut count = present.len;
         for event in since.iter().rev() {
             if let Some(entry) = event.entries().next().filter(|entry| keys.contains(&entry.key)) {
                 before.insert(entry.key.as_str(), event.previous.as_ref());
@@ -319,7 +320,8 @@ impl WatchCache {
 
     /// Replaces the contents with a new list. The history is cleared and all watches end, so their clients list again.
     pub(super) fn fill(&self, objects: Objects, unreadable: BTreeMap<String, Defect>, revision: i64) {
-        let (mut accounts, all) = (Accounts::default(), Filter::default());
+        let mut accounts = Accounts::default();
+        let all = Filter::default();
         for entry in objects.snapshot(&all, &KeyRange::new(&all, "")).iter() {
             accounts.change(account_of(&self.prefix, &entry.key), Cost::default(), entry.cost);
         }
@@ -456,7 +458,8 @@ fn reverted<'a>(
     present: &'a Snapshot,
     before: &'a BTreeMap<&str, Option<&'a Arc<Entry>>>,
 ) -> impl Iterator<Item = &'a Arc<Entry>> {
-    let (mut present, mut past) = (present.iter().peekable(), before.iter().peekable());
+    let mut present = present.iter().peekable();
+    let mut past = before.iter().peekable();
     std::iter::from_fn(move || {
         let order = match (present.peek(), past.peek()) {
             (None, None) => return None,

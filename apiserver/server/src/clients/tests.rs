@@ -39,7 +39,8 @@ fn the_service_accounts_of_a_namespace_leave_descriptors_to_others() {
 
 #[test]
 fn new_connections_displace_only_those_without_a_user() {
-    let (all, hang_ups) = (clients(), [(); 3].map(|()| CancellationToken::new()));
+    let all = clients();
+    let hang_ups = [(); 3].map(|()| CancellationToken::new());
     let [known, anonymous, _silent] = hang_ups.clone().map(|hang_up| all.accept(hang_up));
     assert!(known.identify(&user("ann")).is_ok() && anonymous.identify(&UserInfo::anonymous()).is_ok());
     let _newer = [(); 16].map(|()| all.accept(CancellationToken::new()));

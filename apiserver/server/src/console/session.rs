@@ -119,7 +119,8 @@ impl Session {
             let text = format!("this user has signed out of {MAX_ENDED} sessions that haven't expired yet");
             return Err(ApiError::new(429, Reason::TooManyRequests, text));
         }
-        let (name, now) = (self.record_name(), state.now());
+        let name = self.record_name();
+        let now = state.now();
         let record = json!({"kind": "Secret", "apiVersion": "v1", "type": "trireme.io/ended-session",
             "metadata": {"name": name, "namespace": NAMESPACE, "uid": state.env.random.uuid(),
                 "creationTimestamp": rfc3339(now)}});

@@ -119,7 +119,8 @@ impl HandlerChain {
 
     async fn respond(&self, peer: Peer, request: Request<RequestBody>) -> Response {
         let started = Instant::now();
-        let (remote, connection) = (peer.remote, (peer.connection.clone(), peer.closed.clone()));
+        let remote = peer.remote;
+        let connection = (peer.connection.clone(), peer.closed.clone());
         if let Some(identity) = &peer.identity {
             let left = identity.expires_at.duration_since(self.state.now());
             self.metrics.observe_certificate(left);
@@ -441,7 +442,8 @@ impl HandlerChain {
 
 impl Handler for HandlerChain {
     async fn handle(self: Arc<Self>, peer: Peer, request: Request<RequestBody>) -> Response {
-        let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
+        let connected_at = peer.connected_at;
+        let retire = peer.retire.clone();
         let mut response = self.respond(peer, request).await;
         if self.state.store.can_fence() {
             response

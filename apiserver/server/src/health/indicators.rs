@@ -26,7 +26,8 @@ impl Indicators {
     }
 
     pub(super) fn render(&self) -> String {
-        let (all, mut text) = (self.0.lock(), String::new());
+        let all = self.0.lock();
+        let mut text = String::new();
         let name = "kubernetes_healthcheck";
         declare(&mut text, name, "gauge");
         for (labels, results) in all.iter() {

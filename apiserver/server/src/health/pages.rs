@@ -58,7 +58,8 @@ impl Health {
 
 /// Returns settings by the names of kube-apiserver's flags. They are listed one by one, so that no secret is shown.
 fn flags(config: &ApiServerConfig) -> BTreeMap<&'static str, String> {
-    let (limits, ports) = (&config.limits, &config.node_ports);
+    let limits = &config.limits;
+    let ports = &config.node_ports;
     let ranges = Vec::from_iter(config.service_networks().iter().map(ToString::to_string));
     BTreeMap::from([
         ("advertise-address", config.advertise_address.clone()),

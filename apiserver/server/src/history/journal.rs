@@ -166,6 +166,7 @@ fn parse_name(path: &Path) -> Option<(&str, Moment)> {
         .strip_suffix(SUFFIX)?
         .split_once('-')?;
     let (revision, time) = rest.split_once('-')?;
-    let (revision, time) = (revision.parse().ok()?, time.parse().ok()?);
+    let revision = revision.parse().ok()?;
+    let time = time.parse().ok()?;
     Some((origin, Moment { revision, time }))
 }

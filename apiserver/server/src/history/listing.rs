@@ -62,12 +62,14 @@ pub(crate) async fn list_changes(
     };
     let mut scopes = None;
     if !user.in_group("system:masters") {
-        let (reader, wanted) = (Arc::clone(&reader), selection.clone());
+        let reader = Arc::clone(&reader);
+        let wanted = selection.clone();
         let written = history.search(move || wanted.scopes(&reader)).await?;
         scopes = Some(readable(state, user, written).await?);
         listing.forbidden = forbidden(state, user, &selection).await?;
     }
-    let (searched, wanted) = (Arc::clone(&reader), selection.clone());
+    let searched = Arc::clone(&reader);
+    let wanted = selection.clone();
     let (mut found, more) = history
         .search(move || wanted.find(&searched, scopes.as_ref()))
         .await?;

@@ -39,7 +39,8 @@ impl Reader {
         let Some(segment) = self.segments.iter().rfind(|segment| segment.start.time <= time) else {
             return Ok(self.oldest);
         };
-        let (mut frames, mut found) = (Frames::open(segment)?, segment.start);
+        let mut frames = Frames::open(segment)?;
+        let mut found = segment.start;
         while let Some((head, _)) = frames.read_head()? {
             for moment in head.moments {
                 if moment.time > time {
@@ -81,7 +82,8 @@ impl Reader {
         before: i64,
         most: usize,
     ) -> Result<(VecDeque<Located>, Option<Located>), HistoryError> {
-        let (mut writes, mut next) = (VecDeque::new(), None);
+        let mut writes = VecDeque::new();
+        let mut next = None;
         self.scan(directory, self.oldest.revision, |write| {
             if write.record.key != key {
                 return;
@@ -106,7 +108,8 @@ impl Reader {
         mut take: impl FnMut(Record, &[u8]),
     ) -> Result<(), HistoryError> {
         writes.sort_by_key(|write| (write.values, write.record.revision));
-        let (mut unpacked, mut values) = (None, Vec::new());
+        let mut unpacked = None;
+        let mut values = Vec::new();
         for write in writes {
             let place = write.values;
             if unpacked.replace(place) != Some(place) {

@@ -131,7 +131,8 @@ async fn follow(
     };
     let cluster = store.cluster();
     let mut reached = open(history, store, present).await?;
-    let (start, end) = (REGISTRY.as_bytes(), prefix_end(REGISTRY));
+    let start = REGISTRY.as_bytes();
+    let end = prefix_end(REGISTRY);
     let mut watch = StoreWatch::open_with_previous(store, start, &end, reached.revision + 1).await?;
     if store.cluster() != cluster {
         return Err(StoreError::Compacted.into());

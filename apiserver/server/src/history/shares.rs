@@ -65,7 +65,8 @@ mod tests {
             age: Duration::from_secs(400),
             bytes: 100 << 20,
         };
-        let (mut shares, value) = (Shares::default(), vec![0; 2 << 20]);
+        let mut shares = Shares::default();
+        let value = vec![0; 2 << 20];
         let kept = (0..200).filter(|_| {
             let bytes = shares.charge("noisy", &value).len() as u64;
             shares.settle(bytes, bytes / 2, retention, 0);

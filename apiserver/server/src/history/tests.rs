@@ -28,7 +28,9 @@ fn open(directory: &Path, revision: i64) -> Journal {
 /// Writes to the pods `0`, `1` and `2` in turn, up to the revision `last`. A replaced value is the write's revision.
 fn write(journal: &mut Journal, last: i64, retention: Retention) {
     for revision in journal.end().revision + 1..=last {
-        let (mut batch, key, value) = (Batch::default(), (revision % 3).to_string(), revision.to_string());
+        let mut batch = Batch::default();
+        let key = (revision % 3).to_string();
+        let value = revision.to_string();
         batch.record(PODS, &key, at(revision), Some((1, value.as_bytes())));
         batch.record("/registry/nodes/", &key, at(revision), None);
         batch.reach(at(revision));
@@ -145,17 +147,13 @@ fn the_history_of_another_store_is_dropped_and_other_files_stay() {
 
 #[test]
 fn a_file_of_an_earlier_release_gives_its_records() {
-    let (directory, file) = (
-        tempfile::tempdir().expect("a directory"),
-        include_bytes!("format-1.history"),
-    );
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = include_bytes!("format-1.history");
     std::fs::write(directory.path().join("a-2-1798413521138.history"), file).expect("written");
     let journal = open(directory.path(), 1_000_000);
     assert_eq!(journal.bytes(), file.len() as u64);
-    let (reader, crds) = (
-        journal.reader(),
-        "/registry/apiextensions.k8s.io/customresourcedefinitions/",
-    );
+    let reader = journal.reader();
+    let crds = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
     let (writes, _) = reader
         .writes_to(crds, "boats.example.test", i64::MAX, 9)
         .expect("found");

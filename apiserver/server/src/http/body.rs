@@ -20,7 +20,8 @@ pub(crate) async fn read_body(
     mut claim: Option<&mut Claim>,
 ) -> Result<Bytes, ApiError> {
     let declared = usize::try_from(body.size_hint().lower()).map_or(limit, |bytes| bytes.min(limit));
-    let (mut bytes, mut claimed) = (Vec::new(), FREE_BYTES);
+    let mut bytes = Vec::new();
+    let mut claimed = FREE_BYTES;
     loop {
         let needed = declared.max(bytes.len());
         if let Some(claim) = claim.as_mut().filter(|_| needed > claimed) {

@@ -123,10 +123,8 @@ pub(crate) async fn serve<H: Handler>(
             identity: connection.info().identity.clone(),
         };
         let ends = last_request(&*env.clock, peer.identity.as_deref(), peer.retire.clone());
-        let (has_request, deadline) = (
-            CancellationToken::new(),
-            peer.connected_at + FIRST_REQUEST_TIMEOUT,
-        );
+        let has_request = CancellationToken::new();
+        let deadline = peer.connected_at + FIRST_REQUEST_TIMEOUT;
         let first_request = has_request.clone().cancelled_owned();
         let ends = async move {
             ends.await;
@@ -135,7 +133,8 @@ pub(crate) async fn serve<H: Handler>(
         let open = Arc::new(peer.closed.clone().drop_guard());
         let counted = peer.connection.clone();
         let socket = CoalescedStream::new(Socket::new(connection, counted, &peer.closed, Arc::clone(&open)));
-        let (handler, requests) = (Arc::clone(&handler), connections.clone());
+        let handler = Arc::clone(&handler);
+        let requests = connections.clone();
         // The components of a server have certificates.
         let shortcuts = env
             .shortcuts
@@ -150,7 +149,8 @@ pub(crate) async fn serve<H: Handler>(
             }
             has_request.cancel();
             let serve = |calls| {
-                let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
+                let handler = Arc::clone(&handler);
+                let open = Arc::clone(&open);
                 requests.spawn(serve_shortcut(
                     calls,
                     handler,
@@ -164,7 +164,9 @@ pub(crate) async fn serve<H: Handler>(
                 .as_ref()
                 .filter(|_| is_ping)
                 .and_then(|offer| offer.token(request.headers(), serve));
-            let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());
+            let handler = Arc::clone(&handler);
+            let peer = peer.clone();
+            let requests = requests.clone();
             let request = request.map(RequestBody::from);
             async move {
                 // The handlers would wait until the authorization rules are loaded.
@@ -231,9 +233,13 @@ async fn serve_shortcut<H: Handler>(
     requests: TaskTracker,
 ) {
     while let Some(call) = calls.next(&peer.retire).await {
-        let (handler, peer, open) = (Arc::clone(&handler), peer.clone(), Arc::clone(&open));
+        let handler = Arc::clone(&handler);
+        let peer = peer.clone();
+        let open = Arc::clone(&open);
         let serving = async move {
-            let (hang_up, closed, _open) = (peer.hang_up.clone(), peer.closed.clone(), open);
+            let hang_up = peer.hang_up.clone();
+            let closed = peer.closed.clone();
+            let _open = open;
             tokio::select! {
                 biased;
                 () = hang_up.cancelled() => {}

@@ -133,7 +133,8 @@ pub(crate) fn negotiate_any(
         let view = match clause.param("as") {
             None => View::Object,
             Some(wanted) => {
-                let (group, version) = (clause.param("g").unwrap_or(""), clause.param("v").unwrap_or(""));
+                let group = clause.param("g").unwrap_or("");
+                let version = clause.param("v").unwrap_or("");
                 match view_of(wanted, group, version) {
                     Some(view) => view,
                     None => continue,

@@ -31,7 +31,8 @@ pub(super) async fn count(state: &State, budget: &Budget) {
         salt: state.env.random.below(0..u64::MAX),
         ..Meter::default()
     };
-    let (mut rewinds, mut cluster) = (store.rewinds(), None);
+    let mut rewinds = store.rewinds();
+    let mut cluster = None;
     loop {
         let following = async {
             if meter.revision == 0 || store.cluster() != cluster {
@@ -56,8 +57,11 @@ pub(super) async fn count(state: &State, budget: &Budget) {
 impl Meter {
     async fn list(&mut self, store: &StoreClient, budget: &Budget) -> Result<(), StoreError> {
         (self.costs, self.revision) = (BTreeMap::new(), 0);
-        let (mut start, end) = (EVENTS.as_bytes().to_vec(), prefix_end(EVENTS));
-        let (mut pager, mut pinned, mut accounts) = (Pager::default(), 0, Accounts::default());
+        let mut start = EVENTS.as_bytes().to_vec();
+        let end = prefix_end(EVENTS);
+        let mut pager = Pager::default();
+        let mut pinned = 0;
+        let mut accounts = Accounts::default();
         loop {
             let page = pager.read(store, &start, &end, PAGE, pinned).await?;
             if pinned == 0 {

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_user_loses_the_certificates_until_the_latest_revocation() {
-        let (mut list, ann) = (RevocationList::default(), Revoked::User("ann".to_owned()));
+        let mut list = RevocationList::default();
+        let ann = Revoked::User("ann".to_owned());
         for second in [10, 20, 15] {
             list.add(&ann, at(second));
         }

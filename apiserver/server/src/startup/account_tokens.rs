@@ -127,7 +127,8 @@ fn completed(secret: &Value, uid: &str, ca: &str, token: impl FnOnce() -> Option
 }
 
 async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
-    let (namespace, name) = (tree::namespace(secret), tree::name(secret));
+    let namespace = tree::namespace(secret);
+    let name = tree::name(secret);
     let account = tree::annotation(secret, ACCOUNT).unwrap_or_default();
     if account.is_empty() || Secret::new(secret).metadata().deletion_timestamp().is_some() {
         return Ok(());

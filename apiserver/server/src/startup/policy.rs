@@ -35,7 +35,8 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
         if completed(&entry.value(), &object).is_none() {
             continue;
         }
-        let (namespace, name) = (tree::namespace(&object), tree::name(&object));
+        let namespace = tree::namespace(&object);
+        let name = tree::name(&object);
         let change = |current: &Value| Ok(completed(current, &object).unwrap_or_else(|| current.clone()));
         let mut writer = Writer::loopback(state.now());
         change_existing(state, &resource, &mut writer, namespace, name, change).await?;

@@ -143,7 +143,8 @@ impl<T> Memo<T> {
                 .map(|cache| cache.list(&Filter::default()).0)
                 .unwrap_or_default()
         };
-        let (first, second) = (list(caches[0]), list(caches[1]));
+        let first = list(caches[0]);
+        let second = list(caches[1]);
         let entries = || first.iter().chain(&second);
         {
             let memoized = self.0.read();

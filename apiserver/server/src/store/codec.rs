@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn a_key_is_replaced_in_steps_that_all_can_read() {
-        let (old, new) = ([1; 32], [2; 32]);
+        let old = [1; 32];
+        let new = [2; 32];
         let opens = |keys: &[[u8; 32]], value: &Bytes| opens(&codec(keys), SECRET, value);
         let sealed = codec(&[old, new]).seal(SECRET, VALUE);
         assert!(opens(&[old], &sealed) && opens(&[new, old], &sealed) && !opens(&[new], &sealed));
@@ -227,7 +228,8 @@ mod tests {
     #[test]
     fn providers_encrypt_all_objects_but_leases() {
         for provider in ["aescbc", "aesgcm", "secretbox"] {
-            let (own, all) = (codec(&[[7; 32]]), providers("*.*", provider));
+            let own = codec(&[[7; 32]]);
+            let all = providers("*.*", provider);
             let codec = own.clone().with_providers(all);
             for key in [
                 SECRET,

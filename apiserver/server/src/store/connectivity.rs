@@ -119,7 +119,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_limits_grow_with_slow_answers_up_to_a_bound_and_shrink_again() {
-        let (connectivity, base) = (Connectivity::new(), Duration::from_secs(4));
+        let connectivity = Connectivity::new();
+        let base = Duration::from_secs(4);
         assert_eq!(connectivity.scaled_timeout(base), base);
         connectivity.record_latency(Duration::from_millis(500));
         connectivity.record_latency(Duration::ZERO);

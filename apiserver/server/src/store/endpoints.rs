@@ -368,7 +368,8 @@ impl Endpoints {
         loop {
             if let Ok(status) = client.status(StatusRequest {}).await {
                 let status = status.into_inner();
-                let (cluster, ours) = (cluster_of(status.header.as_ref()), self.cluster());
+                let cluster = cluster_of(status.header.as_ref());
+                let ours = self.cluster();
                 member.record_cluster(cluster, ours);
                 if ours.is_none_or(|ours| ours == cluster) {
                     let fallback = match (status.leader, own_error(&status)) {

@@ -33,7 +33,8 @@ impl Fence {
     /// Parses `NAMESPACE/NAME ACQUIRE-TIME HOLDER`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (lease, term) = text.split_once(' ')?;
-        let ((namespace, name), (acquired, holder)) = (lease.split_once('/')?, term.split_once(' ')?);
+        let (namespace, name) = lease.split_once('/')?;
+        let (acquired, holder) = term.split_once(' ')?;
         let is_valid = [namespace, name, holder].iter().all(|part| !part.is_empty())
             && !name.contains('/')
             && acquired.parse::<Timestamp>().is_ok();
@@ -83,7 +84,8 @@ pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
 
 /// Serializes an election's Lease with its term first. Returns `None` for all other objects.
 pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
-    let (kind, lease) = (TypeMeta::new(object), Lease::new(object));
+    let kind = TypeMeta::new(object);
+    let lease = Lease::new(object);
     if kind.kind() != "Lease" || kind.api_version() != "coordination.k8s.io/v1" {
         return None;
     }
@@ -107,7 +109,8 @@ pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
 }
 
 fn beginning(holder: &str, acquired: &str) -> String {
-    let (holder, acquired) = (json!(holder), json!(acquired));
+    let holder = json!(holder);
+    let acquired = json!(acquired);
     format!(r#"{HEAD}"holderIdentity":{holder},"acquireTime":{acquired}"#)
 }
 

@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_fresh_server_takes_the_store_that_is_in_use_wherever_it_stands_in_the_list() {
-        let (empty, ours) = (store(0, 1, &[], false), store(1, 2, &[2], true));
+        let empty = store(0, 1, &[], false);
+        let ours = store(1, 2, &[2], true);
         assert_eq!(chosen(&[empty.clone(), ours.clone()], 2, None), Ok(2));
         // Stores of released versions have no record yet.
         assert_eq!(chosen(&[empty.clone(), store(1, 2, &[], true)], 2, None), Ok(2));
@@ -234,7 +235,8 @@ mod tests {
 
     #[test]
     fn a_restored_store_replaces_the_original_once_that_is_gone() {
-        let (original, copy) = (store(0, 1, &[1], true), store(1, 2, &[1], true));
+        let original = store(0, 1, &[1], true);
+        let copy = store(1, 2, &[1], true);
         for known in [None, Some(1)] {
             // The copy was restored in place, or beside an original that runs or may just be down.
             assert_eq!(chosen(std::slice::from_ref(&copy), 1, known), Ok(2));

@@ -25,7 +25,8 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Updates the endpoints from the store's member list until dropped.
 pub(crate) async fn sync_members(store: &StoreClient) {
     let configured = store.endpoints.members();
-    let (mut ids, mut pause) = (BTreeMap::new(), FIRST_INTERVAL);
+    let mut ids = BTreeMap::new();
+    let mut pause = FIRST_INTERVAL;
     loop {
         sleep(pause).await;
         pause = INTERVAL;
@@ -105,7 +106,8 @@ async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Opti
 /// Returns the configured endpoints except those of removed members, followed by the addresses of the other members.
 fn addresses(configured: &[(&str, Option<u64>)], advertised: &[(u64, &str)]) -> Vec<String> {
     let is_listed = |id: u64| advertised.iter().any(|(listed, _)| *listed == id);
-    let (mut used, mut addresses) = (Vec::new(), Vec::new());
+    let mut used = Vec::new();
+    let mut addresses = Vec::new();
     for (address, id) in configured {
         if id.is_none_or(is_listed) {
             used.extend(*id);

@@ -91,7 +91,8 @@ mod tests {
     async fn the_fuller_the_store_is_with_old_versions_the_less_history_it_keeps() {
         // The store has one revision a second.
         let compactions = |used, live| {
-            let (began, mut compaction) = (Instant::now(), EarlyCompaction::default());
+            let began = Instant::now();
+            let mut compaction = EarlyCompaction::default();
             let due = (0..100_u32).filter_map(|second| {
                 let now = began + Duration::from_secs(second.into());
                 Some((

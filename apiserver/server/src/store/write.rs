@@ -77,7 +77,8 @@ impl StoreClient {
         guard: impl Into<Guard<'a>>,
         lease: i64,
     ) -> Result<Put, StoreError> {
-        let (guard, sealed) = (guard.into(), self.endpoints.codec.seal(key, value));
+        let guard = guard.into();
+        let sealed = self.endpoints.codec.seal(key, value);
         let mut request = guarded(key, guard.revision, put_of(key, sealed, lease));
         if self.injected_bug.is(Bug::UnguardedWrite) {
             request.compare.clear();
@@ -194,7 +195,8 @@ impl StoreClient {
         request
             .failure
             .extend(revocable.is_some().then(|| read_of(identity::KEY)));
-        let (mut in_doubt, mut has_reidentified) = (false, false);
+        let mut in_doubt = false;
+        let mut has_reidentified = false;
         request.success.extend(self.note_of(key, guard));
         loop {
             let seen = self.endpoints.identity().await.ok();

@@ -107,7 +107,8 @@ fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
             .map(|member| &member.id);
         ids.collect::<BTreeSet<_>>().len()
     };
-    let (all, healthy) = (voters(|_| true), voters(|healthy| healthy == Some(true)));
+    let all = voters(|_| true);
+    let healthy = voters(|healthy| healthy == Some(true));
     let possibly_healthy = voters(|healthy| healthy != Some(false));
     let has_committed = |report: &MemberReport| report.has_written && observation.is_ours(report);
     match healthy.checked_sub(majority(all)) {

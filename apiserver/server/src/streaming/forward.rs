@@ -25,7 +25,8 @@ pub(super) async fn forward(
     request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let stream = target.backend.connect(state).await?;
-    let (host, path) = (&target.backend.address, &target.path_and_query);
+    let host = &target.backend.address;
+    let path = &target.path_and_query;
     proxy_request(state, stream, host, path, HeaderMap::new(), request).await
 }
 

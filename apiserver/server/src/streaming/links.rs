@@ -166,7 +166,8 @@ fn tag_end(html: &str) -> usize {
 /// Returns the offset of the end tag of a raw text element.
 fn end_of_raw(html: &str, name: &str) -> usize {
     let wanted = format!("</{name}");
-    let (html, wanted) = (html.as_bytes(), wanted.as_bytes());
+    let html = html.as_bytes();
+    let wanted = wanted.as_bytes();
     html.windows(wanted.len())
         .position(|found| found.eq_ignore_ascii_case(wanted))
         .unwrap_or(html.len())

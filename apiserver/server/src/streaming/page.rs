@@ -58,7 +58,8 @@ pub(super) async fn handle(
     }
     let charge = Transfer::from_extensions(request.extensions())?.reserve(0)?;
     let stream = target.backend.connect(state).await?;
-    let (host, path) = (&target.backend.address, &target.path_and_query);
+    let host = &target.backend.address;
+    let path = &target.path_and_query;
     let response = proxy_request(state, stream, host, path, add, request).await?;
     Ok(rewrite(response, &view, charge).await)
 }

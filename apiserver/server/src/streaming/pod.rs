@@ -48,12 +48,14 @@ fn port_forward(info: &RequestInfo, query: &str) -> String {
         .filter(|(key, _)| key == "ports")
         .map(|(_, ports)| format!("port={}", encode(&ports)))
         .collect();
-    let (namespace, name) = (encode(&info.namespace), encode(&info.name));
+    let namespace = encode(&info.namespace);
+    let name = encode(&info.name);
     join_query(&format!("/portForward/{namespace}/{name}"), &ports)
 }
 
 fn remote_command(pod: &Value, info: &RequestInfo, query: &str) -> Result<(String, Translation), ApiError> {
-    let (namespace, name) = (encode(&info.namespace), encode(&info.name));
+    let namespace = encode(&info.namespace);
+    let name = encode(&info.name);
     let phase = Pod::new(pod).status().phase();
     if is_terminal_phase(phase) {
         let doing = if info.subresource == "exec" {

@@ -41,7 +41,8 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     let decoded = decode_body(&call.content_type(), &body, &kind, options.field_validation)?;
     call.warnings.extend(decoded.warnings);
     let mut eviction = decoded.value;
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
+    let namespace = call.info.namespace.clone();
+    let name = call.info.name.clone();
     let given = tree::name(&eviction);
     if !given.is_empty() && given != name {
         return Err(ApiError::bad_request(
@@ -188,7 +189,9 @@ async fn mark_disrupted(
 ) -> Result<String, ApiError> {
     let mut writer = writer.clone_without_warnings();
     writer.subresource = "status".to_owned();
-    let (now, name, uid) = (writer.now_text(), tree::name(pod), tree::uid(pod));
+    let now = writer.now_text();
+    let name = tree::name(pod);
+    let uid = tree::uid(pod);
     let change = |current: &Value| {
         if tree::uid(current) != uid {
             return Err(ApiError::not_found(&pods.group_resource(), name));
@@ -266,8 +269,10 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
             "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
         ));
     }
-    let (namespace, name) = (tree::namespace(&budget), tree::name(&budget));
-    let (pod_name, now) = (tree::name(pod).to_owned(), writer.now_text());
+    let namespace = tree::namespace(&budget);
+    let name = tree::name(&budget);
+    let pod_name = tree::name(pod).to_owned();
+    let now = writer.now_text();
     let ready = is_ready(pod);
     let mut is_exempt = false;
     let mut change = |current: Option<&Value>| {
@@ -306,7 +311,8 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
     let name = tree::name(budget);
     let view = PodDisruptionBudget::new(budget);
     let status = view.status();
-    let (current, desired) = (status.current_healthy(), status.desired_healthy());
+    let current = status.current_healthy();
+    let desired = status.desired_healthy();
     if !ready {
         // Evicting a pod that isn't ready doesn't reduce the number of healthy pods.
         let always = view.spec().unhealthy_pod_eviction_policy() == Some("AlwaysAllow");
@@ -357,7 +363,8 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
 /// Explains why a budget allows no disruption.
 fn why_exhausted(status: PodDisruptionBudgetStatus<'_>) -> String {
     const REFUSES: &str = "does not allow evicting pods currently";
-    let (current, desired) = (status.current_healthy(), status.desired_healthy());
+    let current = status.current_healthy();
+    let desired = status.desired_healthy();
     let explanation = status.conditions().iter().find(|condition| {
         condition.type_() == DISRUPTION_ALLOWED
             && condition.status() == "False"

@@ -41,7 +41,8 @@ pub(super) async fn change(
     let options = WriteOptions::from_query(call.query(), write_kind)?;
     let mut writer = Writer::from_call(call, &options);
     let view = writer.clone_without_warnings();
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
+    let namespace = call.info.namespace.clone();
+    let name = call.info.name.clone();
     let body = match patch_type {
         Some(_) => Value::Null,
         None => call.decode_object(&kind(), options.field_validation)?,

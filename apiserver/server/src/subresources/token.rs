@@ -34,9 +34,11 @@ pub(super) async fn create(
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let kind = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
     let (mut request, blanks) = call.decode_with_blanks(&kind, options.field_validation)?;
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
+    let namespace = call.info.namespace.clone();
+    let name = call.info.name.clone();
     let account = fetch(state, accounts, &namespace, &name).await?;
-    let (wanted, uid) = (tree::uid(&request), tree::uid(&account));
+    let wanted = tree::uid(&request);
+    let uid = tree::uid(&account);
     if !wanted.is_empty() && wanted != uid {
         let why = format!(
             "the UID in the token request ({wanted}) does not match the UID of the service account ({uid})"
@@ -146,7 +148,8 @@ async fn bind(
     let Some(bound) = TokenRequest::new(request).spec().bound_object_ref().present() else {
         return Ok(());
     };
-    let (name, uid) = (bound.name(), bound.uid());
+    let name = bound.name();
+    let uid = bound.uid();
     let (plural, within) = match (bound.api_version(), bound.kind()) {
         ("v1", "Pod") => ("pods", namespace),
         ("v1", "Secret") => ("secrets", namespace),

@@ -38,7 +38,8 @@ pub(super) async fn charge(
         Pool::Objects => Extent::of(object).cost(&resource.kind),
         Pool::Events => Extent::of(object).cost_of_event(),
     };
-    let (new_cost, is_component) = (cost(new), writer.user.is_component());
+    let new_cost = cost(new);
+    let is_component = writer.user.is_component();
     if old.is_some() && is_component && new_cost.stored <= STATUS_BYTES || writer.is_loopback() {
         return Ok(());
     }

@@ -42,7 +42,8 @@ pub(crate) async fn delete(
             ..WriteOptions::default()
         },
     );
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
+    let namespace = call.info.namespace.clone();
+    let name = call.info.name.clone();
     let deleted = delete_object(state, resource, &mut writer, &namespace, &name, &options).await;
     call.warnings.append(&mut writer.warnings);
     let deleted = deleted?;
@@ -152,7 +153,8 @@ async fn delete_from(
     existing: &Existing,
     options: &DeleteOptions,
 ) -> Result<Attempt<Deleted>, ApiError> {
-    let (old, revision) = (&existing.value, existing.revision);
+    let old = &existing.value;
+    let revision = existing.revision;
     admission::validate(state, resource, writer, Operation::Delete, None, Some(old)).await?;
     Ok(match deletion::delete(old, resource, options, writer.now)? {
         DeletionOutcome::AlreadyDeleting => Attempt::Nothing(Ok(Deleted::Waiting(old.clone()))),

@@ -29,7 +29,8 @@ pub(crate) async fn delete_collection(
     };
     let listed = list_entries(state, resource, call, &selected).await?;
     let writer = Writer::from_call(call, &write_options);
-    let (writer, options) = (&writer, &options);
+    let writer = &writer;
+    let options = &options;
     let largest = listed
         .entries
         .iter()

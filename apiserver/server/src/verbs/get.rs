@@ -19,7 +19,8 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         ));
     }
     let wanted = query_value(call.query(), "resourceVersion").unwrap_or_default();
-    let (namespace, name) = (&call.info.namespace, &call.info.name);
+    let namespace = &call.info.namespace;
+    let name = &call.info.name;
     let missing = || ApiError::not_found(&resource.group_resource(), name);
     let key = resource.key(namespace, name);
     let plain = |json| Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));

@@ -78,7 +78,8 @@ async fn select_entries(
     call: &Call,
     options: &ListOptions,
 ) -> Result<Listed, ApiError> {
-    let (namespace, name) = (&call.info.namespace, &call.info.name);
+    let namespace = &call.info.namespace;
+    let name = &call.info.name;
     let mut filter = filter(resource, namespace, name, options)?;
     narrow(&mut filter, call, resource);
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
@@ -204,7 +205,8 @@ async fn from_store(
     revision: i64,
     limit: usize,
 ) -> Result<Listed, ApiError> {
-    let (mut list, mut pager) = (StoreList::begin(state, call, limit).await?, Pager::default());
+    let mut list = StoreList::begin(state, call, limit).await?;
+    let mut pager = Pager::default();
     let prefix = &resource.key_prefix(&call.info.namespace);
     let all = resource.key_prefix("");
     let decoding = state.decoding_of(resource);

@@ -67,7 +67,8 @@ pub(crate) async fn list_history(
         ));
     }
     let options = ListOptions::from_query(call.query())?;
-    let (namespace, name) = (&call.info.namespace, &call.info.name);
+    let namespace = &call.info.namespace;
+    let name = &call.info.name;
     let history = history.ok_or(HistoryError::Closed);
     let document = match query_value(call.query(), PARAMETER).as_deref() {
         Some("objects") => {
@@ -96,7 +97,8 @@ pub(crate) async fn list_history(
             past.changes(&resource.key(namespace, name), before).await?
         }
         Some("moment") => {
-            let (history, time) = (history?, number(call, "time")?.unwrap_or(i64::MAX));
+            let history = history?;
+            let time = number(call, "time")?.unwrap_or(i64::MAX);
             let reader = history.reader().await?;
             let oldest = reader.oldest;
             json!({"oldest": oldest, "moment": history.search(move || reader.moment(time)).await?})
@@ -151,8 +153,10 @@ impl<'a> Past<'a> {
 
     /// Lists at a compacted revision. The continue tokens are those of any other list.
     async fn list(&self, call: &Call, options: &ListOptions) -> Result<Listed, ApiError> {
-        let (namespace, name) = (&call.info.namespace, &call.info.name);
-        let (state, resource) = (self.state, self.resource);
+        let namespace = &call.info.namespace;
+        let name = &call.info.name;
+        let state = self.state;
+        let resource = self.resource;
         if !after_conversion(resource, options).is_empty() {
             return Err(ApiError::bad_request(
                 "the history can't select by fields that need a conversion webhook",
@@ -181,10 +185,12 @@ impl<'a> Past<'a> {
             continue_token: None,
             remaining: None,
         };
-        let (mut list, mut pager) = (StoreList::begin(state, call, limit).await?, Pager::default());
+        let mut list = StoreList::begin(state, call, limit).await?;
+        let mut pager = Pager::default();
         while !keys.is_empty() {
-            let (reader, directory, wanted) =
-                (Arc::clone(&self.reader), self.directory.clone(), keys.clone());
+            let reader = Arc::clone(&self.reader);
+            let directory = self.directory.clone();
+            let wanted = keys.clone();
             let search = move || reader.first_writes(&directory, &wanted, revision, WINDOW);
             let mut writes = self.history.search(search).await?;
             let window_end = writes.keys().nth(WINDOW - 1).map(|last| after(last));
@@ -273,14 +279,16 @@ impl<'a> Past<'a> {
         let key = key[self.directory.len()..].to_owned();
         let (mut values, _) = self.present(&mut Pager::default(), &key, &after(&key)).await?;
         let present = values.remove(&key);
-        let (reader, directory) = (Arc::clone(&self.reader), self.directory.clone());
+        let reader = Arc::clone(&self.reader);
+        let directory = self.directory.clone();
         let search = move || {
             let (mut writes, next) = reader.writes_to(&directory, &key, before, CHANGES + 1)?;
             let more = writes.len() > CHANGES;
             writes.drain(..usize::from(more));
             let is_latest = next.is_none();
             writes.extend(next);
-            let (mut story, mut has_gap) = (Story::default(), false);
+            let mut story = Story::default();
+            let mut has_gap = false;
             reader.load(writes.into(), |record, value| {
                 has_gap |= value == OMITTED;
                 story.continues_with((record.replaced != 0).then_some(value));

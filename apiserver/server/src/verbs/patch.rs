@@ -22,7 +22,8 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
     let options = WriteOptions::from_query(call.query(), write_kind)?;
     let mut writer = Writer::from_call(call, &options);
     let view = writer.clone_without_warnings();
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
+    let namespace = call.info.namespace.clone();
+    let name = call.info.name.clone();
     let patcher = Patcher::new(kind, resource.gvk(), &call.body, &options);
     let mut warnings = Vec::new();
     let group_resource = resource.group_resource();

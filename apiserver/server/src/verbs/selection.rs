@@ -99,7 +99,8 @@ pub(super) fn narrow(filter: &mut Filter, call: &Call, resource: &Resource) {
     if !applies || names.is_empty() || names.len() > MAX_NAMESPACES_BYTES {
         return;
     }
-    let (names, fields) = (names.to_owned(), filter.fields.take());
+    let names = names.to_owned();
+    let fields = filter.fields.take();
     let predicate: EntryPredicate = Arc::new(move |entry: &Entry| {
         names.split(',').any(|name| name == entry.namespace)
             && fields.as_ref().is_none_or(|fields| fields(entry))

@@ -63,7 +63,8 @@ pub(super) async fn delete(
     call: &Call,
     options: &DeleteOptions,
 ) -> Result<Response, ApiError> {
-    let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
+    let namespace = call.info.namespace.as_str();
+    let name = call.info.name.as_str();
     check_permission(
         state,
         &call.user,
@@ -82,7 +83,8 @@ pub(super) async fn delete(
     if options.precondition_uid.is_some() || options.precondition_resource_version.is_some() {
         return Err(invalid("cannot be set together with .preconditions"));
     }
-    let (key, group_resource) = (resource.key(namespace, name), resource.group_resource());
+    let key = resource.key(namespace, name);
+    let group_resource = resource.group_resource();
     let (stored, _) = state.store.get(&key).await?;
     let stored = stored.ok_or_else(|| ApiError::not_found(&group_resource, name))?;
     if read_object(&stored.value).is_ok() {

@@ -20,7 +20,8 @@ pub(crate) async fn update(
     let options = WriteOptions::from_query(call.query(), WriteKind::Update)?;
     let (object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
     let mut writer = Writer::from_call(call, &options);
-    let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
+    let namespace = call.info.namespace.as_str();
+    let name = call.info.name.as_str();
     if tree::name(&object).is_empty() && Object::new(&object).metadata().generate_name().is_empty() {
         return Err(ApiError::bad_request("name must be provided"));
     }

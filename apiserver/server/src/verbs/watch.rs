@@ -93,10 +93,8 @@ pub(crate) async fn watch(
             .then_some(subscription.revision),
         bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
-    let (final_form, pace) = (
-        final_form(&call, resource, form),
-        Pace::of(&call, form.is_reduced),
-    );
+    let final_form = final_form(&call, resource, form);
+    let pace = Pace::of(&call, form.is_reduced);
     let first_bookmark = until_first_bookmark(&call.user.username, state.now());
     let bookmark_interval = bookmark_interval(node_of(&call.user).is_some(), filter.name.is_some());
     let view = WatchView {
@@ -281,7 +279,8 @@ impl WatchView {
                 .is_some_and(|form| form.metadata_version.is_none())
         {
             // Both are validated names, which need no escapes.
-            let (version, kind) = (self.resource.api_version(), &self.resource.kind);
+            let version = self.resource.api_version();
+            let kind = &self.resource.kind;
             let object = format!(
                 r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"resourceVersion":"{revision}"}}}}"#
             );

@@ -139,7 +139,8 @@ async fn change_from(
     existing: &mut Existing,
     change: &mut Change<'_>,
 ) -> Result<Attempt<Changed>, ApiError> {
-    let (old, revision) = (&existing.value, existing.revision);
+    let old = &existing.value;
+    let revision = existing.revision;
     let next = change(Some(old))?;
     let (mut new, reserved) = prepare(state, resource, writer, next, old).await?;
     if deletion::is_released(&new, resource) {

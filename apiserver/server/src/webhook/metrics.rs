@@ -49,9 +49,12 @@ impl Metrics {
             Phase::Admit => delays::mutating_webhook(call.took),
             Phase::Validating => delays::validating_webhook(call.took),
         }
-        let (name, phase, operation) = (call.webhook, call.phase.as_str(), call.operation);
+        let name = call.webhook;
+        let phase = call.phase.as_str();
+        let operation = call.operation;
         let labels = format!("name={name:?},operation={operation:?},type={phase:?}");
-        let (code, rejected) = (call.code, call.rejected);
+        let code = call.code;
+        let rejected = call.rejected;
         self.count(
             "apiserver_admission_webhook_request_total",
             format!("{labels},code=\"{code}\",rejected=\"{rejected}\""),

@@ -80,7 +80,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_asked_for_once_until_it_is_old() {
-        let (memory, asked) = (ResponseCache::default(), Cell::new(0));
+        let memory = ResponseCache::default();
+        let asked = Cell::new(0);
         let request = json!({"a": 1});
         let call = async || {
             asked.set(asked.get() + 1);

@@ -52,7 +52,8 @@ pub(crate) fn read(config: &Value) -> Result<(Target, String), TargetError> {
     let bundle = bundle.map_err(TargetError::BundleEncoding)?;
     let ca_pem = String::from_utf8(bundle).map_err(|_| TargetError::BundleNotPem)?;
     if let Some(service) = config.service().present() {
-        let (namespace, name) = (service.namespace().to_owned(), service.name().to_owned());
+        let namespace = service.namespace().to_owned();
+        let name = service.name().to_owned();
         let port = service.port().filter(|port| *port > 0).unwrap_or(HTTPS);
         let path = service.path().unwrap_or("").to_owned();
         let target = Target {

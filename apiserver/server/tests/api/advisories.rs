@@ -105,7 +105,8 @@ async fn a_node_with_the_address_of_the_api_server_lends_nobody_its_certificate(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_path_leads_to_no_other_scope_or_resource() {
     let cluster = Cluster::start().await;
-    let (admin, group) = (cluster.client(), "/apis/example.com/v1");
+    let admin = cluster.client();
+    let group = "/apis/example.com/v1";
     let mut vaults = crd("vaults", "Vault");
     vaults["spec"]["scope"] = json!("Cluster");
     define(&admin, vaults).await;
@@ -132,7 +133,8 @@ async fn a_path_leads_to_no_other_scope_or_resource() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_tables_with_a_range_in_a_column_are_equal() {
     let cluster = Cluster::start().await;
-    let (client, toys) = (cluster.client(), "/apis/example.com/v1/namespaces/default/toys");
+    let client = cluster.client();
+    let toys = "/apis/example.com/v1/namespaces/default/toys";
     let mut definition = crd("toys", "Toy");
     definition["spec"]["versions"][0]["additionalPrinterColumns"][0]["jsonPath"] =
         json!(".spec.size}{range .spec.*}{@}{end");

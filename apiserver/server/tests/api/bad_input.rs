@@ -115,10 +115,8 @@ async fn extreme_numbers_in_requests_cause_no_internal_error() {
             ))
             .await;
         assert_eq!(watch.next_name().await.1, "p");
-        let (grace, expiration) = (
-            json!({"gracePeriodSeconds": number}),
-            json!({"expirationSeconds": number}),
-        );
+        let grace = json!({"gracePeriodSeconds": number});
+        let expiration = json!({"expirationSeconds": number});
         for (method, path, body) in [
             (
                 Method::GET,

@@ -178,7 +178,9 @@ async fn pages_from_the_store_are_bounded_in_bytes() {
         store(&cluster, "Event", &format!("e{number:02}"), 1_400_000);
     }
     let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
-    let (client, mut token, mut pages) = (cluster.client(), Some(String::new()), Vec::new());
+    let client = cluster.client();
+    let mut token = Some(String::new());
+    let mut pages = Vec::new();
     while let Some(next) = token {
         let path = format!("{DEFAULT}/events?limit=500&includeObject=None&continue={next}");
         let (.., body) = client.send(Method::GET, &path, &accept, Bytes::new()).await;

@@ -87,7 +87,8 @@ impl Etcd {
 
     async fn start_with(peer: u16, flags: &[&str]) -> Self {
         let directory = TempDir::new().expect("a folder");
-        let (address, data) = (format!("127.0.0.1:{}", free_port()), "data");
+        let address = format!("127.0.0.1:{}", free_port());
+        let data = "data";
         let child = Self::spawn(&directory.path().join(data), &address, peer, flags);
         let etcd = Self {
             child,
@@ -127,7 +128,8 @@ impl Etcd {
     }
 
     fn spawn(data: &Path, address: &str, peer: u16, more: &[&str]) -> Child {
-        let (client_url, peer_url) = (format!("http://{address}"), format!("http://127.0.0.1:{peer}"));
+        let client_url = format!("http://{address}");
+        let peer_url = format!("http://127.0.0.1:{peer}");
         Command::new("etcd")
             .arg("--data-dir")
             .arg(data)
@@ -196,10 +198,8 @@ impl Etcd {
     pub async fn restore_as(&mut self, token: &str) {
         self.kill();
         self.data = "restored";
-        let (file, data) = (
-            self.directory.path().join("snapshot"),
-            self.directory.path().join(self.data),
-        );
+        let file = self.directory.path().join("snapshot");
+        let data = self.directory.path().join(self.data);
         let peer = format!("http://127.0.0.1:{}", self.peer);
         self.etcdctl(&[
             "snapshot",

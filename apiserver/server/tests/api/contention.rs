@@ -14,7 +14,8 @@ async fn patches_at_the_same_time_all_succeed() {
     client.create_named(maps, "x").await;
     let path = format!("{maps}/x");
     let writes = (0..40).map(|i| {
-        let (client, path) = (client.clone(), path.clone());
+        let client = client.clone();
+        let path = path.clone();
         async move {
             let change = json!({"data": {format!("k{i}"): "v"}});
             client.merge(&path, &change).await.0

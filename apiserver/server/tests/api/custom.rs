@@ -212,7 +212,8 @@ async fn a_deleted_crd_takes_its_objects_with_it() {
 async fn a_changed_crd_holds_at_once_on_every_replica() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
-    let (here, there) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
+    let here = cluster.client();
+    let there = cluster.client_to(1, Some(&cluster.admin()));
     define(&here, crd("toys", "Toy")).await;
     there.create(TOYS, toy("a", json!({"size": 1}))).await;
     let mut watch = there.watch(&format!("{TOYS}?watch=true")).await;

@@ -40,7 +40,8 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
         cluster.etcd.etcdctl(&["put", &key, &pod.to_string()]);
         (format!("{PODS}/{name}"), pod)
     };
-    let (label, image) = ("/metadata/labels/a", "/spec/containers/0/image");
+    let label = "/metadata/labels/a";
+    let image = "/spec/containers/0/image";
     let labelled = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": {"a": "b"}}});
     let status = json!({"status": {"message": "b"}});
     let new_image = json!([{"op": "replace", "path": image, "value": "b"}]);
@@ -67,7 +68,8 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
 
     let path = store("prune").0 + "?fieldManager=valid";
     for is_first in [true, false] {
-        let (headers, body) = ([("content-type", APPLY)], labelled.to_string());
+        let headers = [("content-type", APPLY)];
+        let body = labelled.to_string();
         let (_, headers, body) = client.send(Method::PATCH, &path, &headers, body.into()).await;
         let pod: Value = serde_json::from_slice(&body).expect("JSON");
         assert_eq!(pod["metadata"]["labels"], json!({"a": "b"}), "{pod}");
@@ -102,7 +104,8 @@ async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
     metadata.remove("resourceVersion");
     job["spec"]["template"]["spec"]["securityContext"] =
         json!({"seLinuxOptions": {"kind": "SELinuxOptions", "level": "s0"}});
-    let (key, path) = ("/registry/batch/jobs/default/j", format!("{JOBS}/j"));
+    let key = "/registry/batch/jobs/default/j";
+    let path = format!("{JOBS}/j");
     cluster.etcd.etcdctl(&["put", key, &job.to_string()]);
 
     let options = "/spec/template/spec/securityContext/seLinuxOptions";

@@ -67,7 +67,8 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
     ];
     for (number, (method, path, body, code)) in writes.into_iter().enumerate() {
         change_lease(json!({"leaseDurationSeconds": 20 + number})).await;
-        let (path, before) = (format!("{PODS}{path}"), client.get(PODS).await.1);
+        let path = format!("{PODS}{path}");
+        let before = client.get(PODS).await.1;
         assert_eq!(
             fenced(client, "b", method.clone(), &path, &body).await,
             409,
@@ -94,7 +95,8 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
         .remove("resourceVersion");
     for (holder, code) in [("a", 201), ("stock", 409)] {
         stored["spec"]["holderIdentity"] = json!(holder);
-        let (metadata, spec) = (&stored["metadata"], &stored["spec"]);
+        let metadata = &stored["metadata"];
+        let spec = &stored["spec"];
         let value = format!(
             r#"{{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","metadata":{metadata},"spec":{spec}}}"#
         );

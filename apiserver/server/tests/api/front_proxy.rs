@@ -21,7 +21,8 @@ async fn trusted(client: &Client) -> String {
 #[tokio::test]
 async fn the_key_is_encrypted_in_the_store_and_is_in_no_secret() {
     let cluster = Cluster::start().await;
-    let (client, env) = (cluster.client(), Env::production());
+    let client = cluster.client();
+    let env = Env::production();
     until("the CA is published", async || !trusted(&client).await.is_empty()).await;
     assert_eq!(client.get("/api/v1/secrets").await.1["items"], json!([]));
 

@@ -54,7 +54,8 @@ async fn set(client: &Client, name: &str, manager: &str, value: &str) -> i64 {
 
 /// Lists in pages of one, and returns `name=value` for each object.
 async fn values(client: &Client, query: &str) -> Vec<String> {
-    let (mut values, mut query) = (Vec::new(), query.to_owned());
+    let mut values = Vec::new();
+    let mut query = query.to_owned();
     loop {
         let (code, list) = client
             .get(&format!("{MAPS}?history=objects&limit=1&{query}"))
@@ -72,7 +73,8 @@ async fn values(client: &Client, query: &str) -> Vec<String> {
 
 /// Lists in pages of two, and returns a line for each change.
 async fn listed(client: &Client, query: &str) -> Vec<String> {
-    let (mut lines, mut before) = (Vec::new(), i64::MAX);
+    let mut lines = Vec::new();
+    let mut before = i64::MAX;
     loop {
         let (code, page) = client
             .get(&format!("/history?limit=2&before={before}&{query}"))

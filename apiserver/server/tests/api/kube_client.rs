@@ -97,7 +97,8 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
         is_paced: true,
         has_deltas: true,
     };
-    let (all, env) = (watcher::Config::default(), Env::production());
+    let all = watcher::Config::default();
+    let env = Env::production();
     let informer = Informer::with_delivery(api.clone(), all, delivery, &env, |slice| slice);
     let mut changes = informer.subscribe();
     tokio::time::timeout(DEADLINE, changes.recv())

@@ -32,9 +32,13 @@ impl Network for StalledWatches {
         let handshake = hyper::client::conn::http2::handshake::<_, _, Incoming>(TokioExecutor::new(), store);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
-        let (stalled, reads, slow) = (Arc::clone(&self.0), Arc::clone(&self.1), Arc::clone(&self.2));
+        let stalled = Arc::clone(&self.0);
+        let reads = Arc::clone(&self.1);
+        let slow = Arc::clone(&self.2);
         let relay = service_fn(move |request: Request<Incoming>| {
-            let (mut sender, stalled, slow) = (sender.clone(), Arc::clone(&stalled), Arc::clone(&slow));
+            let mut sender = sender.clone();
+            let stalled = Arc::clone(&stalled);
+            let slow = Arc::clone(&slow);
             let reads = request
                 .uri()
                 .path()
@@ -79,7 +83,8 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
         Arc::default(),
     ));
     cluster.add_server().await;
-    let (current, behind) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
+    let current = cluster.client();
+    let behind = cluster.client_to(1, Some(&cluster.admin()));
     let path = |namespace: &str, resource: &str| format!("/api/v1/namespaces/{namespace}/{resource}");
     // The first write fills the caches of admission.
     behind.create_named(&path("default", "configmaps"), "first").await;
@@ -122,7 +127,8 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_may_read_the_secret_of_a_pod_that_the_cache_still_lacks() {
-    let (mut cluster, slow) = (Cluster::start().await, Arc::new(AtomicBool::new(false)));
+    let mut cluster = Cluster::start().await;
+    let slow = Arc::new(AtomicBool::new(false));
     cluster.network = Arc::new(StalledWatches(Arc::default(), Arc::default(), Arc::clone(&slow)));
     cluster.add_server().await;
     let node = cluster.client_to(
@@ -130,7 +136,8 @@ async fn a_node_may_read_the_secret_of_a_pod_that_the_cache_still_lacks() {
         Some(&cluster.issue("system:node:n", "system:nodes", Usage::Client)),
     );
     let path = |rest: &str| format!("/api/v1/namespaces/default/{rest}");
-    let (admin, account) = (cluster.client(), json!({"metadata": {"name": "a"}}));
+    let admin = cluster.client();
+    let account = json!({"metadata": {"name": "a"}});
     admin.create(&path("serviceaccounts"), account).await;
     assert_eq!(node.get(&path("secrets/s")).await.0, 403);
     slow.store(true, Ordering::SeqCst);
@@ -154,19 +161,22 @@ async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
         &store,
     );
     let member = Member::new(config, Env::production()).expect("a store");
-    let (ready, stop) = (member.ready(), CancellationToken::new());
+    let ready = member.ready();
+    let stop = CancellationToken::new();
     let running = tokio::spawn(member.run(stop.clone()));
     ready.cancelled().await;
     cluster.stores = Some(vec![store]);
     cluster.add_server().await;
-    let (stalled, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stalled = Arc::new(AtomicBool::new(false));
+    let reads = Arc::new(AtomicUsize::new(0));
     cluster.network = Arc::new(StalledWatches(
         Arc::clone(&stalled),
         Arc::clone(&reads),
         Arc::default(),
     ));
     cluster.add_server().await;
-    let (writer, reader) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
+    let writer = cluster.client();
+    let reader = cluster.client_to(1, Some(&cluster.admin()));
     assert_eq!(reader.get(MAPS).await.0, 200, "the list fills the cache");
     let one = format!("{MAPS}/one");
     // Even rounds create the object, and odd ones delete it.

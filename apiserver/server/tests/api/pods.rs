@@ -120,7 +120,8 @@ async fn set_status(client: &Client, name: &str, phase: &str, ready: &str) {
 async fn a_pod_that_becomes_ready_during_its_eviction_is_protected_by_its_budget() {
     let cluster = Cluster::start().await;
     with_accounts(&cluster).await;
-    let (client, agent) = (cluster.client(), cluster.client());
+    let client = cluster.client();
+    let agent = cluster.client();
     // No controller runs, so this budget allows no disruption.
     let budget = json!({"metadata": {"name": "b"}, "spec": {"minAvailable": 1,
         "unhealthyPodEvictionPolicy": "AlwaysAllow", "selector": {"matchLabels": {"app": "a"}}}});
@@ -256,7 +257,8 @@ async fn with_node(cluster: &Cluster) {
 }
 
 async fn with_node_as(cluster: &Cluster, identity: &Identity) {
-    let (client, port) = (cluster.client(), agent(cluster, identity).await);
+    let client = cluster.client();
+    let port = agent(cluster, identity).await;
     client.create_named("/api/v1/nodes", "n1").await;
     let status = json!({"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});

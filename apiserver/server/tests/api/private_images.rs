@@ -33,10 +33,8 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
             .await;
     }
     let codes = async |image: &str| {
-        let (plain, extra) = (
-            json!([{"name": "c", "image": "i"}]),
-            json!([{"name": "d", "image": image}]),
-        );
+        let plain = json!([{"name": "c", "image": "i"}]);
+        let extra = json!([{"name": "d", "image": image}]);
         let mut codes = Vec::new();
         for spec in [
             json!({"containers": extra}),
@@ -50,7 +48,8 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
             ("p", json!({"containers": [{"name": "c", "image": image}]})),
             ("p/ephemeralcontainers", json!({"ephemeralContainers": extra})),
         ] {
-            let (path, patch) = (format!("{PODS}/{path}?dryRun=All"), json!({"spec": spec}));
+            let path = format!("{PODS}/{path}?dryRun=All");
+            let patch = json!({"spec": spec});
             codes.push(
                 client
                     .typed(
@@ -84,10 +83,8 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
             pod("large", "localhost:5000/trireme-private/default/app:1", 200),
         )
         .await;
-    let (older, label) = (
-        format!("{PODS}/older"),
-        json!({"metadata": {"labels": {"a": "b"}}}),
-    );
+    let older = format!("{PODS}/older");
+    let label = json!({"metadata": {"labels": {"a": "b"}}});
     assert_eq!(client.merge(&older, &label).await.0, 200);
     assert_eq!(client.delete(&older).await.0, 200);
 }

@@ -136,7 +136,8 @@ async fn a_subject_without_permissions_is_rejected_everywhere() {
     let admin = cluster.client();
     define(&admin).await;
     let stranger = cluster.client_to(0, Some(&cluster.issue("stranger", "nobody", Usage::Client)));
-    let (mut tried, mut names) = (Vec::new(), BTreeSet::new());
+    let mut tried = Vec::new();
+    let mut names = BTreeSet::new();
     for base in group_versions(&admin).await {
         let (_, listed) = admin.get(&base).await;
         for resource in listed["resources"].as_array().expect("resources") {

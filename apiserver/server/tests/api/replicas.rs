@@ -17,10 +17,8 @@ async fn what_one_replica_writes_the_other_lists_at_once_and_watches() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
     let admin = cluster.admin();
-    let (first, second) = (
-        cluster.client_to(0, Some(&admin)),
-        cluster.client_to(1, Some(&admin)),
-    );
+    let first = cluster.client_to(0, Some(&admin));
+    let second = cluster.client_to(1, Some(&admin));
     let mut watch = second.watch(&format!("{MAPS}?watch=1")).await;
     for index in 0..30 {
         let name = format!("m{index}");
@@ -66,7 +64,8 @@ async fn replicas_never_give_two_services_the_same_address_or_port() {
                 .await
         }));
     }
-    let (mut addresses, mut ports) = (BTreeSet::new(), BTreeSet::new());
+    let mut addresses = BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for creation in creations {
         let service: Value = creation.await.expect("created");
         assert!(

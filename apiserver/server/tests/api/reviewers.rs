@@ -119,11 +119,9 @@ async fn a_webhook_decides_where_it_stands_among_the_authorizers() {
         .await;
     let user =
         |name: &str, group: &str| cluster.client_to(0, Some(&cluster.issue(name, group, Usage::Client)));
-    let (ann, bob, stranger) = (
-        user("ann", "people"),
-        user("bob", "admins"),
-        user("stranger", "people"),
-    );
+    let ann = user("ann", "people");
+    let bob = user("bob", "admins");
+    let stranger = user("stranger", "people");
     let path = |resource: &str| format!("/api/v1/namespaces/default/{resource}");
     for _ in 0..2 {
         let maps = ann

@@ -26,7 +26,8 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
         ..cluster.client_to(0, None)
     };
     let watch = format!("{NODES}?watch=true");
-    let (mut of_ann, mut of_browser) = (ann.watch(&watch).await, browser.watch(&watch).await);
+    let mut of_ann = ann.watch(&watch).await;
+    let mut of_browser = browser.watch(&watch).await;
     let mut of_admin = cluster.client().watch(&watch).await;
 
     let mut list = RevocationList::default();

@@ -17,7 +17,8 @@ pub fn rule(verbs: &[&str], resource: &str) -> Value {
 
 /// A user with these rules in a namespace, or in the cluster.
 pub async fn user_with(cluster: &Cluster, name: &str, namespace: Option<&str>, rules: &[Value]) -> Client {
-    let (admin, rbac) = (cluster.client(), "/apis/rbac.authorization.k8s.io/v1");
+    let admin = cluster.client();
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rules = [rules, &[rule(&["list"], "podtemplates")]].concat();
     admin
         .create(

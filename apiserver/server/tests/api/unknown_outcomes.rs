@@ -42,7 +42,8 @@ impl Network for Relay {
 }
 
 async fn relay(mut server: BoxedIo, mut store: BoxedIo, trap: Arc<Trap>) -> io::Result<()> {
-    let (mut request, mut response) = (Vec::with_capacity(1 << 20), Vec::with_capacity(1 << 20));
+    let mut request = Vec::with_capacity(1 << 20);
+    let mut response = Vec::with_capacity(1 << 20);
     loop {
         request.clear();
         response.clear();

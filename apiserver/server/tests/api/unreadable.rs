@@ -20,10 +20,8 @@ async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it
         ("configmaps", "private"),
         ("secrets", "k8s:enc:aesgcm:v1:key1:private"),
     ] {
-        let (all, key) = (
-            format!("{DEFAULT}/{resource}"),
-            format!("/registry/{resource}/default/bad"),
-        );
+        let all = format!("{DEFAULT}/{resource}");
+        let key = format!("/registry/{resource}/default/bad");
         let bad = format!("{all}/bad");
         admin.create_named(&all, "bad").await;
         assert_eq!(force_delete(&admin, &bad).await, 422, "it is still readable");

@@ -78,7 +78,8 @@ async fn a_watched_table_has_current_ages_and_marks_the_end_of_its_initial_rows(
     })
     .await;
     client.delete(&format!("{MAPS}/a")).await;
-    let (mut body, mut text) = (watch.into_body(), String::new());
+    let mut body = watch.into_body();
+    let mut text = String::new();
     while text.matches('\n').count() < 3 {
         let frame = body.frame().await.expect("an event").expect("a frame");
         text.push_str(&String::from_utf8_lossy(frame.data_ref().expect("data")));

@@ -73,7 +73,8 @@ pub async fn serve_json(
     let reply: Arc<Reply> = Arc::new(reply);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, reply) = (tls.clone(), Arc::clone(&reply));
+            let tls = tls.clone();
+            let reply = Arc::clone(&reply);
             tokio::spawn(async move {
                 let Ok((stream, _)) = tls.accept(stream).await else {
                     return;

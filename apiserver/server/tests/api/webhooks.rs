@@ -153,10 +153,8 @@ async fn selectors_conditions_and_the_failure_policy_decide() {
         hook["clientConfig"]["url"] = json!("https://127.0.0.1:1/");
         hook
     };
-    let (deny, open) = (
-        json!({"matchLabels": {"app": "a"}}),
-        json!({"matchLabels": {"app": "open"}}),
-    );
+    let deny = json!({"matchLabels": {"app": "a"}});
+    let open = json!({"matchLabels": {"app": "open"}});
     install(
         &client,
         "validating",

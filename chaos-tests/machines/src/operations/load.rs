@@ -63,7 +63,9 @@ impl Load {
         }));
         let over = Arc::new(AtomicBool::new(false));
         let writer = |writer| {
-            let (kubectl, notes, over) = (kubectl.clone(), Arc::clone(&notes), Arc::clone(&over));
+            let kubectl = kubectl.clone();
+            let notes = Arc::clone(&notes);
+            let over = Arc::clone(&over);
             std::thread::spawn(move || {
                 let mut number = 0;
                 while !over.load(Ordering::Relaxed) {

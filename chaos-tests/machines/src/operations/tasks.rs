@@ -82,7 +82,9 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     first.says("ready", 1);
     let for_nodes = first.says("trireme join", 1);
     let for_servers = first.says("trireme join", 2);
-    let (mut second, mut third, mut node) = (lan.machine(2), lan.machine(3), lan.machine(5));
+    let mut second = lan.machine(2);
+    let mut third = lan.machine(3);
+    let mut node = lan.machine(5);
     second.start(&format!("join {for_servers} --no-node"));
     third.start(&format!("join {for_servers} --no-node"));
     node.start(&format!("join {for_nodes}"));
@@ -103,7 +105,8 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
         true,
         || {
             let token = first.trireme("token create --server");
-            let (address, token) = (&first.address, token.trim());
+            let address = &first.address;
+            let token = token.trim();
             fourth.start(&format!("join {address} --server --no-node --token {token}"));
             fourth.says("ready", 1);
         },

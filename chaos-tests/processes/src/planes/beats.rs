@@ -57,13 +57,15 @@ pub async fn beat(client: Client, board: Board, beats: Beats) {
     let mut number = 0;
     while board.working() {
         number += 1;
-        let (name, called) = (format!("beat-{number}"), now());
+        let name = format!("beat-{number}");
+        let called = now();
         let beat = Beat {
             name: name.clone(),
             called,
         };
         let post = PostParams::default();
-        let (pod, set) = (pod(&name), set(&name));
+        let pod = pod(&name);
+        let set = set(&name);
         let (pod, set) = tokio::join!(
             timeout(CALL, pods.create(&post, &pod)),
             timeout(CALL, sets.create(&post, &set))

@@ -70,7 +70,8 @@ impl Figures {
             kubectl: material.kubectl.to_vec(),
             ..Self::default()
         };
-        let (bound, made) = (bound_at(material.changes), made_at(material.changes));
+        let bound = bound_at(material.changes);
+        let made = made_at(material.changes);
         for fault in material.past.iter().filter(|fault| fault.alone) {
             figures.time(fault, Figure::Write, first_write(material.writes, fault));
             figures.time(fault, Figure::AllWrite, all_write(material.writes, fault));

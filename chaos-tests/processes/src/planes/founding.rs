@@ -31,7 +31,8 @@ pub async fn make(machines: &Machines, program: &Path, places: &Places) -> anyho
     let founder = *apis.first().context("a control plane has an API server")?;
     let launch = |place: usize, first: &[&str]| {
         let path = |path: PathBuf| path.display().to_string();
-        let (address, directory) = (address(place), path(keys(places, place)));
+        let address = address(place);
+        let directory = path(keys(places, place));
         let mut words = first.to_vec();
         words.extend(["--name", places.names()[place], "--address", &address]);
         words.extend(["--foreground", "--no-node", "--pki", &directory]);

@@ -70,7 +70,8 @@ impl Machines {
     }
 
     fn lines(&self, place: usize, machine: &Machine, places: &Places) -> Vec<Vec<String>> {
-        let (address, data) = (address(place), places.data(place).display().to_string());
+        let address = address(place);
+        let data = places.data(place).display().to_string();
         let servers = repeated("--server", &self.apis());
         let line = |role: &Role| match role {
             Role::Store => Some(self.store(machine.name, &address, &data)),
@@ -87,10 +88,8 @@ impl Machines {
     }
 
     fn store(&self, name: &str, address: &str, data: &str) -> Vec<String> {
-        let (client, peer) = (
-            format!("https://{address}:2379"),
-            format!("https://{address}:2380"),
-        );
+        let client = format!("https://{address}:2379");
+        let peer = format!("https://{address}:2380");
         let places = self.places_of(Role::Store).into_iter();
         let members: Vec<String> = places
             .map(|place| {

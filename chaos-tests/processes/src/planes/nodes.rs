@@ -45,7 +45,8 @@ impl Nodes {
             let runtime = FakeRuntime::new(Arc::clone(&env.clock), &format!("10.244.{number}"));
             let runtime = Arc::new(runtime);
             nodes.runtimes.push((name, Arc::clone(&runtime)));
-            let (data, run) = (directory.join(name), directory.join(name).join("run"));
+            let data = directory.join(name);
+            let run = directory.join(name).join("run");
             let mut config = NodeAgentConfig::new(name, address.into(), data, run);
             config.api_servers = servers.to_vec();
             config.ca_pem = Some(keys.ca()?);

@@ -109,7 +109,8 @@ const COMES_UP: Duration = Duration::from_secs(300);
 pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     history::count_real_time();
     let machines = Machines::of(plan.topology, plan.nodes);
-    let (names, apis) = (machines.names(), machines.apis());
+    let names = machines.names();
+    let apis = machines.apis();
     let layout = faults::layout(
         &names,
         &machines.places_of(Role::Store),
@@ -127,7 +128,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         let founder = machines.places_of(Role::Api)[0];
         (Keys::of_server(&founding::keys(&places, founder)), launches)
     };
-    let (random, store_tls) = (Random::seeded(plan.seed), keys.store_client()?);
+    let random = Random::seeded(plan.seed);
+    let store_tls = keys.store_client()?;
     let env = || Env {
         net: Arc::new(Named {
             names: names.clone(),
@@ -141,8 +143,11 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     prepare::prepare(&admin).await?;
     let mut nodes = Nodes::start(&machines.nodes, &apis, &keys, &plan.base, &env)?;
 
-    let (history, board, findings) = (History::default(), Board::default(), Findings::default());
-    let (desired, seen) = (DesiredStates::default(), Seen::default());
+    let history = History::default();
+    let board = Board::default();
+    let findings = Findings::default();
+    let desired = DesiredStates::default();
+    let seen = Seen::default();
     let endpoints = endpoints(&machines, &keys)?;
     let observer = Observer {
         env: env(),
@@ -185,7 +190,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         from: now(),
         to: now(),
     };
-    let (mut violation, mut compare_at) = (None, now());
+    let mut violation = None;
+    let mut compare_at = now();
     while violation.is_none() && board.stage() < Stage::Done {
         match board.stage() {
             Stage::Trouble => trouble.to = now(),
@@ -205,7 +211,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
             violation = violation.or(nodes.look().err());
         }
     }
-    let (took, past) = (now(), faults.past());
+    let took = now();
+    let past = faults.past();
     // Watchers and recorders end with the board. Later requests fail.
     board.enter(Stage::Done);
     users.abort_all();
@@ -213,9 +220,12 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let (_, recorded) = history.take();
     let (observed, healed_in) = findings.with(|found| (found.violation.take(), found.healed_in));
     violation = violation.or(observed);
-    let (sessions, writes) = (records.sessions.take(), records.writes.take());
-    let (asked, calls) = (records.beats.take(), records.kubectl.take());
-    let (mut revision, mut changes) = (0, Vec::new());
+    let sessions = records.sessions.take();
+    let writes = records.writes.take();
+    let asked = records.beats.take();
+    let calls = records.kubectl.take();
+    let mut revision = 0;
+    let mut changes = Vec::new();
     let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
         revision = revision_history.last();
         changes = invariants::changes(&revision_history);
@@ -358,7 +368,9 @@ fn working(
         working.spawn_local(users::watch_everything(user, api, recorded.sessions.clone()));
     }
     for writer in 0..plan.writers {
-        let (env, board, records) = (env(), board.clone(), recorded.writes.clone());
+        let env = env();
+        let board = board.clone();
+        let records = recorded.writes.clone();
         let client = kubeclient::client(&env, &admin)?;
         working.spawn(writers::write(writer, client, env.random, board, records));
     }

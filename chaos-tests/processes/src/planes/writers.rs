@@ -55,7 +55,8 @@ pub async fn write(writer: usize, client: Client, random: Random, board: Board, 
     let mut number = 0;
     while board.working() {
         number += 1;
-        let (value, called) = (format!("{number} of writer {writer}"), now());
+        let value = format!("{number} of writer {writer}");
+        let called = now();
         if let Ok(Ok(map)) = timeout(CALL, put(&maps, writer, &value)).await {
             let version = map.metadata.resource_version.unwrap_or_default();
             records.add(Written {
@@ -71,7 +72,8 @@ pub async fn write(writer: usize, client: Client, random: Random, board: Board, 
 }
 
 async fn put(maps: &Api<ConfigMap>, writer: usize, value: &str) -> kube::Result<ConfigMap> {
-    let (name, data) = (map_of(writer), json!({FIELD: value}));
+    let name = map_of(writer);
+    let data = json!({FIELD: value});
     let patch = Patch::Merge(json!({"data": data}));
     match maps.patch(&name, &PatchParams::default(), &patch).await {
         Err(kube::Error::Api(status)) if status.code == 404 => {

@@ -210,7 +210,8 @@ impl Operator {
                 // Shorter than the time after which others consider the member gone.
                 2 => {
                     self.order(Order::Crash(name));
-                    let (machines, after) = (self.machines.clone(), self.random.below(10..3_000));
+                    let machines = self.machines.clone();
+                    let after = self.random.below(10..3_000);
                     tokio::spawn(async move {
                         sleep(Duration::from_millis(after)).await;
                         machines.order(Order::Start(name));

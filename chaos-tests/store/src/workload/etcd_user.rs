@@ -92,10 +92,8 @@ fn any_txn(client: &Client, value: &str) -> TxnRequest {
         })
     };
     let first = client.random.below(0..KEYS);
-    let (a, b) = (
-        format!("{PLAIN}{first}"),
-        format!("{PLAIN}{}", (first + 1) % KEYS),
-    );
+    let a = format!("{PLAIN}{first}");
+    let b = format!("{PLAIN}{}", (first + 1) % KEYS);
     let success = match client.random.below(0..3) {
         // Two keys in one revision. A watcher must see both or neither.
         0 => vec![put("a", a), put("b", b)],

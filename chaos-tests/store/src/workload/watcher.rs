@@ -147,7 +147,8 @@ async fn listen(
                     None if progress => next = next.max(at + 1),
                     None => {}
                 }
-                let (canceled, compacted) = (response.canceled, response.compact_revision);
+                let canceled = response.canceled;
+                let compacted = response.compact_revision;
                 history.heard(session, response);
                 if recorder {
                     board.recorded(member, next - 1);

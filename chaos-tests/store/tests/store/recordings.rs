@@ -97,7 +97,8 @@ fn check(path: &Path) -> (Option<i32>, String) {
 
 #[test]
 fn a_saved_history_breaks_the_same_promise() {
-    let (recording, directory) = (one_put("a", "b"), tempfile::tempdir().unwrap());
+    let recording = one_put("a", "b");
+    let directory = tempfile::tempdir().unwrap();
     let violation = check_history(&recording.operations, &recording.sessions).unwrap_err();
     let (code, text) = check(&saved(&recording, directory.path()));
     assert_eq!(code, Some(1), "{text}");
@@ -106,7 +107,8 @@ fn a_saved_history_breaks_the_same_promise() {
 
 #[test]
 fn a_correct_history_is_printed_as_it_was_recorded_and_passes() {
-    let (recording, directory) = (one_put("a", "a"), tempfile::tempdir().unwrap());
+    let recording = one_put("a", "a");
+    let directory = tempfile::tempdir().unwrap();
     let (code, text) = check(&saved(&recording, directory.path()));
     assert_eq!(code, Some(0), "{text}");
     assert!(

@@ -69,7 +69,8 @@ impl CsrApprovingController {
             .filter(|node| node.metadata.name.as_deref() != name);
         let named = hosts.iter().filter_map(|host| {
             let mut labels = host.split('.');
-            let (name, namespace) = (labels.next()?, labels.next()?);
+            let name = labels.next()?;
+            let namespace = labels.next()?;
             self.services.get(&Key::new(namespace, name))
         });
         let addressed = hosts.iter().flat_map(|host| self.services_by_host.get(host));

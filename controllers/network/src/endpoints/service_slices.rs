@@ -198,7 +198,8 @@ fn endpoint(observed: &Observed, pod: &Pod, address_type: &str) -> Option<Endpoi
         .as_ref()
         .and_then(|spec| spec.publish_not_ready_addresses)
         .unwrap_or(false);
-    let (serving, terminating) = (pod_state::is_ready(pod), pod.metadata.is_terminating());
+    let serving = pod_state::is_ready(pod);
+    let terminating = pod.metadata.is_terminating();
     let ready = publish || (serving && !terminating);
     let node = Some(pod_state::node(pod)).filter(|node| !node.is_empty());
     let zone = node.and_then(|node| observed.zones.get(node)).cloned();
@@ -326,7 +327,8 @@ impl Controller for EndpointSliceController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
-        let (slices, pods) = (self.labeled_slices.clone(), self.pods.clone());
+        let slices = self.labeled_slices.clone();
+        let pods = self.pods.clone();
         watch_pods(watches, &self.pods, &self.services, move |service, pod| {
             let namespace = service.metadata.namespace();
             let slices = slices.with_label(namespace, SERVICE_NAME, service.metadata.name());

@@ -285,14 +285,10 @@ fn check_trigger_times(plan: impl Fn(&Arc<Service>, &[Arc<Pod>], Option<Value>) 
         let ready = json!({"type": "Ready", "status": status, "lastTransitionTime": ago(seconds)});
         offering(name, ip, json!({"status": {"conditions": [ready]}}))
     };
-    let (a, b) = (
-        since("a", "10.0.0.1", "True", 90),
-        since("b", "10.0.0.2", "True", 30),
-    );
-    let (c, failing) = (
-        since("c", "10.0.0.3", "True", 20),
-        since("a", "10.0.0.1", "False", 10),
-    );
+    let a = since("a", "10.0.0.1", "True", 90);
+    let b = since("b", "10.0.0.2", "True", 30);
+    let c = since("c", "10.0.0.3", "True", 20);
+    let failing = since("a", "10.0.0.1", "False", 10);
     let mut stored = None;
     for (pods, seconds) in [
         (vec![a.clone()], Some(500)),
@@ -341,7 +337,8 @@ fn the_end_of_a_terminating_pod_waits_only_if_it_gets_no_traffic() {
         json!({"metadata": {}, "addressType": "IPv4", "endpoints": listed}),
     )];
     let waits = |spec: Value, gone: Value, other: Value| {
-        let (service, gone) = (service(json!({"spec": spec})), pod("a", None, gone));
+        let service = service(json!({"spec": spec}));
+        let gone = pod("a", None, gone);
         let cached = |name: &str| (name == "b").then(|| pod("b", None, other.clone()));
         let change = kubeclient::Change {
             key: String::new(),

@@ -74,7 +74,8 @@ pub fn shares(nodes: &[Arc<Node>]) -> BTreeMap<String, f64> {
 /// # Errors
 /// Fails without setting any hint if the endpoints can't be divided safely.
 pub fn assign(shares: &BTreeMap<String, f64>, ready: Vec<&mut Endpoint>) -> Result<(), NoHints> {
-    let (endpoints, zones) = (ready.len(), shares.len());
+    let endpoints = ready.len();
+    let zones = shares.len();
     if zones < 2 {
         return Err(NoHints::UnknownNodes);
     }

@@ -247,7 +247,8 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         })
         .collect();
     nodes.sort_by_key(|node| node.metadata.name());
-    let (mut free, mut conflicts) = (Vec::new(), Vec::new());
+    let mut free = Vec::new();
+    let mut conflicts = Vec::new();
     let external = taken_by_external_ips(observed, current);
     for node in nodes {
         match taken
@@ -271,7 +272,8 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
 
 /// Finds a port in `ports` that another Service holds, as a NodePort or as a LoadBalancer with precedence.
 fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
-    let (own, standing) = (&observed.service.metadata, Standing::of(&observed.service));
+    let own = &observed.service.metadata;
+    let standing = Standing::of(&observed.service);
     let others = observed.services.iter().map(AsRef::as_ref);
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     others.find_map(|other| {
@@ -317,7 +319,8 @@ impl<'a> Standing<'a> {
 /// Returns the addresses at which a Service of another namespace already serves one of the ports, by its `externalIPs`.
 fn taken_by_external_ips(observed: &Observed, current: &[IpAddr]) -> BTreeMap<IpAddr, (Port, String)> {
     let service = observed.service.as_ref();
-    let (wanted, standing) = (service_ports(service), Standing::of(service));
+    let wanted = service_ports(service);
+    let standing = Standing::of(service);
     let mut taken = BTreeMap::new();
     let others = observed.services.iter();
     for other in others.filter(|other| other.metadata.namespace() != service.metadata.namespace()) {
@@ -365,10 +368,8 @@ fn local_nodes<'a>(observed: &'a Observed, current: &[IpAddr]) -> Option<BTreeSe
     let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
     let serving: BTreeSet<&str> = endpoints
         .filter_map(|endpoint| {
-            let (node, state) = (
-                endpoint.node_name.as_deref()?,
-                endpoint.conditions.clone().unwrap_or_default(),
-            );
+            let node = endpoint.node_name.as_deref()?;
+            let state = endpoint.conditions.clone().unwrap_or_default();
             (state.ready != Some(false) || (state.serving == Some(true) && kept.contains(node)))
                 .then_some(node)
         })

@@ -54,7 +54,8 @@ pub fn is_possible(pod: &Pod, owner: &ReplicaSet, cluster: &ReplacementContext<'
         node_name: template().and_then(|spec| spec.node_name.clone()),
         ..spec.clone()
     };
-    let (taken, load) = (taken_domains(pod, spec, cluster), Load::from_pod(pod, spec));
+    let taken = taken_domains(pod, spec, cluster);
+    let load = Load::from_pod(pod, spec);
     cluster.nodes.iter().any(|node| {
         let is_taken = |(key, value): &(String, String)| node.metadata.label(key) == Some(value);
         node.metadata.name() != pod_state::node(pod)
@@ -162,7 +163,8 @@ impl Loads {
             _ => spec.priority.unwrap_or(0),
         };
         let mut load = Load::default();
-        let (mut loads, name) = (self.0.lock(), node.metadata.name());
+        let mut loads = self.0.lock();
+        let name = node.metadata.name();
         let present = loads
             .entry(name.to_owned())
             .or_insert_with(|| Self::by_priority(&(cluster.pods_on)(name)));

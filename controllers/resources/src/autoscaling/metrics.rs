@@ -219,7 +219,8 @@ async fn read_object_metric(
     namespace: &str,
     context: &Context,
 ) -> anyhow::Result<Reading> {
-    let (name, selected) = (&metric.name, selected("metricLabelSelector", metric));
+    let name = &metric.name;
+    let selected = selected("metricLabelSelector", metric);
     let path = if object.kind == "Namespace" {
         // An autoscaler may not read the metrics of another namespace. Source: `GetObjectMetric` (1.36).
         format!("namespaces/{namespace}/metrics/{name}{selected}")
@@ -246,7 +247,8 @@ async fn read_object_metric(
     };
     // Upstream puts the cause in the middle of this message, so `context` can't be used here.
     let value = read.await.map_err(|error| {
-        let (kind, object) = (&object.kind, &object.name);
+        let kind = &object.kind;
+        let object = &object.name;
         anyhow!("unable to get metric {name}: {error:#} on {kind} {namespace}/{object}")
     })?;
     Ok(Reading::Value(value))

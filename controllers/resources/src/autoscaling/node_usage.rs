@@ -165,7 +165,8 @@ fn sample(
                 && pod_name == pod.metadata.name()
                 && container.is_none_or(|container| container == in_pod)
         });
-    let (mut sum, mut any) = (0.0, false);
+    let mut sum = 0.0;
+    let mut any = false;
     let window = before.map(|before| last.at.duration_since(before.at));
     for (key, value) in mine {
         sum += if resource == "cpu" {
@@ -207,7 +208,8 @@ mod tests {
             at: now() + SignedDuration::from_secs(seconds),
             values: read(&text(used)),
         };
-        let (first, second) = (scrape(0, "10"), scrape(10, "12.5"));
+        let first = scrape(0, "10");
+        let second = scrape(10, "12.5");
         let pod = pod("p", None, json!({}));
         let value = |resource: &str, container| {
             sample(&second, Some(&first), resource, container, &pod).map(|sample| sample.value)

@@ -137,7 +137,8 @@ pub fn plan(observed: &Observed, history: &mut History) -> Plan {
         actions.extend(status.write());
         return actions.into();
     };
-    let (size, reason) = (recommendation.replicas, &recommendation.reason);
+    let size = recommendation.replicas;
+    let reason = &recommendation.reason;
     if let Some(error) = &observed.failed {
         let message = format!("New size: {size}; reason: {reason}; error: {error}");
         actions.push(Action::record(autoscaler, true, "FailedRescale", message));
@@ -228,7 +229,8 @@ fn by_metrics(
         if let Some((reason, error)) = failures.first() {
             let message = format!("the HPA was unable to compute the replica count: {error}");
             status.condition("ScalingActive", false, reason, message);
-            let (wrong, all) = (failures.len(), metrics.len());
+            let wrong = failures.len();
+            let all = metrics.len();
             let message = format!("invalid metrics ({wrong} invalid out of {all}), first error is: {error}");
             warn("FailedComputeMetricsReplicas", message);
         }

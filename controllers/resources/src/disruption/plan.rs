@@ -114,7 +114,8 @@ fn disrupted_pods(observed: &Observed, plan: &mut Plan, events: &mut Vec<Action>
             plan.schedule_requeue(left + Duration::from_secs(1));
             disrupted.insert(name.clone(), at.clone());
         } else {
-            let (namespace, name) = (budget.metadata.namespace(), budget.metadata.name());
+            let namespace = budget.metadata.namespace();
+            let name = budget.metadata.name();
             let message = format!("Pod was expected by PDB {namespace}/{name} to be deleted but it wasn't");
             events.push(Action::record(pod.as_ref(), true, "NotDeleted", message));
         }

@@ -55,7 +55,8 @@ impl Workloads {
     /// # Errors
     /// Fails if a controller is gone, has no scale or can't be read.
     pub async fn scales(&self, pods: &[Arc<Pod>], client: &kube::Client) -> Result<Vec<Scale>, ScaleError> {
-        let (mut seen, mut scales) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut scales = Vec::new();
         for pod in pods {
             let meta = &pod.metadata;
             if let Some(owner) = meta.controller()

@@ -106,7 +106,8 @@ impl Feed {
             keys.into_iter().for_each(|key| self.queue.add(key));
         });
         if let Err(error) = handled {
-            let (kind, key) = (&self.resource.kind, &change.key);
+            let kind = &self.resource.kind;
+            let key = &change.key;
             tracing::error!(kind, key, %error, "failed to handle a watch event");
         }
         (added != 0).then_some(namespace)
@@ -245,7 +246,8 @@ impl Monitor {
         let task = match shared {
             Some(follow) => support::spawn(follow(Arc::clone(&feed))),
             None => {
-                let (informer, feed) = (self.metadata_informer(resource), Arc::clone(&feed));
+                let informer = self.metadata_informer(resource);
+                let feed = Arc::clone(&feed);
                 support::spawn(async move { feed.follow(informer.store().clone()).await })
             }
         };

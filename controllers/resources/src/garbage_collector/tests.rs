@@ -106,7 +106,9 @@ fn orphaning_frees_the_dependents_before_the_owner() {
 #[test]
 fn the_graph_shares_the_cached_object_and_lets_go_of_its_earlier_versions() {
     let version = |number: &str| object::<Pod>(json!({"metadata": {"uid": "p", "resourceVersion": number}}));
-    let (mut graph, first, second) = (Graph::default(), version("1"), version("2"));
+    let mut graph = Graph::default();
+    let first = version("1");
+    let second = version("2");
     graph.apply(&pods(), Arc::clone(&first).into());
     graph.apply(&pods(), Arc::clone(&second).into());
     assert_eq!([&first, &second].map(Arc::strong_count), [1, 2]);

@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn pods_go_first_then_the_rest_then_the_finalizer() {
-        let (pods, maps) = (ResourceType::of::<Pod>(), ResourceType::of::<ConfigMap>());
+        let pods = ResourceType::of::<Pod>();
+        let maps = ResourceType::of::<ConfigMap>();
         let both = plan(&observed(vec![
             some(maps.clone(), false, true),
             some(pods.clone(), false, true),

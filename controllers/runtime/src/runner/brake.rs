@@ -133,7 +133,9 @@ impl Pass<'_> {
 
     /// Puts the owner in line for `wanted` pods. Returns the message of an event, if one is due.
     pub(super) fn wait(&self, wanted: usize) -> Option<String> {
-        let (mut lines, namespace, now) = (self.brake.lines.lock(), self.namespace(), Instant::now());
+        let mut lines = self.brake.lines.lock();
+        let namespace = self.namespace();
+        let now = Instant::now();
         let threshold = self.brake.threshold;
         let line = lines
             .entry(namespace.to_owned())

@@ -170,7 +170,8 @@ impl Executor {
                     }
                 }
                 Action::DeleteCollection { resource, namespace } => {
-                    let (all, list) = (DeleteParams::default(), ListParams::default());
+                    let all = DeleteParams::default();
+                    let list = ListParams::default();
                     let mut request = resource.requests(namespace).delete_collection(&all, &list)?;
                     request.extensions_mut().insert(Unadapted);
                     match fence.write(self.client.request_stream(request)).await? {
@@ -384,7 +385,8 @@ impl Executor {
         if live.uid == target.uid && live.deletion_timestamp.is_none() {
             return Ok(());
         }
-        let (kind, key) = (&target.resource.kind, &target.key);
+        let kind = &target.resource.kind;
+        let key = &target.key;
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))

@@ -119,7 +119,8 @@ impl<K: Object> Children<K> {
     pub fn claimable(&self, owner: &impl Selecting) -> Vec<Arc<K>> {
         // The selected objects are read first and include the children. So an object that is adopted between the two
         // reads is found, and so is one that is released.
-        let (meta, mut selected) = (owner.meta(), self.labeled.selected_by(owner));
+        let meta = owner.meta();
+        let mut selected = self.labeled.selected_by(owner);
         selected.retain(|object| {
             object
                 .meta()

@@ -65,7 +65,8 @@ fn run_after_standby(names: &[&str], deleted: Option<&str>, script: fn(&str, &Ap
                 json!({"metadata": {"name": name, "namespace": "default"}}),
             );
         }
-        let (client, env) = (Process::new(&world, "leader", Faults::NONE).client(), world.env());
+        let client = Process::new(&world, "leader", Faults::NONE).client();
+        let env = world.env();
         let informers = Arc::new(Informers::new(client.clone(), &env));
         let controller = Arc::new(Scripted {
             maps: informers.of(),
@@ -76,7 +77,8 @@ fn run_after_standby(names: &[&str], deleted: Option<&str>, script: fn(&str, &Ap
         let events = EventRecorder::new(client.clone(), &env, "test", None);
         let executor = Arc::new(Executor::new(client, events, env.injected_bug));
         let runner = Runner::new(controller.clone(), executor, Arc::clone(&informers), &env, None);
-        let (runner, _dispatchers) = (Arc::new(runner), informers.start());
+        let runner = Arc::new(runner);
+        let _dispatchers = informers.start();
         if let Some(name) = deleted {
             tokio::spawn(bound_waiting_keys(vec![Arc::clone(&runner)], informers));
             tokio::time::sleep(Duration::from_secs(10)).await;

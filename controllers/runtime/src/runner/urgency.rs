@@ -80,7 +80,8 @@ impl Urgency {
     /// For controllers that replace a pod as soon as it terminates. Between that loss and the readiness of the
     /// replacement, all steps are intermediate.
     pub fn of_replica(change: &Change<Pod>) -> Self {
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         match Self::of_pod(change) {
             // The removal of a rejected pod ends its owner's backoff.
             _ if pod_state::was_terminating(old, new) && !old.is_some_and(pod_state::is_rejected) => {

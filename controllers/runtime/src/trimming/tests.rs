@@ -64,7 +64,8 @@ fn text(value: &Value) -> usize {
 #[test]
 fn a_running_pod_with_two_containers_takes_at_most_7_kb() {
     let pod = trimmed(&whole(json!({})));
-    let (spec, status) = (pod.spec.as_ref().unwrap(), pod.status.as_ref().unwrap());
+    let spec = pod.spec.as_ref().unwrap();
+    let status = pod.status.as_ref().unwrap();
     // Labels and annotations take one node of a `BTreeMap` each, which has room for 11 entries.
     let maps = 2 * (11 * size_of::<(String, String)>() + 16);
     let lists = allocated(pod.metadata.owner_references.as_ref())
@@ -81,7 +82,8 @@ fn a_running_pod_with_two_containers_takes_at_most_7_kb() {
 fn lists_that_patches_replace_stay_complete() {
     let claims = json!([{"name": "gpu", "resourceClaimName": "web-gpu"}]);
     let pod = whole(json!({"status": {"resourceClaimStatuses": claims}}));
-    let (before, after) = (json!(pod), json!(trimmed(&pod)));
+    let before = json!(pod);
+    let after = json!(trimmed(&pod));
     for path in [
         "/metadata/ownerReferences",
         "/metadata/finalizers",

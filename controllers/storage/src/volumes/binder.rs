@@ -95,10 +95,8 @@ impl VolumeBinder {
         let mut claim = None;
         let mut has_node = true;
         if let Some(owner) = owner.filter(|owner| owner.uid.is_some()) {
-            let (namespace, name) = (
-                owner.namespace.unwrap_or_default(),
-                owner.name.unwrap_or_default(),
-            );
+            let namespace = owner.namespace.unwrap_or_default();
+            let name = owner.name.unwrap_or_default();
             let same = |claim: &PersistentVolumeClaim| claim.metadata.uid == owner.uid;
             claim = self
                 .claims
@@ -149,7 +147,8 @@ impl Controller for VolumeBinder {
             keys.dedup();
             keys
         });
-        let (claims, volumes) = (self.claims_by_volume.clone(), self.volumes_by_claim.clone());
+        let claims = self.claims_by_volume.clone();
+        let volumes = self.volumes_by_claim.clone();
         watches.on(&self.claims, move |change| {
             // When a PVC is deleted, requeue all PVs whose `claimRef` points to it, even if it has no `volumeName`.
             let Some(claim) = deleted_object(change) else {

@@ -50,7 +50,8 @@ pub fn plan(observed: &Observed) -> Plan {
 }
 
 fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Action> {
-    let (volume_name, claim_name) = (volume.metadata.name(), claim.metadata.name());
+    let volume_name = volume.metadata.name();
+    let claim_name = claim.metadata.name();
     let of_volume = format!(
         "Cannot bind PersistentVolume to requested PersistentVolumeClaim \"{claim_name}\" due to incompatible volumeMode."
     );

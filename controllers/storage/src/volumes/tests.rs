@@ -20,7 +20,8 @@ impl Cluster {
     /// Runs `test` on a cluster with the default class, and a node that has a directory for volumes.
     fn run(test: impl AsyncFnOnce(Self)) {
         World::run(0, &[], None, |world| async move {
-            let (client, api) = (TestClient::new(&world), world.api);
+            let client = TestClient::new(&world);
+            let api = world.api;
             for name in ["default", "kube-system"] {
                 api.create("namespaces", json!({"metadata": {"name": name}}));
             }

@@ -62,7 +62,8 @@ impl Cluster {
     pub async fn start() -> Self {
         let env = Env::production();
         let directory = tempfile::tempdir().unwrap();
-        let (store, peer) = (free_port(), free_port());
+        let store = free_port();
+        let peer = free_port();
         let etcd = start_etcd(directory.path(), store, peer);
         let ca = CertificateAuthority::generate("kubernetes", env.clock.now()).unwrap();
         let config = ApiServerConfig {

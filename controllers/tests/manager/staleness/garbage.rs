@@ -100,7 +100,8 @@ fn story(seed: u64) {
                 }
                 continue;
             }
-            let (first, second) = (some(sets.len()), some(sets.len()));
+            let first = some(sets.len());
+            let second = some(sets.len());
             let plural = if world.chance(2) { "pods" } else { "configmaps" };
             let owners: &[&Value] = match first == second {
                 true => &[&sets[first]],

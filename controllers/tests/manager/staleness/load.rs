@@ -12,10 +12,8 @@ const SETS: usize = 10;
 const REPLICAS: usize = 30;
 
 fn create_application(world: &World, name: &str) {
-    let (metadata, labels) = (
-        json!({"name": name, "namespace": "default"}),
-        json!({"app": name}),
-    );
+    let metadata = json!({"name": name, "namespace": "default"});
+    let labels = json!({"app": name});
     let ports = json!([{"name": "http", "containerPort": 8080, "protocol": "TCP"}]);
     let template = json!({"metadata": {"labels": labels},
         "spec": {"containers": [{"name": "c", "image": "v1", "ports": ports}]}});

@@ -58,7 +58,8 @@ fn lags(seed: u64) -> bool {
 fn story(seed: u64) {
     World::run(seed, DISCOVERED, None, |world| async move {
         world.api.add_invariant(check);
-        let (alone, lags) = (!seed.is_multiple_of(4), lags(seed));
+        let alone = !seed.is_multiple_of(4);
+        let lags = lags(seed);
         let faults = if lags { Faults::lagging } else { Faults::drawn };
         let mut scene = Scene::start_with(&world, if alone { ALONE } else { ALL }, faults);
         scene.also(agents(world.clone()));

@@ -35,7 +35,8 @@ impl Scene {
             tasks: Vec::new(),
         };
         for name in ["first", "second"] {
-            let (world, healed) = (world.clone(), scene.healed.clone());
+            let world = world.clone();
+            let healed = scene.healed.clone();
             scene.also(keep_alive(world, name, faults, healed, move |client, env| {
                 let config = config(name, controllers);
                 ControllerManager::with_client(config, env, client).run(CancellationToken::new())
@@ -89,10 +90,8 @@ pub async fn agents(world: World) {
 }
 
 fn attend(world: &World, pod: &Value) {
-    let (namespace, name) = (
-        text(&pod["metadata"]["namespace"]),
-        text(&pod["metadata"]["name"]),
-    );
+    let namespace = text(&pod["metadata"]["namespace"]);
+    let name = text(&pod["metadata"]["name"]);
     let of_job = pod["metadata"]["ownerReferences"][0]["kind"] == "Job";
     if !pod["metadata"]["deletionTimestamp"].is_null() {
         if pod["metadata"]["deletionGracePeriodSeconds"] != 0 {

@@ -79,7 +79,8 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
                 })
                 .await;
             let starts = starts.lock();
-            let (first, last) = (starts.keys().next(), starts.keys().last());
+            let first = starts.keys().next();
+            let last = starts.keys().last();
             let span = last.zip(first).map_or(0, |(last, first)| last - first + 1);
             let count = i64::try_from(starts.len()).unwrap_or(0);
             assert!(count >= 10 && count == span, "seed {seed}: {starts:?}");

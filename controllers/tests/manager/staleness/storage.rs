@@ -34,7 +34,8 @@ fn check(write: &Write<'_>) -> Result<(), Violation> {
                 let volume = volume.map(|volume| text(&volume["spec"]["claimRef"]["uid"]).to_owned());
                 volume.unwrap_or_default()
             };
-            let (before, after) = (owner(write.old), owner(write.new));
+            let before = owner(write.old);
+            let after = owner(write.new);
             let lives = of("persistentvolumeclaims")
                 .any(|claim| uid(claim) == before && claim["spec"]["volumeName"] == **name);
             require(before == after || !lives, || {
@@ -44,7 +45,8 @@ fn check(write: &Write<'_>) -> Result<(), Violation> {
         "persistentvolumeclaims" => {
             let volume =
                 |claim: Option<&Value>| claim.map(|claim| text(&claim["spec"]["volumeName"]).to_owned());
-            let (before, after) = (volume(write.old), volume(write.new));
+            let before = volume(write.old);
+            let after = volume(write.new);
             if let (Some(before), Some(after)) = (&before, &after) {
                 require(before.is_empty() || before == after, || {
                     format!("{name} gets another volume")

@@ -114,7 +114,8 @@ fn of_many_missed_starts_only_the_last_is_made_up_for() {
 #[test]
 fn the_concurrency_policy_decides_when_the_one_before_still_runs() {
     let running = [job(1, None)];
-    let (old, new) = (job(1, None), job(2, None));
+    let old = job(1, None);
+    let new = job(2, None);
     let create = format!("create Job default/{}", new.metadata.name());
     let patch = "patch CronJob default/backup".to_owned();
     for (policy, expected) in [

@@ -174,7 +174,9 @@ fn place_pods<'a>(
     let (ended, working): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
         present.partition(|pod| pod_state::is_finished(pod));
     for pod in ended {
-        let (set, node, key) = (observed.set.as_ref(), on_node.node, Key::of(&pod.metadata));
+        let set = observed.set.as_ref();
+        let node = on_node.node;
+        let key = Key::of(&pod.metadata);
         if pod_state::phase(pod) == "Succeeded" {
             let message = format!("Found succeeded daemon pod {key} on node {node}, will try to delete it");
             plan.push(Action::record(set, false, "SucceededDaemonPod", message));
@@ -215,7 +217,8 @@ fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], version: &V
         observed_generation: set.metadata.generation,
         ..DaemonSetStatus::default()
     };
-    let (mut available, mut updated) = (0, 0);
+    let mut available = 0;
+    let mut updated = 0;
     for on_node in here {
         let first = on_node.pods.first();
         if !on_node.placement.starts {

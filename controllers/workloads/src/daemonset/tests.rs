@@ -175,10 +175,8 @@ fn a_surge_starts_the_new_pod_first() {
     ));
     world.record_revision();
     let new = world.hash();
-    let (a, b) = (
-        daemon("a", "n1", &old, json!({})),
-        daemon("b", "n2", &old, json!({})),
-    );
+    let a = daemon("a", "n1", &old, json!({}));
+    let b = daemon("b", "n2", &old, json!({}));
     assert_eq!(world.moves(&[Arc::clone(&a), Arc::clone(&b)]), ["create on n1"]);
     let starting = daemon("c", "n1", &new, json!({"status": {"conditions": []}}));
     assert!(
@@ -282,10 +280,8 @@ fn an_orphaned_revision_is_adopted() {
 
 #[test]
 fn failed_pods_are_deleted_at_once_and_then_with_a_doubling_delay() {
-    let (world, mut backoff) = (
-        World::new(set(json!({})), vec![node("n1", json!([]))]),
-        Backoff::default(),
-    );
+    let world = World::new(set(json!({})), vec![node("n1", json!([]))]);
+    let mut backoff = Backoff::default();
     let failed = |name| {
         [daemon(
             name,

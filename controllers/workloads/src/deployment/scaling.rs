@@ -168,6 +168,7 @@ fn share(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, to_add: i
 
 /// `current * after / before`, rounded to the nearest integer.
 fn rounded_share(current: i32, after: i32, before: i32) -> i32 {
-    let (product, before) = (i64::from(current) * i64::from(after), i64::from(before.max(1)));
+    let product = i64::from(current) * i64::from(after);
+    let before = i64::from(before.max(1));
     i32::try_from((product * 2 + before) / (before * 2)).unwrap_or(i32::MAX)
 }

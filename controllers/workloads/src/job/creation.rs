@@ -169,7 +169,8 @@ fn indexed_pod(job: &Job, spec: &JobSpec, tally: &Tally, index: i32) -> Pod {
     let annotations: &mut BTreeMap<String, String> = pod.metadata.annotations.get_or_insert_default();
     annotations.insert(INDEX.to_owned(), text);
     if spec.backoff_limit_per_index.is_some() {
-        let (mut counted, mut ignored) = (0, 0);
+        let mut counted = 0;
+        let mut ignored = 0;
         if let Some(last) = tally.last_failed(index) {
             let ignores = apply_failure_policy(spec, last) == Verdict::Ignore;
             counted = failures_of(last).saturating_add(i32::from(!ignores));

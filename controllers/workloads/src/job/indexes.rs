@@ -65,7 +65,8 @@ impl Indexes {
     }
 
     fn add(&mut self, first: i32, last: i32) {
-        let (mut first, mut last) = (first.max(0), last.min(i32::MAX - 1));
+        let mut first = first.max(0);
+        let mut last = last.min(i32::MAX - 1);
         if first > last {
             return;
         }

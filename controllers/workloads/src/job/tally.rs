@@ -72,7 +72,8 @@ impl Tally {
         let failed_before = Indexes::parse(status.failed_indexes.as_deref().unwrap_or_default(), completions);
         let mut tally = Self::default();
         // The numbers of succeeded and failed pods that have to wait for room in the status.
-        let (mut more_succeeded, mut more_failed) = (0, 0);
+        let mut more_succeeded = 0;
+        let mut more_failed = 0;
         for pod in owned {
             if pod_state::is_active(pod) {
                 tally.active.push(Arc::clone(pod));

@@ -446,7 +446,8 @@ fn pods_are_released_without_their_job() {
 
 #[test]
 fn a_deleted_pod_delays_its_replacement_even_when_it_is_gone() {
-    let (job, mut backoff) = (job(json!({})), Backoff::default());
+    let job = job(json!({}));
+    let mut backoff = Backoff::default();
     let mut wait = |pods: &[Arc<Pod>]| {
         let plan = look_after(&mut backoff, &job, pods);
         plan.requeue_after.map(|wait| wait.as_secs())

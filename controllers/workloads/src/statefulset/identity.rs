@@ -116,7 +116,8 @@ pub fn claims_by_ordinal<'a>(
     spec: &StatefulSetSpec,
     all: &'a [Arc<PersistentVolumeClaim>],
 ) -> BTreeMap<i32, Claims<'a>> {
-    let (templates, suffix) = (template_names(spec), format!("-{}", set.metadata.name()));
+    let templates = template_names(spec);
+    let suffix = format!("-{}", set.metadata.name());
     let mut found: BTreeMap<i32, Claims<'a>> = BTreeMap::new();
     for claim in all {
         if let Some((rest, ordinal)) = claim.metadata.name().rsplit_once('-')

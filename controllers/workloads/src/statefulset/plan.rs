@@ -239,7 +239,8 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     let mut updates = own_claims(view, ordinal, present);
     updates.extend(restore_identity(present, ordinal));
     if !updates.is_empty() {
-        let (pod, set_name) = (present.metadata.name(), set.metadata.name());
+        let pod = present.metadata.name();
+        let set_name = set.metadata.name();
         let message = format!("Update Pod {pod} in StatefulSet {set_name} successful");
         updates.push(Action::record(set, false, "SuccessfulUpdate", message));
     }
@@ -291,7 +292,8 @@ fn existing_claims<'v>(view: &'v View<'v>, ordinal: i32) -> impl Iterator<Item =
 
 /// Sets the owners of a pod's claims according to the current retention policy.
 fn own_claims(view: &View<'_>, ordinal: i32, pod: &Pod) -> Vec<Action> {
-    let (set, retention) = (view.observed.set.as_ref(), Retention::from_spec(view.spec));
+    let set = view.observed.set.as_ref();
+    let retention = Retention::from_spec(view.spec);
     let stays = view.ordinals.contains(&ordinal);
     existing_claims(view, ordinal)
         .flat_map(|claim| retention::own(set, retention, claim, pod, stays))

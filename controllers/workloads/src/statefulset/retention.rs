@@ -132,10 +132,8 @@ mod tests {
     /// A policy that changes from `Delete` to `Retain` must keep the data.
     #[test]
     fn claims_follow_the_policy_of_now_whatever_it_was() {
-        let (set, of_pod) = (
-            owned_by("apps/v1", "StatefulSet", "db"),
-            owned_by("v1", "Pod", "db-0"),
-        );
+        let set = owned_by("apps/v1", "StatefulSet", "db");
+        let of_pod = owned_by("v1", "Pod", "db-0");
         let states = [vec![], vec![set], vec![of_pod]];
         for (with_set, with_pod, stays, expected) in [
             (false, false, true, None),

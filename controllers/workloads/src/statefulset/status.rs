@@ -17,7 +17,10 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
         update_revision: Some(view.update.clone()),
         ..StatefulSetStatus::default()
     };
-    let (mut ready, mut available, mut current, mut updated) = (0, 0, 0, 0);
+    let mut ready = 0;
+    let mut available = 0;
+    let mut current = 0;
+    let mut updated = 0;
     for pod in view.by_ordinal.values() {
         after.replicas += 1;
         ready += i32::from(pod_state::is_ready(pod));

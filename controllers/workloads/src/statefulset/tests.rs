@@ -75,7 +75,8 @@ impl World {
             }
             return;
         };
-        let (name, value) = (body.key.name.clone(), body.value.clone());
+        let name = body.key.name.clone();
+        let value = body.value.clone();
         match body.resource.kind.as_str() {
             "Pod" => {
                 let alive = json!({"metadata": {"uid": name}, "status": {"phase": "Running",

@@ -341,7 +341,8 @@ impl Director {
         now: Duration,
     ) -> Option<Reaction> {
         let open = self.open.get(&key)?;
-        let (fault, is_stored) = (open.fault, open.request.is_write() && status < 300);
+        let fault = open.fault;
+        let is_stored = open.request.is_write() && status < 300;
         if let Some(entry) = open.entry.map(|entry| &mut self.trace.entries[entry]) {
             (entry.status, entry.created) = (Some(status), created);
         }

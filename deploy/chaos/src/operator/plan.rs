@@ -29,10 +29,8 @@ impl Trials {
         let random = Random::seeded(seed);
         let mut all = places(reference);
         all.retain(|fault| kinds.contains(&fault.kind));
-        let (mut groups, mut places) = (
-            BTreeMap::<_, Vec<ApiFault>>::new(),
-            BTreeMap::<_, Vec<ApiFault>>::new(),
-        );
+        let mut groups = BTreeMap::<_, Vec<ApiFault>>::new();
+        let mut places = BTreeMap::<_, Vec<ApiFault>>::new();
         for fault in all {
             // If all caches lag alike, they still agree with each other.
             let part = match (&fault.aim, fault.kind) {

@@ -84,10 +84,8 @@ impl Failure {
 }
 
 fn describe(entry: &Entry) -> String {
-    let (request, who) = (
-        &entry.request,
-        if entry.is_of_operator { "operator" } else { "step" },
-    );
+    let request = &entry.request;
+    let who = if entry.is_of_operator { "operator" } else { "step" };
     let name = entry
         .created
         .as_ref()

@@ -72,10 +72,8 @@ impl State {
         let text =
             |object: &Value, pointer| object.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
         let generated = objects.iter().filter_map(|(_, object)| {
-            let (name, base) = (
-                text(object, "/metadata/name")?,
-                text(object, "/metadata/generateName")?,
-            );
+            let name = text(object, "/metadata/name")?;
+            let base = text(object, "/metadata/generateName")?;
             (name.len() == base.len() + 5).then(|| (name, base + "*"))
         });
         let mut names = Vec::from_iter(generated);
@@ -98,7 +96,8 @@ impl State {
             (resource.clone(), general(&name), fields)
         });
         // Objects with generated names are paired by their contents.
-        let (mut sorted, mut state) = (Vec::from_iter(flattened), Self::default());
+        let mut sorted = Vec::from_iter(flattened);
+        let mut state = Self::default();
         sorted.sort();
         for (resource, name, fields) in sorted {
             let mut numbered =
@@ -151,7 +150,8 @@ fn flatten(value: &Value, path: &str, general: &impl Fn(&str) -> String, fields:
 }
 
 fn without_patterns(text: &str) -> String {
-    let (mut rest, mut general) = (text, String::new());
+    let mut rest = text;
+    let mut general = String::new();
     while let Some(first) = rest.chars().next() {
         let fits = |(wanted, found): (u8, u8)| match wanted {
             b'0' => found.is_ascii_digit(),
@@ -225,7 +225,9 @@ impl Expectation {
     pub fn differences(&self, found: &State) -> Vec<Difference> {
         let mut differences = Vec::new();
         let mut add = |(resource, name): (&String, &str), path: &str, [expected, found]: [String; 2]| {
-            let (resource, name, path) = (resource.clone(), name.to_owned(), path.to_owned());
+            let resource = resource.clone();
+            let name = name.to_owned();
+            let path = path.to_owned();
             differences.push(Difference {
                 resource,
                 name,
@@ -249,10 +251,8 @@ impl Expectation {
             .into_iter()
             .filter(|(resource, _)| !self.unnamed.contains(resource))
         {
-            let (object, both) = (
-                (&key.0, key.1.as_str()),
-                [self.state.0.get(key), found.0.get(key)],
-            );
+            let object = (&key.0, key.1.as_str());
+            let both = [self.state.0.get(key), found.0.get(key)];
             let [Some(expected), Some(found)] = both else {
                 add(
                     object,

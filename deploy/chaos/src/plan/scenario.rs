@@ -70,7 +70,8 @@ impl Plan {
         let scenario: Scenario = yaml::from_slice_strict(text)?;
         let rest = optional(scenario.rest.as_deref()).map_err(PlanError::Rest)?;
         let rest = rest.unwrap_or(REST_PERIOD);
-        let (mut round, mut pace) = (Vec::<Step>::new(), Pace::default());
+        let mut round = Vec::<Step>::new();
+        let mut pace = Pace::default();
         for (number, entry) in (1..).zip(&scenario.faults) {
             let step = entry.step(rest).and_then(|step| match step.start {
                 Start::Overlap(_) if number == 1 => Err(EntryError::FirstOverlaps),

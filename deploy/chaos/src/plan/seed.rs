@@ -131,7 +131,9 @@ impl Plan {
         draw.kinds
             .iter()
             .try_for_each(|kind| kind.check(layout, &draw.targets))?;
-        let (mut dealer, mut pace, mut steps) = (Dealer::new(draw, layout), Pace::default(), Vec::new());
+        let mut dealer = Dealer::new(draw, layout);
+        let mut pace = Pace::default();
+        let mut steps = Vec::new();
         let pairing = Random::seeded(!draw.seed);
         // The cluster is watched for a while after the last fault.
         let tail = draw.tempo.between.start;
@@ -381,10 +383,8 @@ mod tests {
     fn overlaps_change_only_when_faults_begin_and_never_take_two_nodes_away() {
         let layout = Layout::stacked(3);
         for seed in 0..50 {
-            let (paired, mut single) = (
-                Plan::of_seed(&draw(seed, 20), &layout).unwrap().steps,
-                draw(seed, 20),
-            );
+            let paired = Plan::of_seed(&draw(seed, 20), &layout).unwrap().steps;
+            let mut single = draw(seed, 20);
             single.tempo.overlap = Overlap::Never;
             let single = Plan::of_seed(&single, &layout).unwrap().steps;
             assert!(

@@ -66,11 +66,10 @@ impl Share {
 }
 
 pub(super) fn mostly_succeeds(rules: &Rules, record: &Record, series: &Series) -> Promise {
-    let (limit, is_default) = (
-        rules.min_success.unwrap_or(DEFAULT_PERCENT),
-        rules.min_success.is_none(),
-    );
-    let (mut lowest, mut violations) = (100.0_f64, Vec::new());
+    let limit = rules.min_success.unwrap_or(DEFAULT_PERCENT);
+    let is_default = rules.min_success.is_none();
+    let mut lowest = 100.0_f64;
+    let mut violations = Vec::new();
     for incident in &record.incidents {
         let share = Share::of(series, incident, record, is_default);
         let Some(percent) = share
@@ -91,7 +90,8 @@ pub(super) fn mostly_succeeds(rules: &Rules, record: &Record, series: &Series) -
             });
         }
     }
-    let (failed, all) = (series.failed().count(), series.samples.len());
+    let failed = series.failed().count();
+    let all = series.samples.len();
     let spared = if is_default {
         " outside of the longest outage"
     } else {
@@ -224,7 +224,8 @@ pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<
 }
 
 fn circumstances(record: &Record, period: Period) -> Vec<String> {
-    let (from, to) = (period.from.saturating_sub(CAUSE_WINDOW), period.to + CAUSE_WINDOW);
+    let from = period.from.saturating_sub(CAUSE_WINDOW);
+    let to = period.to + CAUSE_WINDOW;
     let observed = record
         .observations
         .iter()

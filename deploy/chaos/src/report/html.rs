@@ -11,7 +11,8 @@ impl Report {
     /// The report as an HTML page.
     pub fn html(&self) -> String {
         let setting = &self.setting;
-        let (verdict, cluster) = (self.verdict.word(), escaped(&setting.cluster));
+        let verdict = self.verdict.word();
+        let cluster = escaped(&setting.cluster);
         let about = escaped(&format!(
             "{}, {} machines, {}; started {}, took {}",
             setting.topology,
@@ -20,8 +21,10 @@ impl Report {
             setting.started,
             shown(self.duration)
         ));
-        let (promises, timeline) = (self.promise_table(), timeline::svg(self));
-        let (faults, observers) = (self.fault_table(), self.observer_table());
+        let promises = self.promise_table();
+        let timeline = timeline::svg(self);
+        let faults = self.fault_table();
+        let observers = self.observer_table();
         let problems = self.problem_table();
         format!(
             r#"<!DOCTYPE html>
@@ -125,7 +128,8 @@ check, in its full length. Both count for a fault until the next one begins.</p>
 }
 
 fn table(columns: &[&str], rows: impl Iterator<Item = String>) -> String {
-    let (head, rows) = (columns.join("</th><th>"), rows.collect::<String>());
+    let head = columns.join("</th><th>");
+    let rows = rows.collect::<String>();
     format!("<table>\n<tr><th>{head}</th></tr>\n{rows}</table>")
 }
 

@@ -41,7 +41,8 @@ pub(crate) fn suite(
     );
     let class = format!("chaos.{}", escaped(cluster));
     let cases: String = promises.iter().map(|promise| case(&class, promise)).collect();
-    let (plan, started) = (escaped(plan), escaped(started));
+    let plan = escaped(plan);
+    let started = escaped(started);
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites {totals}>

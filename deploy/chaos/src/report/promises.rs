@@ -195,7 +195,8 @@ fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series
     };
     let violation = |outage: &Period| {
         let error = series.error_in(*outage).map(|error| format!(" ({error})"));
-        let (length, from) = (shown(outage.length()), clock(outage.from));
+        let length = shown(outage.length());
+        let from = clock(outage.from);
         let what = format!("no success for {length} from {from}{}", error.unwrap_or_default());
         Violation {
             evidence: application::evidence(record, series, *outage),

@@ -99,7 +99,8 @@ impl Canvas {
             let class = format!("leader{}", machine.unwrap_or(0) % COLORS);
             let short = term.machine.strip_prefix(&format!("{}-", report.setting.cluster));
             let labels = [short.unwrap_or(&term.machine).to_owned()];
-            let (from, to) = (clock(term.period.from), clock(term.period.to));
+            let from = clock(term.period.from);
+            let to = clock(term.period.to);
             let title = format!("{} leads from {from} to {to}", term.machine);
             self.bar(&class, term.period, self.top, &labels, &title);
         }

@@ -53,7 +53,8 @@ pub struct WantedRelease {
 
 impl WantedRelease {
     fn parse(node: &Node) -> anyhow::Result<Self> {
-        let (mut release, line): (Self, _) = (node.read("release")?, node.line);
+        let mut release: Self = node.read("release")?;
+        let line: _ = node.line;
         ensure!(
             release.from.starts_with('/') || release.from.starts_with("https://"),
             "line {line}: release: `from` must be an HTTPS URL or an absolute path"
@@ -126,7 +127,8 @@ impl Section {
     }
 
     fn parse(self, entries: &[(&str, &Node)]) -> anyhow::Result<Flags> {
-        let (keys, mut flags) = (self.keys(), Flags::new());
+        let keys = self.keys();
+        let mut flags = Flags::new();
         for &(key, node) in entries {
             let line = node.line;
             let flag = keys.iter().find(|flag| flag.get_long() == Some(key));
@@ -255,7 +257,8 @@ fn machines(list: &Node) -> anyhow::Result<Vec<ListedMachine>> {
     };
     let mut machines: Vec<ListedMachine> = Vec::new();
     for item in items.iter() {
-        let (line, mut entries) = (item.line, item.entries("machines")?);
+        let line = item.line;
+        let mut entries = item.entries("machines")?;
         let mut take = |name: &str| {
             let index = entries.iter().position(|(key, _)| *key == name)?;
             Some(entries.remove(index).1)

@@ -36,7 +36,8 @@ pub(super) fn flags(
         document["apiVersion"] == API_VERSION,
         "apiVersion: expected {API_VERSION}"
     );
-    let (mut flags, mut refusals) = (Vec::new(), Vec::new());
+    let mut flags = Vec::new();
+    let mut refusals = Vec::new();
     for (field, value) in document.as_object().into_iter().flatten() {
         match verdict(field) {
             None if field == "apiVersion" || field == "kind" => {}

@@ -13,7 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 impl Server {
     /// Builds the flags for this server's store member. `known` is the member list that this machine saved last.
     pub(super) fn store_flags(&self, known: &[KnownMember]) -> anyhow::Result<Vec<String>> {
-        let (client, peer) = (self.client_url(), self.peer_url());
+        let client = self.client_url();
+        let peer = self.peer_url();
         let flag = |name: &str, value: &str| format!("--{name}={value}");
         let mut flags = vec![
             flag("pki", &self.keys.pki.to_string_lossy()),

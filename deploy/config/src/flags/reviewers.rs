@@ -134,10 +134,8 @@ impl Reviewers {
 
     fn webhook(&self) -> anyhow::Result<AuthorizationWebhookConfig> {
         let file = self.authorization_webhook_config_file.as_ref();
-        let (yes, no) = (
-            &self.authorization_webhook_cache_authorized_ttl,
-            &self.authorization_webhook_cache_unauthorized_ttl,
-        );
+        let yes = &self.authorization_webhook_cache_authorized_ttl;
+        let no = &self.authorization_webhook_cache_unauthorized_ttl;
         Ok(AuthorizationWebhookConfig {
             name: "default".to_owned(),
             config_file: file

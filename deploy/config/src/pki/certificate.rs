@@ -43,7 +43,8 @@ impl Certificate {
         let (_, certificate) = x509_parser::parse_x509_certificate(block.contents())
             .context("failed to parse the certificate as DER")?;
         let validity = certificate.validity();
-        let (from, until) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+        let from = validity.not_before.timestamp();
+        let until = validity.not_after.timestamp();
         ensure!(until > from, "the certificate expires before it becomes valid");
         let names = certificate.subject_alternative_name()?;
         let names = names.iter().flat_map(|names| &names.value.general_names);

@@ -99,7 +99,8 @@ impl Pki {
 
     /// Returns the trusted certificates. There are two during a rotation.
     fn verify_authority(&self, ca: &str) -> anyhow::Result<Vec<Pem>> {
-        let (cert, key) = (format!("{ca}.crt"), format!("{ca}.key"));
+        let cert = format!("{ca}.crt");
+        let key = format!("{ca}.key");
         let trusted = self.inspect(&cert, COPY, certificates)?;
         // An administrator may keep the key of the store's CA elsewhere. The controllers need the other one.
         if ca == "ca" || self.path(&key).exists() {
@@ -116,8 +117,10 @@ impl Pki {
 
     /// Returns whether the key is intact.
     fn verify_identity(&self, holder: Holder, trusted: &[Pem]) -> anyhow::Result<bool> {
-        let (cert, key) = (format!("{}.crt", holder.file()), format!("{}.key", holder.file()));
-        let (path, ca) = (self.path(&cert), self.pair(holder.ca()).cert);
+        let cert = format!("{}.crt", holder.file());
+        let key = format!("{}.key", holder.file());
+        let path = self.path(&cert);
+        let ca = self.pair(holder.ca()).cert;
         let remedy = format!(
             "to issue it again, remove {cert} and {key}, and run `trireme keys renew`, or the `trireme keys` or `trireme up` that created them"
         );

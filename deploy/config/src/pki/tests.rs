@@ -7,10 +7,12 @@ use support::Random;
 fn what_is_good_stays_and_what_is_due_is_renewed() {
     let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::new(directory.path());
-    let (now, random) = (Timestamp::now(), Random::from_os());
+    let now = Timestamp::now();
+    let random = Random::from_os();
     let addresses = ["10.200.0.1".parse().expect("an address")];
     pki.ensure(&addresses, &random, now).expect("made");
-    let (ca, key) = (pki.ca().expect("ca"), pki.encryption_keys().expect("keys"));
+    let ca = pki.ca().expect("ca");
+    let key = pki.encryption_keys().expect("keys");
     let first = pki.identity(Holder::Admin).expect("admin").cert_pem;
     pki.ensure(&addresses, &random, now).expect("kept");
     assert_eq!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
@@ -31,7 +33,8 @@ fn names(pki: &Pki, holder: Holder) -> Vec<String> {
 #[test]
 fn a_lost_public_key_of_service_accounts_is_derived_again() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (pki, file) = (Pki::new(directory.path()), directory.path().join("sa.pub"));
+    let pki = Pki::new(directory.path());
+    let file = directory.path().join("sa.pub");
     let ensure = || {
         pki.ensure(&[], &Random::from_os(), Timestamp::now())
             .expect("created");
@@ -62,7 +65,8 @@ fn a_new_address_is_added_to_those_that_a_certificate_has() {
 #[test]
 fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+    let pki = Pki::new(directory.path());
+    let now = Timestamp::now();
     pki.ensure(&[], &Random::from_os(), now).expect("made");
     let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
     let renew = |endpoints: &[String], now| {
@@ -80,7 +84,8 @@ fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
 #[test]
 fn a_running_server_adds_the_name_in_its_cluster_domain() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+    let pki = Pki::new(directory.path());
+    let now = Timestamp::now();
     pki.ensure(&[], &Random::from_os(), now).expect("made");
     let wanted = Names {
         domain: "example.test".to_owned(),
@@ -138,7 +143,8 @@ fn keys_that_were_in_use_are_never_generated_again() {
         "encryption.key",
     ] {
         let directory = tempfile::tempdir().expect("a directory");
-        let (pki, path) = (Pki::new(directory.path()), directory.path().join(name));
+        let pki = Pki::new(directory.path());
+        let path = directory.path().join(name);
         let ensure = || pki.ensure(&[], &Random::from_os(), Timestamp::now());
         ensure().expect("made");
         std::fs::write(directory.path().join(super::MEMBERS), "[]").expect("written");

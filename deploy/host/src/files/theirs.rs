@@ -118,7 +118,8 @@ fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Ow
 /// Copies extended attributes, which include ACLs and security labels. Errors are ignored, because many file systems
 /// lack them.
 fn copy_attributes(from: &Path, to: &File) {
-    let (mut names, mut value) = (vec![0; ATTRIBUTE_BYTES], vec![0; ATTRIBUTE_BYTES]);
+    let mut names = vec![0; ATTRIBUTE_BYTES];
+    let mut value = vec![0; ATTRIBUTE_BYTES];
     let length = listxattr(from, &mut names[..]).unwrap_or(0);
     for name in names[..length].split(|byte| *byte == 0) {
         if let Ok(length) = getxattr(from, name, &mut value[..]) {

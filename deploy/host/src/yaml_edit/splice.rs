@@ -42,10 +42,8 @@ pub fn splice(text: &str, before: &Mapping, after: &Mapping) -> Option<String> {
 
 /// Rewrites the lines of a key whose value is a block-style list, keeping the unchanged items.
 fn list(lines: &[&str], before: Option<&Value>, after: &Value) -> Option<String> {
-    let (before, after) = (
-        before?.as_array()?,
-        after.as_array().filter(|items| !items.is_empty())?,
-    );
+    let before = before?.as_array()?;
+    let after = after.as_array().filter(|items| !items.is_empty())?;
     let first = lines[1..].iter().find(|line| !is_remark(line))?;
     let indent = &first[..first.len() - first.trim_start().len()];
     let (mut out, items) = split(lines, |line| {
@@ -81,7 +79,8 @@ fn list(lines: &[&str], before: Option<&Value>, after: &Value) -> Option<String>
 
 /// Splits lines into the text before the first block, and the blocks.
 fn split<'a>(lines: &[&'a str], starts_block: impl Fn(&str) -> bool) -> (String, Vec<Block<'a>>) {
-    let (mut head, mut blocks) = (String::new(), Vec::<Block<'a>>::new());
+    let mut head = String::new();
+    let mut blocks = Vec::<Block<'a>>::new();
     for &line in lines {
         match blocks.last_mut() {
             _ if starts_block(line) => blocks.push(Block {

@@ -29,9 +29,12 @@ pub async fn apply(
     which: &Which,
     is_dry_run: bool,
 ) -> anyhow::Result<bool> {
-    let (mut added, mut present, mut differs) = (Vec::new(), Vec::new(), false);
+    let mut added = Vec::new();
+    let mut present = Vec::new();
+    let mut differs = false;
     for addon in ADDONS {
-        let (installation, name) = (Installation::new(client, addon)?, addon.name);
+        let installation = Installation::new(client, addon)?;
+        let name = addon.name;
         if wanted.addons.iter().any(|wanted| wanted.name == name) {
             if installation.is_complete().await? {
                 present.push(installation);

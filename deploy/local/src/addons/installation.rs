@@ -78,7 +78,8 @@ impl Installation {
         }
         let parameters = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
         for object in writes {
-            let (objects, patch) = (self.api(object), Patch::Apply(object.whole()?));
+            let objects = self.api(object);
+            let patch = Patch::Apply(object.whole()?);
             api::with_retries(|| objects.patch(object.name(), &parameters, &patch))
                 .await
                 .with_context(|| format!("failed to apply {object}"))?;
@@ -124,7 +125,8 @@ impl Installation {
     /// When the time is up. The error names the obstacle.
     pub async fn wait(&self, time_limit: Duration) -> anyhow::Result<Working> {
         let start = Instant::now();
-        let (mut next_report, mut reported) = (REPORT_INTERVAL, String::new());
+        let mut next_report = REPORT_INTERVAL;
+        let mut reported = String::new();
         loop {
             let obstacle = match self.observe().await.map(|observed| self.verdict(&observed)) {
                 Ok(Ok(working)) => return Ok(working),
@@ -149,7 +151,8 @@ impl Installation {
 
     /// Deletes the add-on's objects and waits until they are gone. Returns a note on each object that stays.
     pub async fn remove(&self, delete_data: bool, time_limit: Duration) -> anyhow::Result<Vec<String>> {
-        let (mut doomed, mut notes) = (Vec::new(), Vec::new());
+        let mut doomed = Vec::new();
+        let mut notes = Vec::new();
         for object in self.manifest.objects.iter().rev() {
             match self.find(object).await? {
                 None => {}
@@ -222,7 +225,8 @@ impl Installation {
     }
 
     async fn observe(&self) -> anyhow::Result<Observed> {
-        let (pods, nodes) = (self.namespaced::<Pod>(), Api::<Node>::all(self.client.clone()));
+        let pods = self.namespaced::<Pod>();
+        let nodes = Api::<Node>::all(self.client.clone());
         let own = ListParams::default().labels(&format!("{ADDON_LABEL}={}", self.addon.name));
         let real = ListParams::default().labels(&format!("kubernetes.io/os=linux,!{SIMULATED_LABEL}"));
         Ok(Observed {
@@ -240,7 +244,8 @@ impl Installation {
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
-        let (of_kind, mut existing) = (self.namespaced::<K>(), Vec::new());
+        let of_kind = self.namespaced::<K>();
+        let mut existing = Vec::new();
         for object in &self.manifest.objects {
             if object.is(&K::kind(&())) {
                 let found = api::bounded(of_kind.get_opt(object.name())).await?;
@@ -270,10 +275,8 @@ impl Installation {
         {
             return Ok(None);
         }
-        let (classes, all) = (
-            Api::<IngressClass>::all(self.client.clone()),
-            ListParams::default(),
-        );
+        let classes = Api::<IngressClass>::all(self.client.clone());
+        let all = ListParams::default();
         let classes = api::with_retries(|| classes.list(&all)).await;
         let classes = classes.context("failed to list the IngressClasses")?.items;
         let other = classes.iter().find(|class| {

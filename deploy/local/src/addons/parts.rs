@@ -38,7 +38,8 @@ pub async fn turn(client: &kube::Client, parts: &[Part], position: Position) -> 
         Position::On => (Disabled::without, "on"),
         Position::Off => (Disabled::with, "off"),
     };
-    let (namespaces, parameters) = (namespaces(client), PatchParams::default());
+    let namespaces = namespaces(client);
+    let parameters = PatchParams::default();
     for attempt in 1..=ATTEMPTS {
         let (before, version) = read(client).await?;
         let after = parts.iter().copied().fold(before, change);

@@ -126,7 +126,8 @@ impl Observed {
     }
 
     fn pod_obstacle(&self, pod: &Pod) -> Option<Obstacle> {
-        let (name, status) = (pod.name_any(), pod.status.as_ref()?);
+        let name = pod.name_any();
+        let status = pod.status.as_ref()?;
         if is_pod_ready(pod) {
             return None;
         }
@@ -156,7 +157,8 @@ impl Observed {
 }
 
 fn container_failure(pod: &str, container: &ContainerStatus) -> Option<String> {
-    let (name, state) = (&container.name, container.state.as_ref()?);
+    let name = &container.name;
+    let state = container.state.as_ref()?;
     if state.running.is_some() {
         return None;
     }

@@ -87,7 +87,8 @@ impl Check {
             INTERVAL
         };
         loop {
-            let (from, next) = (journal.now(), Instant::now() + interval);
+            let from = journal.now();
+            let next = Instant::now() + interval;
             let failure = self.attempt().await.err();
             journal.note(series, from, failure.map(|error| error.to_string()));
             sleep_until(next).await;
@@ -128,7 +129,8 @@ pub fn shell(command: &str) -> Command {
 pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), CommandError> {
     let spawned = shell.stderr(Stdio::piped()).spawn();
     let mut group = Group(spawned.map_err(CommandError::Spawn)?);
-    let (errors, mut said) = (group.0.stderr.take(), Vec::new());
+    let errors = group.0.stderr.take();
+    let mut said = Vec::new();
     // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
     // open.
     let ended = tokio::select! {

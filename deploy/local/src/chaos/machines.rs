@@ -124,9 +124,11 @@ impl<'a> Machines<'a> {
             .iter()
             .map(|machine| machine.name.clone())
             .collect();
-        let (mut of_store, mut of_leases) = (Vec::new(), Vec::new());
+        let mut of_store = Vec::new();
+        let mut of_leases = Vec::new();
         for (index, machine) in self.layout.machines.iter().enumerate() {
-            let (address, sightings) = (self.address(&machine.name), self.sightings.clone());
+            let address = self.address(&machine.name);
+            let sightings = self.sightings.clone();
             if machine.store {
                 let endpoint = format!("{address}:{CLIENT_PORT}");
                 of_store.push(watch_member(
@@ -209,7 +211,8 @@ impl<'a> Machines<'a> {
     }
 
     async fn begin(&self, effect: Effect) -> anyhow::Result<()> {
-        let (cluster, profile) = (self.cluster, &self.cluster.profile);
+        let cluster = self.cluster;
+        let profile = &self.cluster.profile;
         match effect {
             Effect::Kill(machine) => fault::kill(profile, self.name(machine)).await?,
             Effect::Stop(machine) => {

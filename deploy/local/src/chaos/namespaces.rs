@@ -48,10 +48,8 @@ pub async fn delete_all(client: &kube::Client, label: &str) -> anyhow::Result<()
 /// Begins to delete a namespace of a test.
 pub async fn delete(client: &kube::Client, name: &str) -> anyhow::Result<()> {
     let is_gone = |error: &anyhow::Error| api::is_status(error, 404) || api::is_status(error, 409);
-    let (maps, namespaces) = (
-        Api::<ConfigMap>::namespaced(client.clone(), name),
-        Api::<Namespace>::all(client.clone()),
-    );
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), name);
+    let namespaces = Api::<Namespace>::all(client.clone());
     // The editors play with the finalizers of this ConfigMap.
     let release = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     let released = api::bounded(maps.patch(LIST, &PatchParams::default(), &release))

@@ -68,10 +68,8 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
         format!("{:.0}", jiff::Timestamp::now()),
         &kinds,
     );
-    let (mut interrupts, bench) = (
-        Interrupts::catch()?,
-        Bench::new(options, &access.client, &accounts, &session, &process),
-    );
+    let mut interrupts = Interrupts::catch()?;
+    let bench = Bench::new(options, &access.client, &accounts, &session, &process);
 
     let testing = async {
         accounts.create().await?;
@@ -150,7 +148,8 @@ fn kinds(
 /// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
 async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<(Vec<Expectation>, Trace)> {
     // The second trial waits longer, so that a slow operator shows as a difference now, and not under a fault.
-    let ((first, _), (second, trace)) = (bench.reference(1).await?, bench.reference(2).await?);
+    let (first, _) = bench.reference(1).await?;
+    let (second, trace) = bench.reference(2).await?;
     let mut expectations = Vec::new();
     for (step, (first, second)) in (1..).zip(first.iter().zip(&second)) {
         let expectation = Expectation::of(first, second).map_err(|differences| {

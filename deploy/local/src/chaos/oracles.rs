@@ -67,7 +67,8 @@ impl Oracles {
         duration: Duration,
         shifts_clocks: bool,
     ) -> anyhow::Result<Self> {
-        let (profile, access) = (&cluster.profile, cluster.access()?);
+        let profile = &cluster.profile;
+        let access = cluster.access()?;
         let history = History::new(namespace, shifts_clocks);
         let recorder = Recorder::start(cluster, history, journal).await;
         let mut oracles = Self {
@@ -86,7 +87,8 @@ impl Oracles {
                 journal: journal.clone(),
                 slowness: (duration.as_secs() / FULL_SPEED_DURATION.as_secs()).max(1) as u32,
             };
-            let (calls, sessions) = (Arc::clone(&oracles.calls), oracles.sessions.clone());
+            let calls = Arc::clone(&oracles.calls);
+            let sessions = oracles.sessions.clone();
             let prefix = format!("{CONFIG_MAPS}{namespace}/");
             oracles.clients.spawn(async move {
                 let editor = Editor {
@@ -132,7 +134,9 @@ impl Oracles {
                 Err(reason) => Judgement::Unchecked(reason.clone()),
             },
         };
-        let (calls, sessions, census) = (self.calls.lock(), self.sessions.take(), self.census.lock());
+        let calls = self.calls.lock();
+        let sessions = self.sessions.take();
+        let census = self.census.lock();
         vec![
             finding("the store and the API are linearizable", &|history| {
                 history.disagreement.clone().map_or(Ok(()), Err)?;

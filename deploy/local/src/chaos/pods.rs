@@ -119,7 +119,8 @@ impl<'a> Workloads<'a> {
             .machines
             .iter()
             .position(|machine| machine.name == node)?;
-        let (mut sandboxes, name) = (self.sandboxes.borrow_mut(), sandbox.name.clone());
+        let mut sandboxes = self.sandboxes.borrow_mut();
+        let name = sandbox.name.clone();
         let id = sandboxes
             .iter()
             .position(|known| *known == sandbox)
@@ -165,7 +166,8 @@ impl<'a> Workloads<'a> {
 
 /// Returns the name of the pod's node and its sandbox there, if it runs.
 pub fn sandbox_of<'c>(cluster: &'c Cluster, pod: &Pod) -> Option<(&'c str, Sandbox)> {
-    let (profile, name) = (&cluster.profile, pod.spec.as_ref()?.node_name.as_ref()?);
+    let profile = &cluster.profile;
+    let name = pod.spec.as_ref()?.node_name.as_ref()?;
     let node = profile.with_runtime().find(|node| node.name == *name)?;
     // The sandbox of a static pod has the UID that its mirror pod names.
     let uid = pod

@@ -65,7 +65,8 @@ impl Probe {
 
     /// Sends requests and records each result, until the future is dropped.
     pub async fn repeat(self: Arc<Self>, journal: Journal, series: SeriesId) {
-        let (mut ticks, mut attempts) = (interval(INTERVAL), FuturesUnordered::new());
+        let mut ticks = interval(INTERVAL);
+        let mut attempts = FuturesUnordered::new();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             tokio::select! {

@@ -50,7 +50,8 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
     let cluster = Cluster::open(name)?;
     let (plan, source) = plan(options, &machines::layout(&cluster.profile))?;
-    let (count, seconds) = (plan.steps.len(), plan.duration.as_secs());
+    let count = plan.steps.len();
+    let seconds = plan.duration.as_secs();
     let faults = if count == 1 { "fault" } else { "faults" };
     say(&format!(
         "chaos test of cluster `{name}`: {source}, {count} {faults} in {seconds} s"
@@ -91,7 +92,8 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
 
 /// Repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
 async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> anyhow::Result<()> {
-    let ((plan, blamed), broken) = (failed.replay(), failed.broken());
+    let (plan, blamed) = failed.replay();
+    let broken = failed.broken();
     let save = |kept: &[usize]| {
         reports::save_scenario(
             &options.report,
@@ -101,7 +103,8 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
         );
     };
     let kept = shrink(plan.steps.len(), blamed, async |kept: &[usize]| {
-        let (name, fewer) = (&options.selected.profile, plan.keeping(kept));
+        let name = &options.selected.profile;
+        let fewer = plan.keeping(kept);
         say(&format!(
             "\nshrinking: trying {} of {} faults",
             kept.len(),
@@ -117,7 +120,8 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
                 _ = interrupts.next() => bail!("it was interrupted"),
             }
         }
-        let (_guard, cluster) = (profile::lock(name)?, Cluster::open(name)?);
+        let _guard = profile::lock(name)?;
+        let cluster = Cluster::open(name)?;
         let report = execute(
             options,
             &cluster,
@@ -173,10 +177,8 @@ async fn execute(
         _ = interrupts.next() => bail!("the run was interrupted"),
     };
 
-    let (setting, journal) = (
-        setting(cluster, options, source),
-        Journal::new(Instant::now(), say),
-    );
+    let setting = setting(cluster, options, source);
+    let journal = Journal::new(Instant::now(), say);
     let shifts_clocks = plan
         .steps
         .iter()
@@ -255,7 +257,8 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
         let plan = plan.with_context(|| format!("in {}", file.display()))?;
         return Ok((plan, format!("scenario {}", file.display())));
     }
-    let (mut kinds, targets) = (options.faults.clone(), &options.targets);
+    let mut kinds = options.faults.clone();
+    let targets = &options.targets;
     if kinds.is_empty() {
         // By default, leave out the kinds of faults that stop the whole control plane, lose synced data, depend on the
         // number of machines, or invalidate tokens.
@@ -383,7 +386,8 @@ impl Application {
     /// Creates the probes and checks, and waits until each has succeeded once.
     async fn find(cluster: &Cluster, options: &Run, time_limit: Duration) -> anyhow::Result<Self> {
         let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
-        let (mut probes, mut checks) = (Vec::new(), Vec::new());
+        let mut probes = Vec::new();
+        let mut checks = Vec::new();
         for url in &options.probes {
             let probe = Probe::new(cluster, url, options.max_outage).await?;
             let answered = api::wait_for(time_limit, || async { Ok(probe.attempt().await) });

@@ -79,13 +79,11 @@ impl Work {
             status.observed_generation == set.metadata.generation,
             "the controllers don't handle a changed DaemonSet"
         );
-        let (wanted, done) = (
-            status.desired_number_scheduled,
-            status
-                .updated_number_scheduled
-                .unwrap_or(0)
-                .min(status.number_ready),
-        );
+        let wanted = status.desired_number_scheduled;
+        let done = status
+            .updated_number_scheduled
+            .unwrap_or(0)
+            .min(status.number_ready);
         ensure!(
             done >= wanted,
             "only {done} of {wanted} nodes run the new pod of a DaemonSet"

@@ -46,7 +46,8 @@ pub struct Writes {
 impl Writes {
     /// Creates a namespace, and deletes those that earlier runs have left.
     pub async fn prepare(cluster: &Cluster) -> anyhow::Result<Self> {
-        let (profile, access) = (&cluster.profile, cluster.access()?);
+        let profile = &cluster.profile;
+        let access = cluster.access()?;
         namespaces::delete_all(&access.client, LABEL).await?;
         let namespace = namespaces::create(&access.client, LABEL).await?;
         let servers = profile.servers.iter().filter(|_| profile.servers.len() > 1);
@@ -137,7 +138,8 @@ impl Writes {
     }
 
     async fn read(&self, address: &str) -> anyhow::Result<BTreeSet<Key>> {
-        let (maps, mut stored) = (self.maps(address)?, BTreeSet::new());
+        let maps = self.maps(address)?;
+        let mut stored = BTreeSet::new();
         let mut page = ListParams::default().limit(MAPS_PER_PAGE);
         loop {
             let list = api::bounded(maps.list(&page)).await?;

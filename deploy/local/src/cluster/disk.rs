@@ -75,7 +75,9 @@ impl<'a> Disk<'a> {
     /// # Errors
     /// When the system has no loop devices or no `mkfs.ext4`.
     pub fn mount(&self) -> anyhow::Result<()> {
-        let (image, top, data) = (self.image(), self.top.clone(), self.data.clone());
+        let image = self.image();
+        let top = self.top.clone();
+        let data = self.data.clone();
         files::private_directory(&top)?;
         files::private_directory(&data)?;
         if !image.try_exists()? && !image.is_symlink() {

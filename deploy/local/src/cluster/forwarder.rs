@@ -47,7 +47,8 @@ pub type Delays = Vec<(String, String, Duration)>;
 /// # Errors
 /// Fails if the forwarder process doesn't start, for example on a kernel without TAP devices.
 pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()> {
-    let (profile, lan) = (&cluster.profile, cluster.profile.lan_namespace());
+    let profile = &cluster.profile;
+    let lan = cluster.profile.lan_namespace();
     files::write(&file(profile), &serde_json::to_vec(delays)?, files::PUBLIC)?;
     cluster.processes.start(&Launch {
         name: FORWARDER,
@@ -91,10 +92,8 @@ pub fn file(profile: &Profile) -> PathBuf {
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
 pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
-    let (device, mut table) = (
-        open(&Path::new("/run/netns").join(namespace))?,
-        Table::new(delays),
-    );
+    let device = open(&Path::new("/run/netns").join(namespace))?;
+    let mut table = Table::new(delays);
     forward(device, |frame, now| {
         table.reload(now)?;
         Ok(table.delay_of(frame))
@@ -130,14 +129,16 @@ fn forward(
     mut device: File,
     mut delay_of: impl FnMut(&[u8], Instant) -> anyhow::Result<Option<Duration>>,
 ) -> anyhow::Result<Infallible> {
-    let ((held, receiver), output) = (mpsc::sync_channel(MOST_FRAMES), device.try_clone()?);
+    let (held, receiver) = mpsc::sync_channel(MOST_FRAMES);
+    let output = device.try_clone()?;
     std::thread::spawn(move || release(&receiver, output));
     let mut buffer = vec![0; 1 << 16];
     loop {
         let length = device
             .read(&mut buffer)
             .context("failed to read an Ethernet frame from the TAP device")?;
-        let (now, frame) = (Instant::now(), &buffer[..length]);
+        let now = Instant::now();
+        let frame = &buffer[..length];
         if let Some(delay) = delay_of(frame, now)?
             && held.send((now + delay, frame.to_vec())).is_err()
         {
@@ -227,11 +228,10 @@ mod tests {
     fn frames_wait_as_long_as_the_current_file_says() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("delays.json");
-        let (mut table, mut now) = (Table::new(&file), Instant::now());
-        let (there, back) = (
-            [2, 0, 0, 0, 0, 11, 2, 0, 0, 0, 0, 10, 8],
-            [2, 0, 0, 0, 0, 10, 2, 0, 0, 0, 0, 11, 8],
-        );
+        let mut table = Table::new(&file);
+        let mut now = Instant::now();
+        let there = [2, 0, 0, 0, 0, 11, 2, 0, 0, 0, 0, 10, 8];
+        let back = [2, 0, 0, 0, 0, 10, 2, 0, 0, 0, 0, 11, 8];
         for delay in [40, 7].map(Duration::from_millis) {
             let delays = [("02:00:00:00:00:0a", "02:00:00:00:00:0b", delay)];
             files::write(&file, &serde_json::to_vec(&delays).unwrap(), files::PUBLIC).unwrap();

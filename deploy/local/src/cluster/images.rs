@@ -45,7 +45,8 @@ pub fn remove_images(
 impl Cluster {
     /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
     pub fn load_image(&self, archive: &Bytes) -> anyhow::Result<Vec<String>> {
-        let (mut names, contents) = (Vec::new(), Archive::from_bytes(archive.clone())?);
+        let mut names = Vec::new();
+        let contents = Archive::from_bytes(archive.clone())?;
         // Import first, so that an archive that a runtime rejects isn't kept.
         let running = self.running_nodes("gets the images when it starts");
         for machine in &running {
@@ -141,7 +142,8 @@ impl Cluster {
     fn note_image(&self, machine: &Machine, file: &str) -> anyhow::Result<()> {
         let directory = self.own_images(machine);
         files::private_directory(&directory)?;
-        let (kept, own) = (self.kept().join(file), directory.join(file));
+        let kept = self.kept().join(file);
+        let own = directory.join(file);
         let noted = match std::fs::hard_link(&kept, &own) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
             // The node's directory is on another file system, so copy the archive instead.

@@ -101,7 +101,8 @@ impl Cluster {
         self.wait_for_restarted(steps, &restarted).await?;
         // In other clusters, `trireme init` does this.
         if !self.profile.is_supervised(first) {
-            let (address, pki) = (self.profile.api_address(), Pki::new(&self.profile.pki()));
+            let address = self.profile.api_address();
+            let pki = Pki::new(&self.profile.pki());
             if let Err(error) = publish_cluster_info(&client, &address, &pki).await {
                 println!(
                     "  WARNING: failed to publish the ConfigMap cluster-info: {}",

@@ -50,8 +50,10 @@ impl Cluster {
     /// Cordons the node, deletes its pods and waits until they have ended. As in minikube, disruption budgets don't
     /// hold this up.
     async fn drain(&self, client: &kube::Client, node: &Machine) -> anyhow::Result<()> {
-        let (nodes, pods) = (Api::<Node>::all(client.clone()), Api::<Pod>::all(client.clone()));
-        let (patching, deleting) = (PatchParams::default(), DeleteParams::default());
+        let nodes = Api::<Node>::all(client.clone());
+        let pods = Api::<Pod>::all(client.clone());
+        let patching = PatchParams::default();
+        let deleting = DeleteParams::default();
         let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
         match api::with_retries(|| nodes.patch(&node.name, &patching, &cordon)).await {
             Err(error) if api::is_status(&error, 404) => return Ok(()),
@@ -60,7 +62,8 @@ impl Cluster {
         let here = ListParams::default().fields(&format!("spec.nodeName={}", node.name));
         let listed = api::with_retries(|| pods.list(&here)).await?;
         for pod in listed.iter().filter(|pod| is_drained(pod)) {
-            let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+            let namespace = pod.namespace().unwrap_or_default();
+            let name = pod.name_any();
             let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
             match api::with_retries(|| pods.delete(&name, &deleting)).await {
                 Err(error) if !api::is_status(&error, 404) => {
@@ -120,7 +123,8 @@ impl Cluster {
             overview.servers.iter().any(is_recorded)
         };
         if is_listed {
-            let (mut words, program) = (machine::entrance(profile, other), self.program.to_string_lossy());
+            let mut words = machine::entrance(profile, other);
+            let program = self.program.to_string_lossy();
             words.extend(["--", &program, "server", "remove", &server.name].map(str::to_owned));
             command::run("nsenter", &Vec::from_iter(words.iter().map(String::as_str)))?;
         }
@@ -150,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_member_leaves_only_if_the_others_keep_a_quorum() {
-        let (up, down) = ((false, true), (false, false));
+        let up = (false, true);
+        let down = (false, false);
         assert!(keeps_quorum(&[(true, true), up, up]));
         assert!(keeps_quorum(&[(true, false), up, up]));
         assert!(keeps_quorum(&[(true, true), up]));

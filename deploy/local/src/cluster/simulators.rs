@@ -91,7 +91,8 @@ impl Cluster {
 
     /// Starts a simulator's process unless it is running.
     pub(super) fn start_simulator(&self, simulator: &Machine) -> anyhow::Result<()> {
-        let (profile, count) = (&self.profile, self.profile.share_of(simulator));
+        let profile = &self.profile;
+        let count = self.profile.share_of(simulator);
         if count == 0 || self.processes.find(&simulator.name).is_some() {
             return Ok(());
         }
@@ -217,7 +218,8 @@ async fn delete_pods(client: &kube::Client, node: String) -> anyhow::Result<()> 
     let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
     let listed = api::with_retries(|| all.list(&here)).await?;
     for pod in listed.items {
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let namespace = pod.namespace().unwrap_or_default();
+        let name = pod.name_any();
         let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
         // The UID protects a StatefulSet's replacement, which has the same name.
         let params = DeleteParams::default()

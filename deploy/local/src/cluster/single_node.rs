@@ -35,7 +35,8 @@ pub async fn start_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(profile_name)?;
     let cluster = Cluster::open(profile_name)?;
-    let (node, client) = (cluster.profile.node(name)?, cluster.client()?);
+    let node = cluster.profile.node(name)?;
+    let client = cluster.client()?;
     let steps = Steps::begin_quietly(&format!("starting node {}", node.name));
     let outage = Outage::of(&cluster);
     cluster.make_machines().await?;

@@ -95,7 +95,8 @@ fn shareable(mut directories: Vec<PathBuf>) -> Vec<PathBuf> {
 
 /// Starts the container, and returns the engine's process that is attached to it.
 pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
-    let (record, name) = (&enclosure.record, name(enclosure));
+    let record = &enclosure.record;
+    let name = name(enclosure);
     let engine = record.kind.driver();
     ensure!(doctor::is_installed(engine), "{engine} isn't installed");
     let image = record.image.clone().unwrap_or_else(|| own_image(version::get()));

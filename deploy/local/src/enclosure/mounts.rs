@@ -26,7 +26,8 @@ const ORIGINAL: &str = ".machine";
 
 /// Mounts everything for the enclosure with this directory.
 pub fn make(directory: &Path) -> anyhow::Result<()> {
-    let (state, sockets) = (tree(&directory.join(STATE))?, tree(&directory.join(SOCKETS))?);
+    let state = tree(&directory.join(STATE))?;
+    let sockets = tree(&directory.join(SOCKETS))?;
     let own = [
         machine::DIRECTORIES,
         &machine::OF_ADD_ONS,
@@ -77,7 +78,8 @@ fn cover(directory: &Path, keeps: impl Fn(&Path) -> bool) -> anyhow::Result<()> 
         attach(&machines, &directory.join(ORIGINAL))?;
         for entry in fs::read_dir(directory.join(ORIGINAL))? {
             let entry = entry?;
-            let (original, shown) = (entry.path(), directory.join(entry.file_name()));
+            let original = entry.path();
+            let shown = directory.join(entry.file_name());
             match entry.file_type()? {
                 _ if !keeps(&shown) => {}
                 kind if kind.is_symlink() => symlink(original.read_link()?, &shown)?,

@@ -147,7 +147,8 @@ impl Enclosure {
 
     /// Removes the files of a closed enclosure that has no cluster. Other files stay.
     pub(super) fn forget(&self) -> anyhow::Result<()> {
-        let (state, sockets) = (self.directory.join(STATE), self.directory.join(SOCKETS));
+        let state = self.directory.join(STATE);
+        let sockets = self.directory.join(SOCKETS);
         for path in [
             state.join(SLOTS_LOCK),
             sockets.join(KEEPER),

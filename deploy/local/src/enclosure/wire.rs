@@ -129,7 +129,8 @@ pub async fn send(
 
 pub async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Result<(T, Vec<OwnedFd>)> {
     let first = || {
-        let (mut byte, mut space) = ([0], [MaybeUninit::uninit(); CONTROL_BYTES]);
+        let mut byte = [0];
+        let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let flags = RecvFlags::CMSG_CLOEXEC;
         recvmsg(&*stream, &mut [IoSliceMut::new(&mut byte)], &mut control, flags)?;

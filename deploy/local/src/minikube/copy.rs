@@ -57,7 +57,8 @@ impl<'a> Place<'a> {
 /// # Errors
 /// When the source isn't a file, a node doesn't exist, or the target can't be written.
 pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
-    let (source, target) = (Place::parse(&options.source)?, Place::parse(&options.target)?);
+    let source = Place::parse(&options.source)?;
+    let target = Place::parse(&options.target)?;
     let to_first_node = source.node.is_none() && target.node.is_none();
     ensure!(
         !to_first_node || target.path.starts_with('/'),
@@ -156,7 +157,8 @@ mod tests {
         let own = owner_of(".");
         // Only root can give a file away.
         let user = if own == 0 { 65534 } else { own };
-        let (path, owner) = (directory.path().join("a/../b c/d/file"), user.to_string());
+        let path = directory.path().join("a/../b c/d/file");
+        let owner = user.to_string();
         let arguments = [path.as_os_str(), "640".as_ref(), owner.as_ref()];
         View::Host
             .script(WRITE, &arguments, Stdio::null(), Stdio::null())

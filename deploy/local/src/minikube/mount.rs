@@ -56,7 +56,8 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
     check_target(&target, cluster.program())?;
     let _only_one = lock(profile, &target)?;
 
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let mut mounts = Mounts::prepare(source, directory, target)?;
     mounts.spread(&cluster)?;

@@ -103,7 +103,8 @@ pub fn serve(directory: &Path) -> anyhow::Result<()> {
 impl Cluster {
     /// Creates the directory of a new cluster, unless its name, its context or its files are another's.
     fn claim(&self) -> anyhow::Result<()> {
-        let (name, context) = (&self.name, profile::context(&self.name));
+        let name = &self.name;
+        let context = profile::context(&self.name);
         ensure!(
             profile::is_hidden(name) || Profile::load(name)?.is_none(),
             "cluster `{name}` exists, with another driver; {}",

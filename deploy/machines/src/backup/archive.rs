@@ -161,7 +161,8 @@ impl Contents {
     }
 
     fn extract(mut archive: tar::Archive<impl Read>, snapshot: &mut dyn Write) -> anyhow::Result<Self> {
-        let (mut contents, mut has_store) = (Self::default(), false);
+        let mut contents = Self::default();
+        let mut has_store = false;
         for entry in archive.entries()? {
             let mut entry = entry?;
             let name = entry.path()?.to_string_lossy().into_owned();

@@ -73,7 +73,8 @@ impl Credentials {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (mut values, mut is_default) = (BTreeMap::new(), true);
+        let mut values = BTreeMap::new();
+        let mut is_default = true;
         for line in text.lines().map(str::trim) {
             if line.starts_with('[') {
                 is_default = line == "[default]";
@@ -285,7 +286,9 @@ impl Bucket {
         if length <= size {
             return self.put_whole(name, part(0)?).await;
         }
-        let (bucket, credentials, key) = (&self.address.bucket, Some(&self.credentials), self.key(name));
+        let bucket = &self.address.bucket;
+        let credentials = Some(&self.credentials);
+        let key = self.key(name);
         let context = || format!("failed to write {}/{name}", self.url);
         let url = bucket
             .create_multipart_upload(credentials, &key)
@@ -336,7 +339,8 @@ impl Bucket {
 
     /// Lists the names in `directory` that follow `after`, in order. `directory` ends in a slash.
     pub async fn list(&self, directory: &str, after: &str) -> anyhow::Result<Vec<String>> {
-        let (mut names, mut token) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut token = None;
         loop {
             let (page, next) = self.page(directory, after, token.clone()).await?;
             names.extend(page);

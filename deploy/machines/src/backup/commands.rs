@@ -121,7 +121,8 @@ pub async fn key(options: &Key) -> anyhow::Result<()> {
 /// Tells the operator about the backups of a cluster that has just started.
 pub async fn announce(client: &kube::Client, server: &Server) {
     let settling = async {
-        let (keys, stored) = (&server.keys.pki, Stored::new(&Env::production(), server)?);
+        let keys = &server.keys.pki;
+        let stored = Stored::new(&Env::production(), server)?;
         Request::resume(keys, &stored).await?;
         let settings = settle(server, &stored, adopted(keys)?.as_ref()).await?;
         if let Some(settings) = &settings {

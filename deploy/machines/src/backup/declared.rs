@@ -42,7 +42,8 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
         println!("note: a local cluster ignores `backups`");
         return Ok(false);
     }
-    let (request, stored) = (Request::new(policy).context("backups")?, Stored::open(access)?);
+    let request = Request::new(policy).context("backups")?;
+    let stored = Stored::open(access)?;
     let present = stored.read().await?;
     let Some(next) = request.after(present.as_ref()) else {
         return Ok(false);

@@ -37,7 +37,9 @@ pub fn create(folder: &Path) -> anyhow::Result<()> {
 /// Saves backups according to `settings`, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings) {
     let usual = MAX_POLL_INTERVAL.min(settings.policy.interval().unwrap_or(MAX_POLL_INTERVAL));
-    let (mut examined, mut recorded, mut pause) = (BTreeSet::new(), None, usual);
+    let mut examined = BTreeSet::new();
+    let mut recorded = None;
+    let mut pause = usual;
     loop {
         match save_if_due(server, settings, &mut examined).await {
             Ok(newest) => {
@@ -81,7 +83,8 @@ async fn save_if_due(
     settings: &Settings,
     examined: &mut BTreeSet<PathBuf>,
 ) -> anyhow::Result<Option<(Timestamp, PathBuf)>> {
-    let (keys, policy) = (&server.keys.pki, &settings.policy);
+    let keys = &server.keys.pki;
+    let policy = &settings.policy;
     let now = Timestamp::from_second(Timestamp::now().as_second())?;
     if now < settings.timetable().begins(now) {
         return Ok(None);

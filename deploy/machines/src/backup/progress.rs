@@ -88,7 +88,8 @@ impl Progress {
 
     fn problems(&self, timetable: &Timetable, now: Timestamp) -> Vec<Problem> {
         let problem = |work: Work| {
-            let (last, reason) = (self.last(work, now), self.0.get(work.annotations()[1]));
+            let last = self.last(work, now);
+            let reason = self.0.get(work.annotations()[1]);
             let (due, grace, cause) = match work {
                 Work::Folder => (
                     timetable.due(last, now),
@@ -188,7 +189,8 @@ pub async fn failed(client: &kube::Client, work: Work, server: &str, error: &any
 }
 
 async fn annotate(client: &kube::Client, annotations: serde_json::Value) -> anyhow::Result<()> {
-    let (leases, options) = (leases(client), PatchParams::default());
+    let leases = leases(client);
+    let options = PatchParams::default();
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     match api::bounded(leases.patch(NAME, &options, &patch)).await {
         Err(error) if api::is_status(&error, 404) => {}
@@ -258,7 +260,8 @@ mod tests {
     #[test]
     fn a_backup_is_overdue_after_its_grace_or_a_failure_but_not_in_a_new_cluster() {
         let at = |minutes: i64| Timestamp::from_second(1_800_000_000 + minutes * 60).expect("a time");
-        let (mut settings, mut progress) = (Settings::by_default(None, at(0)), Progress::default());
+        let mut settings = Settings::by_default(None, at(0));
+        let mut progress = Progress::default();
         let late = |progress: &Progress, minutes: [i64; 2]| {
             minutes.map(|minutes| progress.problems(&settings.timetable(), at(minutes)).len())
         };

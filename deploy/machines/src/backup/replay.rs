@@ -129,7 +129,8 @@ pub async fn fetch(
     );
     let bucket = Bucket::new(s3, &Connection::read(s3)?)?;
     let Candidate { backup, segments, .. } = find(&bucket, wanted).await?;
-    let (mut sealed, base) = (files::nameless(spool)?, files::nameless(spool)?);
+    let mut sealed = files::nameless(spool)?;
+    let base = files::nameless(spool)?;
     bucket.download(&backup.name(), &mut sealed).await?;
     sealed.rewind()?;
     let unpacked = Contents::read(sealed, passphrase, &mut &base);
@@ -150,13 +151,16 @@ pub async fn fetch(
         );
     }
 
-    let (chain, bucket) = (layout::chain(backup.revision, &segments), &bucket);
+    let chain = layout::chain(backup.revision, &segments);
+    let bucket = &bucket;
     let names = chain.iter().map(|segment| backup.changes() + &segment.name());
     let downloads = futures::stream::iter(names)
         .map(|name| async move { (bucket.get(&name, LARGEST_SEGMENT).await, name) });
     let mut downloads = downloads.buffered(DOWNLOADS);
-    let (mut events, mut keyring) = (BufWriter::new(files::nameless(spool)?), Keyring::new(passphrase));
-    let (mut revision, mut reached) = (backup.revision, backup.time);
+    let mut events = BufWriter::new(files::nameless(spool)?);
+    let mut keyring = Keyring::new(passphrase);
+    let mut revision = backup.revision;
+    let mut reached = backup.time;
     'segments: while let Some((sealed, name)) = downloads.next().await {
         let changes = open(&mut keyring, &sealed?, &name).with_context(|| {
             format!(

@@ -54,7 +54,9 @@ impl Request {
         if is_default && self.policy == Policy::default() {
             return None;
         }
-        let (policy, key, connection) = (self.policy.clone(), self.key.clone(), self.connection.clone());
+        let policy = self.policy.clone();
+        let key = self.key.clone();
+        let connection = self.connection.clone();
         Some(Settings::chosen(present, policy, key, connection, self.made))
             .filter(|next| Some(next) != present)
     }

@@ -30,7 +30,8 @@ pub async fn follow(client: &kube::Client, server: &Server) {
     }
     let (wanted, mut changes) = watch::channel(None::<Settings>);
     let looking = async {
-        let (mut complaint, mut connection) = (String::new(), None);
+        let mut complaint = String::new();
+        let mut connection = None;
         loop {
             let looked = connect_and_reconcile(client, server, &mut connection, &wanted).await;
             let error = match &looked {
@@ -104,7 +105,8 @@ async fn reconcile(
         Progress::default().publish(None, Timestamp::now());
         return Ok(unsent.or(unreadable));
     };
-    let (progress, now) = (Progress::read(client).await?, Timestamp::now());
+    let progress = Progress::read(client).await?;
+    let now = Timestamp::now();
     progress.publish(Some(&settings.policy), now);
     // Servers of earlier releases may have had different schedules. They keep them until one is chosen for the cluster.
     let own = released.filter(|_| settings.origin == Origin::Adopted);

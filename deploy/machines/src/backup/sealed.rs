@@ -53,7 +53,8 @@ impl Seal {
             let bytes = &header[MAGIC.len() + 1 + SALT + at..][..4];
             u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
         };
-        let (memory, passes) = (number(0), number(4));
+        let memory = number(0);
+        let passes = number(4);
         ensure!(
             memory <= MOST_MEMORY_KIB && passes <= MOST_PASSES,
             "the backup is damaged: it asks for {memory} KiB of memory to derive the key"
@@ -93,7 +94,8 @@ pub struct Sealer<W> {
 
 impl<W: Write> Sealer<W> {
     pub fn new(mut out: W, passphrase: &[u8], random: &Random) -> anyhow::Result<Self> {
-        let (mut salt, mut prefix) = ([0; SALT], [0; PREFIX]);
+        let mut salt = [0; SALT];
+        let mut prefix = [0; PREFIX];
         random.fill(&mut salt);
         random.fill(&mut prefix);
         let parts: [&[u8]; 6] = [
@@ -347,7 +349,8 @@ mod tests {
         // Truncated between two chunks, without the last chunk, with two chunks swapped, and with one flipped bit.
         assert!(opened(&whole[..HEADER + chunk], b"open").is_err());
         assert!(opened(&whole[..whole.len() - 5 - TAG], b"open").is_err());
-        let (first, second) = (&whole[HEADER..][..chunk], &whole[HEADER + chunk..][..chunk]);
+        let first = &whole[HEADER..][..chunk];
+        let second = &whole[HEADER + chunk..][..chunk];
         let moved = [&whole[..HEADER], second, first, &whole[HEADER + 2 * chunk..]].concat();
         assert!(opened(&moved, b"open").is_err());
         let mut turned = whole.clone();

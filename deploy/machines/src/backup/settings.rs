@@ -112,7 +112,8 @@ impl Timetable {
 
     /// Returns when the next backup is due, if the newest one is from `last`.
     pub fn due(&self, last: Option<Timestamp>, now: Timestamp) -> Timestamp {
-        let (begins, every) = (self.begins(now), self.policy.interval().unwrap_or_default());
+        let begins = self.begins(now);
+        let every = self.policy.interval().unwrap_or_default();
         match last.filter(|last| *last >= begins) {
             Some(last) => last.checked_add(every).unwrap_or(Timestamp::MAX),
             None => begins,

@@ -51,7 +51,8 @@ struct Shipper<'a> {
 /// Takes part in shipping until dropped. Returns at once if there is no bucket.
 pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings) {
     while settings.policy.bucket().is_some() {
-        let (own, settings) = (server.clone(), settings.clone());
+        let own = server.clone();
+        let settings = settings.clone();
         let shipping = Box::pin(async move {
             let client = api::of_server(&Env::production(), &own)?;
             loop {
@@ -150,7 +151,8 @@ pub(super) async fn segments(
 impl Shipper<'_> {
     /// Uploads full backups when they are due, and removes old ones.
     async fn keep_full(&self, mut newest: Option<Backup>) {
-        let (mut pause, mut finished) = (RETRY_DELAY, None);
+        let mut pause = RETRY_DELAY;
+        let mut finished = None;
         loop {
             let now = Timestamp::now();
             let last = newest
@@ -186,7 +188,8 @@ impl Shipper<'_> {
     }
 
     async fn save(&self) -> anyhow::Result<Backup> {
-        let (pki, data) = (&self.server.keys.pki, &self.server.data);
+        let pki = &self.server.keys.pki;
+        let data = &self.server.data;
         let access = Access::by_kubeconfig(&pki.join("admin.conf"))?;
         super::folder::create(data)?;
         ensure_room(&access, data).await?;
@@ -197,11 +200,13 @@ impl Shipper<'_> {
             "the keys or the store have changed"
         );
         let spool = data.join(".trireme-backup");
-        let (snapshot, sealed) = (files::nameless(&spool)?, files::nameless(&spool)?);
+        let snapshot = files::nameless(&spool)?;
+        let sealed = files::nameless(&spool)?;
         let endpoint = current(&access, pki).await?.context("the store has no quorum")?;
         fetch(&access, pki, &endpoint, &snapshot, &spool).await?;
         let time = layout::second_of(Timestamp::now().as_millisecond());
-        let (passphrase, random) = (self.settings.key.clone(), access.env.random.fork());
+        let passphrase = self.settings.key.clone();
+        let random = access.env.random.fork();
         let packing = tokio::task::spawn_blocking(move || {
             let revision = kvstore_backup_cli::snapshot_status(&path_of(&snapshot))?
                 .revision
@@ -220,7 +225,8 @@ impl Shipper<'_> {
             time,
             keys: self.keys,
         };
-        let (name, mut found) = (backup.name(), Sha256::new());
+        let name = backup.name();
+        let mut found = Sha256::new();
         self.bucket.upload(&name, &sealed).await?;
         self.bucket.download(&name, &mut found).await?;
         if found.finalize().to_vec() != digest {

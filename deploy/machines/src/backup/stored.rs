@@ -45,7 +45,8 @@ impl Stored {
     }
 
     pub fn open(access: &Access) -> anyhow::Result<Self> {
-        let (server, keys) = (access.own_server()?, access.keys.as_deref());
+        let server = access.own_server()?;
+        let keys = access.keys.as_deref();
         let (server, keys) = server.zip(keys).context("run the command on a server")?;
         Self::with_keys(&access.env, &server, keys)
     }

@@ -44,7 +44,8 @@ pub async fn offer(
         tokens::put(client, &env.random, token, right, hours, Some(&source)).await
     };
     if !options.tokens.is_empty() {
-        let (store, names) = (StoreClient::new(env, server)?, pki.api_server_names()?);
+        let store = StoreClient::new(env, server)?;
+        let names = pki.api_server_names()?;
         for (token, proof) in options.tokens.iter().zip(proofs(options, &pki)?) {
             let key = format!("{PREPARED}{}", token.id);
             if store.bytes(&key).await?.is_some() {
@@ -72,10 +73,8 @@ pub async fn offer(
         return Ok(LATER.to_owned());
     }
     let hash = authority_hash(&pki.ca()?)?;
-    let (for_servers, for_nodes) = (
-        Token::new(&env.random, hash.clone(), true),
-        Token::new(&env.random, hash, false),
-    );
+    let for_servers = Token::new(&env.random, hash.clone(), true);
+    let for_nodes = Token::new(&env.random, hash, false);
     tokio::try_join!(put(&for_servers, SERVER_HOURS), put(&for_nodes, NODE_HOURS))?;
     let shared = server.shared_endpoints().into_iter().next();
     let address = shared.unwrap_or_else(|| server.address.to_string());

@@ -134,7 +134,8 @@ async fn restart(
     then: impl AsyncFnOnce(),
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let (env, machine) = (Env::production(), &options.machine);
+    let env = Env::production();
+    let machine = &options.machine;
     let server = machine.directories.server()?;
     let ready = async |since| {
         get_ready(&env, steps, options, &server, since).await?;
@@ -268,7 +269,8 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
             ..RangeRequest::default()
         };
         let counting = kvstore_backup_cli::repeat_read(move || {
-            let (mut client, request) = (client.clone(), request.clone());
+            let mut client = client.clone();
+            let request = request.clone();
             async move { client.range(request).await }
         });
         match timeout(REQUEST_TIMEOUT, counting).await {
@@ -314,7 +316,8 @@ fn keep_files(
 /// Compares the TLS files that the flags name with the copies made by [`keep_files`]. Returns the path, new content and
 /// mode of each copy that is outdated.
 fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
-    let (kept, mut changed) = (&server.external, Vec::new());
+    let kept = &server.external;
+    let mut changed = Vec::new();
     for (flag, given, kept, mode) in [
         ("--store-ca", &given.store_ca, &kept.store_ca, files::PUBLIC),
         ("--store-cert", &given.store_cert, &kept.store_cert, files::PUBLIC),

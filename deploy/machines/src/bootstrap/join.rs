@@ -78,7 +78,8 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
 /// Applies the arguments of a repeated `join` to a machine that has already joined. Returns what
 /// [`reconfigure::apply`] does.
 async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
-    let (machine, directories) = (&options.machine, &options.machine.directories);
+    let machine = &options.machine;
+    let directories = &options.machine.directories;
     let server = directories
         .config(Part::Server)
         .exists()
@@ -104,10 +105,8 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
             .any(|ca| hash_of(ca.contents()).is_ok_and(|hash| hash == token.authority))
     };
     let worker = server.is_none().then(|| directories.node()).transpose()?;
-    let (first, mut given) = (
-        options.server.as_deref().map(discovery::with_port),
-        machine.given.clone(),
-    );
+    let first = options.server.as_deref().map(discovery::with_port);
+    let mut given = machine.given.clone();
     let is_new_address = (worker.as_ref().zip(first.as_ref()))
         .is_some_and(|(agent, first)| !api_servers(agent).contains(first));
     // An unknown CA hash doesn't prove that the token is for another cluster: the token may predate a key rotation. So
@@ -202,7 +201,8 @@ impl<'a> Joining<'a> {
         if !self.has_node() {
             self.machine.given.warn_of_unused(&[Part::Server]);
         }
-        let (client, store) = (&contact.client, contact.settings.store.clone());
+        let client = &contact.client;
+        let store = contact.settings.store.clone();
         match self.right {
             TokenRole::Node => {
                 namesake::refuse_at_join(client, &self.name, self.address).await?;
@@ -252,7 +252,8 @@ impl<'a> Joining<'a> {
 
     /// Builds the configuration of a worker's agent.
     fn agent(&self, contact: &Contact) -> Agent {
-        let (server, network) = (contact.address.clone(), &contact.settings.network);
+        let server = contact.address.clone();
+        let network = &contact.settings.network;
         Agent {
             token_file: Some(self.machine.directories.pki.join(TOKEN_FILE)),
             ..self.machine.agent(&self.name, self.address, server, network)
@@ -270,7 +271,8 @@ impl<'a> Joining<'a> {
     }
 
     async fn prepare_server(&self, steps: &Steps, contact: &Contact) -> anyhow::Result<()> {
-        let (client, store) = (&contact.client, contact.settings.store.clone());
+        let client = &contact.client;
+        let store = contact.settings.store.clone();
         let directories = &self.machine.directories;
         let pki = Pki::new(&directories.pki);
         let getting = async {
@@ -464,7 +466,8 @@ impl<'a> Joining<'a> {
 }
 
 async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp) -> anyhow::Result<()> {
-    let (directories, parts) = (&machine.directories, machine.directories.parts());
+    let directories = &machine.directories;
+    let parts = machine.directories.parts();
     let mut admin = None;
     if parts.contains(&Part::Server) {
         let server = directories.server()?;

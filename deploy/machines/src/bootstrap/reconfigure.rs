@@ -158,10 +158,8 @@ async fn check(
     {
         trireme_roles::virtual_ip::check(after.virtual_ip)?;
     }
-    let (server, agent) = (
-        server.map(|server| &server.after),
-        agent.map(|agent| &agent.after),
-    );
+    let server = server.map(|server| &server.after);
+    let agent = agent.map(|agent| &agent.after);
     if let Some(server) = server {
         server.timers.check()?;
         server.api.check()?;

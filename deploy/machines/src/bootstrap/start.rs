@@ -29,7 +29,8 @@ pub async fn run(
     ready: impl AsyncFnOnce(Timestamp) -> anyhow::Result<()>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let (directories, now) = (&machine.directories, Timestamp::now());
+    let directories = &machine.directories;
+    let now = Timestamp::now();
     if machine.foreground || !systemd::is_running() {
         if !machine.foreground {
             println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
@@ -59,7 +60,8 @@ async fn start_units(
     directories: &Directories,
     former: Option<&str>,
 ) -> anyhow::Result<Vec<Part>> {
-    let (pki, mut started) = (&directories.pki, Vec::new());
+    let pki = &directories.pki;
+    let mut started = Vec::new();
     for part in directories.parts() {
         let is_new_unit = systemd::install(directories, part)?;
         let running = processes::of_part(pki, part);

@@ -67,7 +67,8 @@ impl Wanted {
 
     /// Describes how this differs from the state, with a line for each setting.
     pub fn differences(&self, state: &State) -> Vec<String> {
-        let (before, after) = (&state.servers, &self.servers);
+        let before = &state.servers;
+        let after = &self.servers;
         let mut lines = Vec::new();
         lines.extend(
             changes(&before.values, &after.values)
@@ -79,7 +80,8 @@ impl Wanted {
                 lines.push(format!("servers: the content of {} changes", path.display()));
             }
         }
-        let (before, after) = (&state.nodes, &self.nodes);
+        let before = &state.nodes;
+        let after = &self.nodes;
         lines.extend(
             changes(&before.all, &after.all)
                 .iter()
@@ -253,7 +255,8 @@ pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) ->
 }
 
 pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
-    let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
+    let nodes: Api<Node> = Api::all(access.client.clone());
+    let real: _ = real_nodes();
     Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 

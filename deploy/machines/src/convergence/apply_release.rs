@@ -53,10 +53,8 @@ pub(super) async fn apply(
     if is_new {
         record.store.write(ORDER, &order).await?;
     }
-    let (steps, mut waiting) = (
-        Steps::begin("upgrading the machines:"),
-        Waiting::new(TURN_TIMEOUT),
-    );
+    let steps = Steps::begin("upgrading the machines:");
+    let mut waiting = Waiting::new(TURN_TIMEOUT);
     loop {
         // These requests fail while the server that gets them restarts.
         let reason = match upgrade_statuses(access, record, &order).await {

@@ -90,7 +90,8 @@ pub(super) async fn check(
         None => codec(pki, None).ok(),
     }));
     // Until its turn, a server goes on with its present keys. After a failed trial, it returns to them.
-    let (mut loses_key, mut is_premature) = (false, false);
+    let mut loses_key = false;
+    let mut is_premature = false;
     let mut compare = |key: &str| {
         let follows =
             |reader: &Codec, writer: &Codec| reader.open(key.as_bytes(), &writer.seal(key, OBJECT)).is_ok();
@@ -98,7 +99,8 @@ pub(super) async fn check(
         is_premature |= !old.iter().all(|old| follows(old, &new));
     };
     compare(ANY_SECRET);
-    let (mut unreadable, mut example) = (0, None);
+    let mut unreadable = 0;
+    let mut example = None;
     let mut visit = |key: &str, value: &bytes::Bytes| {
         if new.open(key.as_bytes(), value).is_err() {
             unreadable += 1;

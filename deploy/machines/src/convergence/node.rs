@@ -90,10 +90,8 @@ pub async fn follow(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Error
     {
         return Restart.into();
     }
-    let (mut told, mut backoff) = (
-        false,
-        support::Backoff::new(RETRY_DELAY / 4, IDLE_POLL_INTERVAL, env.random.fork()),
-    );
+    let mut told = false;
+    let mut backoff = support::Backoff::new(RETRY_DELAY / 4, IDLE_POLL_INTERVAL, env.random.fork());
     loop {
         let looking = async {
             let client = as_node(env, agent)?.context("the node has no certificate yet")?;

@@ -120,10 +120,8 @@ async fn reconcile(store: &StoreClient, server: &Server) -> anyhow::Result<()> {
     {
         return Ok(());
     }
-    let (key, outcome) = (
-        format!("{UPGRADES}{}", server.address),
-        reconcile_order(&server.keys.pki, &order)?,
-    );
+    let key = format!("{UPGRADES}{}", server.address);
+    let outcome = reconcile_order(&server.keys.pki, &order)?;
     match outcome {
         Some(outcome) if store.read(&key).await?.is_none_or(|note| outcome != note.content) => {
             store.write(&key, &outcome).await
@@ -152,7 +150,8 @@ pub(super) fn reconcile_order(pki: &Path, order: &Order) -> anyhow::Result<Optio
 
 /// Starts `trireme upgrade` in such a way that it outlives this process, which it will restart.
 fn start(pki: &Path, order: &Order) -> anyhow::Result<()> {
-    let (pki, order) = (pki.to_string_lossy(), serde_json::to_string(order)?);
+    let pki = pki.to_string_lossy();
+    let order = serde_json::to_string(order)?;
     let arguments = ["upgrade", "--pki", &pki, "--order", &hex::encode(order)];
     // A package manager may have replaced the file at the program's path.
     let program = format!("/proc/{}/exe", std::process::id());
@@ -266,7 +265,9 @@ mod tests {
     #[test]
     fn an_order_is_carried_out_once_and_not_beside_a_running_upgrade() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (pki, from, sha256) = (directory.path(), "/new".to_owned(), "0".repeat(64));
+        let pki = directory.path();
+        let from = "/new".to_owned();
+        let sha256 = "0".repeat(64);
         let mut order = Order {
             number: 5,
             release: WantedRelease { from, sha256 },

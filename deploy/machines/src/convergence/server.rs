@@ -77,7 +77,9 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
 impl Follower<'_> {
     /// Waits until the server is ready, and ends its trial. Returns a restart if it has gone back.
     async fn await_readiness(&self) -> Option<Restart> {
-        let (start, mut ready_since, mut refused_since) = (Instant::now(), None, None);
+        let start = Instant::now();
+        let mut ready_since = None;
+        let mut refused_since = None;
         let is_on_trial = self.local.is_on_trial();
         loop {
             let checking = async {
@@ -126,7 +128,8 @@ impl Follower<'_> {
     }
 
     async fn reconcile(&mut self) -> anyhow::Result<Option<Restart>> {
-        let (env, server) = (self.env, self.server);
+        let env = self.env;
+        let server = self.server;
         let mut memory = self.local.load()?;
         if let Some(trial) = memory.trial.take() {
             tracing::info!(
@@ -194,7 +197,8 @@ impl Follower<'_> {
         former: &Applied,
         memory: &mut Memory,
     ) -> anyhow::Result<Option<Restart>> {
-        let (server, wanted) = (self.server, applied(&stored.state));
+        let server = self.server;
+        let wanted = applied(&stored.state);
         let has_files = !wanted.settings.files.is_empty();
         let contents = if has_files {
             Contents::fetch(&record.admin).await?
@@ -264,11 +268,10 @@ impl Plan {
         contents: &Contents,
     ) -> anyhow::Result<Self> {
         let text = trireme_host::files::read(&local.config())?;
-        let (own, is_enforced) = (
-            settings::of_text(Part::Server, &text)?,
-            former.enforced != wanted.enforced,
-        );
-        let (former, wanted) = (&former.settings, &wanted.settings);
+        let own = settings::of_text(Part::Server, &text)?;
+        let is_enforced = former.enforced != wanted.enforced;
+        let former = &former.settings;
+        let wanted = &wanted.settings;
         let all = own
             .keys()
             .chain(running.values.keys())
@@ -320,7 +323,8 @@ pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Op
     let Some(Stored { state, .. }) = record.read().await? else {
         return Ok(None);
     };
-    let (own, wanted) = (settings::of_server(server)?, &state.servers);
+    let own = settings::of_server(server)?;
+    let wanted = &state.servers;
     let taken = settings::to_take(&own, &wanted.values, std::iter::empty());
     let server = server_of(&settings::write_into(
         Part::Server,

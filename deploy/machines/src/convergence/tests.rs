@@ -64,11 +64,9 @@ fn defaults_and_what_describes_one_machine_are_not_shared() {
 
 #[test]
 fn a_failure_returns_to_the_last_settings_that_a_server_has_started_with() {
-    let (good, bad, worse) = (
-        settings("api-faults: true"),
-        settings("oidc-issuer-url: a\noidc-client-id: b"),
-        settings(""),
-    );
+    let good = settings("api-faults: true");
+    let bad = settings("oidc-issuer-url: a\noidc-client-id: b");
+    let worse = settings("");
     let first = State::first(good.clone());
     assert!(first.undo(&failure(1), 0).is_none());
     let servers = [server(1, &good)];
@@ -85,7 +83,8 @@ fn a_failure_returns_to_the_last_settings_that_a_server_has_started_with() {
 
 #[test]
 fn an_edit_is_adopted_once_all_servers_run_with_it() {
-    let (plain, edited) = (settings(""), settings("anonymous-auth: false"));
+    let plain = settings("");
+    let edited = settings("anonymous-auth: false");
     let state = State::first(plain.clone());
     let earlier_release = Reporter {
         report: None,
@@ -102,10 +101,8 @@ fn an_edit_is_adopted_once_all_servers_run_with_it() {
 #[test]
 fn a_server_keeps_its_edits_until_a_file_is_applied() {
     let directory = tempfile::tempdir().unwrap();
-    let (local, edit) = (
-        Local::new(directory.path(), Part::Server),
-        "anonymous-auth: false\n",
-    );
+    let local = Local::new(directory.path(), Part::Server);
+    let edit = "anonymous-auth: false\n";
     let former = applied(1, 0, settings(""));
     let planned = |wanted: &Applied| {
         write(local.config(), format!("{BASE}{edit}")).unwrap();
@@ -129,16 +126,15 @@ fn a_server_keeps_its_edits_until_a_file_is_applied() {
 #[test]
 fn a_trial_that_crashes_puts_configuration_and_files_back() {
     let directory = tempfile::tempdir().unwrap();
-    let (local, file) = (
-        Local::new(directory.path(), Part::Server),
-        directory.path().join("profiles"),
-    );
+    let local = Local::new(directory.path(), Part::Server);
+    let file = directory.path().join("profiles");
     let line = format!("scheduler-config: {}\n", file.display());
     write(&file, "new").unwrap();
     let (new, contents) = of(&format!("{line}api-faults: true"));
     write(&file, "old").unwrap();
     write(local.config(), format!("{BASE}{line}")).unwrap();
-    let (former, wanted) = (applied(1, 0, settings(&line)), applied(2, 2, new));
+    let former = applied(1, 0, settings(&line));
+    let wanted = applied(2, 2, new);
 
     write(&file, "somebody else's").unwrap();
     let plan = Plan::new(&local, &former.settings, &former, &wanted, &contents).unwrap();
@@ -165,10 +161,8 @@ fn a_trial_that_crashes_puts_configuration_and_files_back() {
 #[test]
 fn a_file_that_cannot_be_read_is_kept_on_the_way_back() {
     let directory = tempfile::tempdir().unwrap();
-    let (local, path) = (
-        Local::new(directory.path(), Part::Agent),
-        directory.path().join("file"),
-    );
+    let local = Local::new(directory.path(), Part::Agent);
+    let path = directory.path().join("file");
     write(local.config(), "").unwrap();
     let edit = Edit {
         path: path.clone(),
@@ -252,7 +246,8 @@ fn apply_waits_only_for_machines_that_can_still_follow() {
 #[test]
 fn the_status_names_only_a_failure_of_the_newest_upgrade() {
     let outcome = |machine: &str, order, failure: Option<&str>| {
-        let (failure, stopped_by) = (failure.map(str::to_owned), None);
+        let failure = failure.map(str::to_owned);
+        let stopped_by = None;
         (
             machine.to_owned(),
             Outcome {

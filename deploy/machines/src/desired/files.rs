@@ -32,7 +32,8 @@ pub fn digest(content: &[u8]) -> String {
 
 /// Returns a server's shared settings, and reads the files that they name.
 pub fn settings_of(server: &Server) -> anyhow::Result<(Settings, Contents)> {
-    let (mut files, mut contents) = (BTreeMap::new(), Contents::default());
+    let mut files = BTreeMap::new();
+    let mut contents = Contents::default();
     for (path, content) in NamedFiles::of(server, Path::new("/"))?.contents() {
         // Each server renews its own certificates, even if a webhook's kubeconfig names them.
         if pki::file_names().all(|name| server.keys.pki.join(name) != path) {
@@ -81,7 +82,8 @@ impl Contents {
         if new.files.is_empty() && kept.iter().all(|settings| settings.files.is_empty()) {
             return Ok(());
         }
-        let (present, mut data) = (Self::fetch(admin).await?, Map::new());
+        let present = Self::fetch(admin).await?;
+        let mut data = Map::new();
         for (path, digest) in &new.files {
             if present.get(digest).is_none() {
                 let content = self.get(digest);
@@ -101,7 +103,8 @@ impl Contents {
         if data.is_empty() {
             return Ok(());
         }
-        let (secrets, parameters) = (secrets(admin), PatchParams::default());
+        let secrets = secrets(admin);
+        let parameters = PatchParams::default();
         create(
             &secrets,
             json!({"metadata": {"name": SECRET, "namespace": SYSTEM}}),

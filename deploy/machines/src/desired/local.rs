@@ -198,7 +198,8 @@ impl Local {
 
     /// Notes that the process starts. Returns true if it has gone back instead, and must restart.
     pub fn note_start(&self) -> anyhow::Result<bool> {
-        let (mut memory, fingerprint) = (self.load()?, self.fingerprint()?);
+        let mut memory = self.load()?;
+        let fingerprint = self.fingerprint()?;
         match &mut memory.trial {
             Some(trial) if trial.unfinished_starts >= CRASHES => {
                 return self.roll_back(&format!("the process has ended {CRASHES} times"));

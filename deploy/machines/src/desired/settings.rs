@@ -161,7 +161,8 @@ pub fn to_take<'a>(
 
 /// Writes `values` into the text of a configuration file. Comments and other keys stay.
 pub fn write_into(part: Part, text: &str, values: &Values) -> anyhow::Result<String> {
-    let (role, present) = (role(part), of_text(part, text)?);
+    let role = role(part);
+    let present = of_text(part, text)?;
     yaml_edit::edit(text, &|key| is_switch(&role, key), |file| {
         for (key, value) in values {
             if present.get(key).unwrap_or(&Value::Null) == value {

@@ -104,7 +104,8 @@ fn measure_space(directory: &Path) -> io::Result<Space> {
 fn measure_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?);
-    let (began, mut times) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut times = Vec::new();
     while times.len() < SYNCS && began.elapsed() < MEASUREMENT_DURATION {
         file.write_all(&[1; 2048])?;
         let start = Instant::now();

@@ -142,7 +142,8 @@ fn of_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Find
 }
 
 fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>) -> Finding {
-    let (pods, services) = (IpNet::V4(network.pod_cidr.v4), IpNet::V4(network.service_cidr.v4));
+    let pods = IpNet::V4(network.pod_cidr.v4);
+    let services = IpNet::V4(network.service_cidr.v4);
     if overlap(&pods, &services) {
         return RANGES.error(
             format!("those of pods ({pods}) and Services ({services}) overlap"),
@@ -277,7 +278,8 @@ mod tests {
 
     #[test]
     fn a_server_needs_a_fixed_address_and_a_node_a_name_server() {
-        let (worker, address) = (machine("10.0.0.1"), [10, 0, 0, 1].into());
+        let worker = machine("10.0.0.1");
+        let address = [10, 0, 0, 1].into();
         let server = Subject {
             listen: Subject::default_listen(true),
             ..worker.clone()

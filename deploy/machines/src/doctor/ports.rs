@@ -83,7 +83,8 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
 }
 
 fn service(part: Part, runs: bool) -> Finding {
-    let (role, unit) = (part.role(), part.unit());
+    let role = part.role();
+    let unit = part.unit();
     if runs {
         return SERVICES.ok(format!("the {role} runs"));
     }

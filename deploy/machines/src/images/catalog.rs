@@ -131,7 +131,8 @@ impl Catalog {
     /// A name ends up with the image that a node imports last. So an archive is sent again if an older one with one of
     /// its names may have come after it: one that is sent now, or an outdated one that the node still has.
     pub fn to_send(&self, present: &[String]) -> Vec<&str> {
-        let (mut sent, mut doubtful) = (Vec::new(), Vec::<&Load>::new());
+        let mut sent = Vec::new();
+        let mut doubtful = Vec::<&Load>::new();
         for (index, load) in self.loads.iter().enumerate() {
             let is_there = present.contains(&load.archive);
             if !self.is_needed(index) {
@@ -171,7 +172,8 @@ impl Catalog {
 
     /// Changes the record, and returns its new content.
     pub async fn change(admin: &kube::Client, change: impl Fn(&mut Self)) -> anyhow::Result<Self> {
-        let (maps, parameters) = (maps(admin), PostParams::default());
+        let maps = maps(admin);
+        let parameters = PostParams::default();
         loop {
             let mut map = with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default();
             let mut catalog = Self::of(&map)?;

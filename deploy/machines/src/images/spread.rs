@@ -41,7 +41,8 @@ struct Settled {
 
 /// Checks the nodes periodically, until dropped.
 pub async fn run(env: &Env, server: &Server) {
-    let (mut settled, mut foreign) = (Settled::default(), BTreeSet::new());
+    let mut settled = Settled::default();
+    let mut foreign = BTreeSet::new();
     loop {
         sleep(env.random.jitter(POLL_INTERVAL, JITTER)).await;
         if let Err(error) = reconcile(server, &mut settled, &mut foreign).await {
@@ -81,7 +82,8 @@ async fn reconcile(
         if settled.nodes.get(&name) == Some(&node.metadata.resource_version) {
             continue;
         }
-        let (whole, mut has_uploaded) = (bounded(nodes.get(&name)).await?, false);
+        let whole = bounded(nodes.get(&name)).await?;
+        let mut has_uploaded = false;
         let outcome = settle(&access, server, &whole, &mut catalog, &mut has_uploaded).await;
         if let Err(error) = &outcome {
             tracing::debug!(
@@ -141,7 +143,8 @@ async fn settle(
     catalog: &mut Catalog,
     has_uploaded: &mut bool,
 ) -> anyhow::Result<()> {
-    let (agent, mut failure) = (Agent::of(access, node)?, None);
+    let agent = Agent::of(access, node)?;
+    let mut failure = None;
     let planned = catalog.clone();
     for archive in planned.to_send(&agent.archives().await?) {
         let sent = match content(access, server, archive).await {
@@ -193,10 +196,8 @@ async fn content(access: &Access, server: &Server, archive: &str) -> anyhow::Res
 
 /// Lists the loaded archives of this server and of its node.
 fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
-    let (mut found, agent) = (
-        archives_in(&kept(&server.data)),
-        config(&server.keys.pki, Part::Agent),
-    );
+    let mut found = archives_in(&kept(&server.data));
+    let agent = config(&server.keys.pki, Part::Agent);
     if agent.exists() {
         found.extend(archives_in(
             &agent_of(&files::read(&agent)?)?.directories.data.join("images"),

@@ -253,8 +253,10 @@ mod tests {
     #[test]
     fn as_root_local_volumes_are_unmounted_but_not_those_of_a_kubelet() {
         let top = tempfile::tempdir().unwrap();
-        let (top, local) = (top.path(), "volumes/kubernetes.io~local-volume");
-        let (theirs, devices) = (format!("{POD}0"), "plugins/kubernetes.io/local-volume/mounts");
+        let top = top.path();
+        let local = "volumes/kubernetes.io~local-volume";
+        let theirs = format!("{POD}0");
+        let devices = "plugins/kubernetes.io/local-volume/mounts";
         create(
             top,
             &format!("disk/rows {theirs}/plugins/ready {theirs}/{local}/b/rows"),
@@ -290,7 +292,8 @@ mod tests {
              mount --rbind --make-rshared pods pods; mount --bind disk {POD}/volumes/v; mount --bind disk volumes/pvc-1"
             ),
         );
-        let (left, has_pods) = (leave(top.path()), top.path().join("pods").exists());
+        let left = leave(top.path());
+        let has_pods = top.path().join("pods").exists();
         disk::mounts::unmount_below(top.path()).unwrap();
         assert_eq!(
             left,

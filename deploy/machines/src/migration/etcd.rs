@@ -35,7 +35,8 @@ impl Etcd {
         let url = api.value("etcd-servers").and_then(|urls| urls.split(',').next());
         let url = url.context("kube-apiserver has no --etcd-servers")?;
         let path = |flag| api.value(flag).map(|path| api.host_path(path));
-        let (mut options, mut tls) = (ConnectOptions::default(), None);
+        let mut options = ConnectOptions::default();
+        let mut tls = None;
         if !url.starts_with("http://") {
             let identity = Identity {
                 cert_pem: api.file("etcd-certfile")?,

@@ -63,7 +63,8 @@ pub(super) struct Translated {
 /// Fails if something can't be carried over and `--allow-partial` isn't given, if this machine belongs to a cluster
 /// already, or if the server doesn't become ready.
 pub async fn import(options: &Import) -> anyhow::Result<()> {
-    let (env, directories) = (Env::production(), &options.directories);
+    let env = Env::production();
+    let directories = &options.directories;
     if !options.dry_run {
         sudo::require_root()?;
         unfinished::reject_if_leaving(&directories.pki)?;
@@ -168,15 +169,15 @@ pub(super) async fn start(
     options: &Import,
     has_served: &Cell<bool>,
 ) -> anyhow::Result<()> {
-    let (server, mut init) = (options.directories.server()?, restore::default_init()?);
+    let server = options.directories.server()?;
+    let mut init = restore::default_init()?;
     init.machine.no_node = true;
     init.machine.foreground = options.foreground;
     init.machine.directories.clone_from(&options.directories);
-    let (keys, client) = (pki::Pki::new(&server.keys.pki), api::of_server(env, &server)?);
-    let (ca, admin) = (
-        keys.ca()?,
-        Credentials::Certificate(keys.identity(pki::Holder::Admin)?),
-    );
+    let keys = pki::Pki::new(&server.keys.pki);
+    let client = api::of_server(env, &server)?;
+    let ca = keys.ca()?;
+    let admin = Credentials::Certificate(keys.identity(pki::Holder::Admin)?);
     let mut checked = Ok(());
     let check = async || {
         has_served.set(true);
@@ -263,10 +264,8 @@ pub(super) fn translate(env: &Env, options: &Import, source: File) -> anyhow::Re
     let snapshot = tempfile::tempfile().context("failed to create a temporary file")?;
     let migration = Migration::new(codec.clone(), &carried.etcd_prefix);
     let mut published = None;
-    let (leases, mut api_servers) = (
-        format!("{}/masterleases/", carried.etcd_prefix.trim_end_matches('/')),
-        Vec::new(),
-    );
+    let leases = format!("{}/masterleases/", carried.etcd_prefix.trim_end_matches('/'));
+    let mut api_servers = Vec::new();
     let name = options
         .snapshot
         .as_ref()

@@ -19,20 +19,20 @@ use trireme_host::steps::{self, Steps};
 /// Stops this control plane, and removes its member from etcd. The last member then has every write, and the former
 /// ones can never form a quorum.
 pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
-    let (directory, pods) = (&options.from, StaticPods(&options.from));
+    let directory = &options.from;
+    let pods = StaticPods(&options.from);
     pods.check()?;
     let api = Component::read(directory, API_SERVER)?;
     let of_kubelet = endpoint_in(&directory.join("kubelet.conf"))?;
-    let (steps, manifest) = (Steps::begin("stepping down:"), pods.etcd()?);
+    let steps = Steps::begin("stepping down:");
+    let manifest = pods.etcd()?;
     let urls = match (Progress::read(directory)?, &manifest) {
         (Some(Progress::SteppedDown(urls)), _) => urls,
         (Some(_), _) => bail!("an import or export was interrupted on this machine; run it again"),
         (None, None) => Vec::new(),
         (None, Some(manifest)) => {
-            let (own, members) = (
-                etcd::peer_url(manifest)?,
-                Etcd::of(env, directory)?.members().await?,
-            );
+            let own = etcd::peer_url(manifest)?;
+            let members = Etcd::of(env, directory)?.members().await?;
             let others = members
                 .into_iter()
                 .filter(|member| !etcd::has_url(member, own) && !member.is_learner);
@@ -46,7 +46,8 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     };
     Progress::SteppedDown(urls.clone()).save(directory)?;
     if let Some(manifest) = manifest.filter(|_| pods.is_active(ETCD)) {
-        let (own, local) = (etcd::peer_url(&manifest)?, Etcd::of(env, directory)?);
+        let own = etcd::peer_url(&manifest)?;
+        let local = Etcd::of(env, directory)?;
         // The member goes first, so that the control plane keeps running if etcd refuses that.
         let remove = async || {
             let mut last = anyhow::anyhow!("etcd has no other member");

@@ -17,7 +17,9 @@ use trireme_config::flags::Server;
 use trireme_host::steps::{self, Steps};
 
 pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
-    let (directory, directories, pods) = (&options.from, &options.directories, StaticPods(&options.from));
+    let directory = &options.from;
+    let directories = &options.directories;
+    let pods = StaticPods(&options.from);
     let is_repeated = match Progress::read(directory)? {
         None => false,
         Some(Progress::Importing) if options.dry_run => {
@@ -40,7 +42,8 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     }
     import::require_unused(directories)?;
     pods.check()?;
-    let (manifest, etcd) = (pods.etcd()?, Etcd::of(env, directory)?);
+    let manifest = pods.etcd()?;
+    let etcd = Etcd::of(env, directory)?;
     let source = Source {
         env,
         steps: &steps,
@@ -58,7 +61,8 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
         Progress::Importing.save(directory)?;
     }
 
-    let (is_installed, has_served) = (Cell::new(false), Cell::new(false));
+    let is_installed = Cell::new(false);
+    let has_served = Cell::new(false);
     let moving = async {
         if is_repeated {
             pods.start(&[ETCD])?;
@@ -134,7 +138,8 @@ impl Source<'_> {
 
     /// Stops the control plane, and translates its data with the last writes.
     async fn stop(&self) -> anyhow::Result<Translated> {
-        let (steps, pods) = (self.steps, StaticPods(&self.options.from));
+        let steps = self.steps;
+        let pods = StaticPods(&self.options.from);
         // Stop the writers before reading the data, so that no acknowledged write is lost.
         let stopping = pods.stop(&WRITERS);
         steps
@@ -189,7 +194,8 @@ async fn others(
         let others = rehearsed.api_servers.iter().filter(|address| **address != own);
         return Ok(Vec::from_iter(others.cloned()).join(", "));
     };
-    let (own, members) = (etcd::peer_url(manifest)?, etcd.members().await?);
+    let own = etcd::peer_url(manifest)?;
+    let members = etcd.members().await?;
     let others = members.iter().filter(|member| !etcd::has_url(member, own));
     let names = others.map(|member| format!("{} ({})", member.name, member.peer_ur_ls.join(",")));
     Ok(Vec::from_iter(names).join(", "))

@@ -27,7 +27,8 @@ fn edit(file: &Path, from: &str, to: &str) {
 }
 
 fn with_flags(flags: &[&str]) -> TempDir {
-    let (sample, first) = (sample(), "    - kube-apiserver\n");
+    let sample = sample();
+    let first = "    - kube-apiserver\n";
     let more: String = flags.iter().map(|flag| format!("    - {flag}\n")).collect();
     edit(&sample.path().join(API), first, &format!("{first}{more}"));
     sample
@@ -268,7 +269,8 @@ async fn only_the_four_manifests_of_the_control_plane_are_moved_and_none_is_over
     );
     std::fs::write(directory.join("manifests/kube-vip.yaml"), "theirs").expect("written");
     let active = || trireme_host::files::entries(&directory.join("manifests")).expect("listed");
-    let (pods, before) = (super::static_pods::StaticPods(&directory), active());
+    let pods = super::static_pods::StaticPods(&directory);
+    let before = active();
 
     std::fs::write(directory.join("etcd.yaml"), "a copy").expect("written");
     pods.stop_all().await.expect_err("a file is in the way");

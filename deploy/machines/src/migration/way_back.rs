@@ -32,7 +32,8 @@ const MIN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     sudo::require_root()?;
-    let (env, directory) = (Env::production(), options.kubeadm_directory.as_path());
+    let env = Env::production();
+    let directory = options.kubeadm_directory.as_path();
     let mut directories = restore::default_init()?.machine.directories;
     directories.pki = std::path::absolute(&options.target.pki)?;
     let pods = StaticPods(directory);
@@ -92,7 +93,8 @@ impl WayBack<'_> {
         mut directories: Directories,
         open: impl Fn() -> anyhow::Result<Access>,
     ) -> anyhow::Result<()> {
-        let (directory, progress) = (self.pods.0, Progress::read(self.pods.0)?);
+        let directory = self.pods.0;
+        let progress = Progress::read(self.pods.0)?;
         if directories.config(Part::Server).exists() {
             directories = directories.as_saved(Some(&directories.server()?), None)?;
         }
@@ -209,7 +211,8 @@ impl WayBack<'_> {
             .into_iter()
             .find(|tool| doctor::is_installed(tool));
         let tool = tool.context("install the etcdutl of your etcd's version, which restores the data")?;
-        let (name, url) = (self.name()?, etcd::peer_url(&self.manifest)?);
+        let name = self.name()?;
+        let url = etcd::peer_url(&self.manifest)?;
         let stage = self.manifest.data_directory()?.join(STAGE);
         let scratch = tempfile::tempdir().context("failed to create a temporary directory")?;
         let file = scratch.path().join("snapshot.db");
@@ -240,7 +243,8 @@ impl WayBack<'_> {
     /// Makes this machine's etcd a member of the cluster at `first`, as `kubeadm join` does.
     async fn join(&self, first: &str) -> anyhow::Result<()> {
         self.renew_certificates().await?;
-        let (local, url) = (Etcd::of(self.env, self.pods.0)?, etcd::peer_url(&self.manifest)?);
+        let local = Etcd::of(self.env, self.pods.0)?;
+        let url = etcd::peer_url(&self.manifest)?;
         let other = local.at(&if first.contains(':') {
             first.to_owned()
         } else {
@@ -324,10 +328,8 @@ impl WayBack<'_> {
 
     /// Starts the control plane, and waits for its API server.
     async fn start(&self) -> anyhow::Result<()> {
-        let (etcd, api) = (
-            Etcd::of(self.env, self.pods.0)?,
-            Component::read(self.pods.0, API_SERVER)?,
-        );
+        let etcd = Etcd::of(self.env, self.pods.0)?;
+        let api = Component::read(self.pods.0, API_SERVER)?;
         self.pods.start(&[ETCD])?;
         self.steps
             .step(
@@ -352,7 +354,8 @@ impl WayBack<'_> {
 
     /// Nothing renews kubeadm's certificates while Trireme runs. kubeadm issues and renews them together.
     async fn renew_certificates(&self) -> anyhow::Result<()> {
-        let (directory, api) = (self.pods.0, Component::read(self.pods.0, API_SERVER)?);
+        let directory = self.pods.0;
+        let api = Component::read(self.pods.0, API_SERVER)?;
         let due = |margin: SignedDuration| {
             let of_api = [
                 "tls-cert-file",

@@ -34,7 +34,8 @@ pub(super) async fn measure(access: &Access, overview: &Overview) -> Vec<RoundTr
     }
     let clients: Vec<_> = members.iter().map(|member| client(access, member).ok()).collect();
     let scrape_all = || join_all(clients.iter().map(|client| scrape(client.as_ref())));
-    let (first, mut pairs) = (scrape_all().await, Vec::new());
+    let first = scrape_all().await;
+    let mut pairs = Vec::new();
     for _ in 0..WINDOWS {
         sleep(SCRAPE_INTERVAL).await;
         let later = scrape_all().await;

@@ -209,7 +209,8 @@ fn survives(overview: &Overview) -> Vec<Option<bool>> {
 
 #[test]
 fn a_region_may_be_lost_if_a_quorum_a_server_and_a_node_are_left() {
-    let (yes, no) = (Some(true), Some(false));
+    let yes = Some(true);
+    let no = Some(false);
     assert_eq!(survives(&spread(&["a", "b", "c"])), [yes, yes, yes]);
     assert_eq!(survives(&spread(&["a", "a", "b"])), [no, yes]);
     assert_eq!(survives(&spread(&["a", "a", "b", "b"])), [no, no]);

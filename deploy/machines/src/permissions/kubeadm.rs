@@ -70,10 +70,8 @@ async fn put(
     key: &str,
     content: &Value,
 ) -> anyhow::Result<()> {
-    let (maps, text) = (
-        Api::<ConfigMap>::namespaced(client.clone(), namespace),
-        yaml::to_string(content)?,
-    );
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
+    let text = yaml::to_string(content)?;
     let Some(present) = with_retries(|| maps.get_opt(name)).await? else {
         let metadata = json!({"name": name, "namespace": namespace, "labels": {MANAGED_BY: TRIREME}});
         return create(&maps, json!({"metadata": metadata, "data": {key: text}})).await;

@@ -276,7 +276,8 @@ fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> an
 
 /// Returns a notice that lists the changed settings, for a machine that was already a server.
 fn changes(before: &Server, after: &Server) -> anyhow::Result<Option<String>> {
-    let (before, after) = (values(before)?, values(after)?);
+    let before = values(before)?;
+    let after = values(after)?;
     let names = before
         .keys()
         .chain(after.keys().filter(|name| !before.contains_key(*name)));
@@ -323,8 +324,10 @@ mod tests {
             &PreviousConfig::default(),
             &["--name=new", "--address=10.0.0.2"],
         );
-        let (before, after) = (server_of(SAVED).expect("a server"), &settings.server);
-        let (before, mut changed) = (values(&before).expect("values"), values(after).expect("values"));
+        let before = server_of(SAVED).expect("a server");
+        let after = &settings.server;
+        let before = values(&before).expect("values");
+        let mut changed = values(after).expect("values");
         changed.retain(|name, value| before.get(name) != Some(value));
         let mut changed: Vec<&String> = changed.keys().collect();
         changed.sort();

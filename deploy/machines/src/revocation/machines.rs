@@ -13,7 +13,8 @@ use trireme_config::store::StoreClient;
 
 /// Revokes a worker's certificates, and deletes its Node.
 pub async fn remove(options: &Remove) -> anyhow::Result<()> {
-    let (name, (server, store)) = (&options.name, open(&options.pki)?);
+    let name = &options.name;
+    let (server, store) = open(&options.pki)?;
     ensure!(
         !is_server(&store, name).await?,
         "{name} is a server; `trireme server remove {name}` removes it"

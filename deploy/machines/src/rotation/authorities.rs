@@ -286,7 +286,8 @@ mod tests {
 
     fn directory() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a directory");
-        let (random, now) = (Random::from_os(), Timestamp::now());
+        let random = Random::from_os();
+        let now = Timestamp::now();
         Pki::new(directory.path())
             .ensure(&[], &random, now)
             .expect("made");
@@ -303,7 +304,9 @@ mod tests {
     fn each_step_leaves_a_directory_that_can_issue_and_the_last_one_nothing_old() {
         let directory = directory();
         let pki = Pki::new(directory.path());
-        let (random, now, names) = (Random::from_os(), Timestamp::now(), Names::of(&[]));
+        let random = Random::from_os();
+        let now = Timestamp::now();
+        let names = Names::of(&[]);
         let before = pki.ca().expect("an authority");
         let encrypted_with = pki.encryption_keys().expect("a key");
         let keys = Keys::make(directory.path(), None, &random, now).expect("made");
@@ -333,7 +336,8 @@ mod tests {
 
     #[test]
     fn members_of_the_store_can_go_on_from_any_step_and_read_nothing_else() {
-        let (server, member) = (directory(), tempfile::tempdir().expect("a directory"));
+        let server = directory();
+        let member = tempfile::tempdir().expect("a directory");
         for name in trireme_config::pki::SHARED_BY_STORES {
             std::fs::copy(server.path().join(name), member.path().join(name)).expect("copied");
         }

@@ -30,7 +30,8 @@ const COMPLETE: &str = "complete";
 
 /// Polls for rotations, and returns once this machine has new files and must restart.
 pub async fn follow(env: &Env, server: &Server) -> Restart {
-    let (mut board, mut confirmed) = (None, None);
+    let mut board = None;
+    let mut confirmed = None;
     // After a restart, the first polls may fail because the member doesn't serve yet.
     let mut pause = BUSY_POLL_INTERVAL;
     loop {
@@ -66,7 +67,8 @@ async fn reconcile(
     let Some(record) = board.record().await? else {
         return Ok(Found::Quiet);
     };
-    let (pki, address) = (&server.keys.pki, server.address.to_string());
+    let pki = &server.keys.pki;
+    let address = server.address.to_string();
     if confirmed
         .as_ref()
         .is_some_and(|done| done.id == record.id && done.step == record.step)
@@ -117,10 +119,8 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
         let holders = server.holders();
         for holder in holders {
             // Copy the old certificates first, so that the reissued ones keep their subject alternative names.
-            let (from, to) = (
-                Pki::new(pki).identity_files(*holder),
-                Pki::new(&next).identity_files(*holder),
-            );
+            let from = Pki::new(pki).identity_files(*holder);
+            let to = Pki::new(&next).identity_files(*holder);
             for (from, to) in [(from.cert, to.cert), (from.key, to.key)] {
                 if from.exists() {
                     let name = to.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -186,10 +186,12 @@ mod tests {
     #[test]
     fn a_machine_that_is_interrupted_has_all_old_or_all_new_files() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (env, path) = (Env::production(), directory.path());
+        let env = Env::production();
+        let path = directory.path();
         let text = format!("pki: {}\naddress: 10.0.0.1\nname: m", path.display());
         let server = server_of(&text).expect("a server");
-        let (pki, now) = (Pki::new(path), env.clock.now());
+        let pki = Pki::new(path);
+        let now = env.clock.now();
         pki.ensure(&["10.0.0.7".parse().expect("an address")], &env.random, now)
             .expect("made");
         let before = pki.ca().expect("an authority");

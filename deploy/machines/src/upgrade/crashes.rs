@@ -16,7 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns only if the process that `find` looks up keeps exiting, or never appears.
 pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
-    let (mut ended, mut seen) = (0, Instant::now());
+    let mut ended = 0;
+    let mut seen = Instant::now();
     loop {
         if let Some(process) = find() {
             while process.is_alive() {

@@ -56,7 +56,8 @@ impl Release {
     /// # Errors
     /// Fails if the directory can't be written. The file at `path` is then unchanged.
     pub fn install(&self, path: &Path, working: Option<&Path>) -> anyhow::Result<Installed> {
-        let (fresh, kept) = (with_suffix(path, "trireme.new"), previous_of(path));
+        let fresh = with_suffix(path, "trireme.new");
+        let kept = previous_of(path);
         let installing = || {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
@@ -201,7 +202,8 @@ mod tests {
     #[test]
     fn after_a_package_manager_the_running_program_is_the_previous_one() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (path, running) = (directory.path().join("trireme"), directory.path().join("exe"));
+        let path = directory.path().join("trireme");
+        let running = directory.path().join("exe");
         write(&path, "new").expect("written");
         write(&running, "old").expect("written");
         let installed = release(path.clone()).install(&path, Some(&running));

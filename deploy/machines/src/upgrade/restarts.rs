@@ -117,7 +117,8 @@ pub async fn restart_server(
     former: Option<&str>,
     is_new_unit: bool,
 ) -> anyhow::Result<()> {
-    let (env, pki) = (Env::production(), &server.keys.pki);
+    let env = Env::production();
+    let pki = &server.keys.pki;
     let service = Service::find(&env, pki, Part::Server)?.context("the server's configuration is gone")?;
     let turn = Turn::new(&env, server, "restart")?;
     let waiting = until(TURN_TIMEOUT, async || turn.take().await);

@@ -72,7 +72,8 @@ impl Prober {
 
     async fn probe_periodically(&self) {
         loop {
-            let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
+            let began = Instant::now();
+            let mut cut_off = pin!(self.is_cut_off());
             let response = tokio::select! {
                 biased;
                 response = timeout(self.server.scaled_timeout(PROBE_TIMEOUT), self.send_probe()) => {

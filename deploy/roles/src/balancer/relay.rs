@@ -208,7 +208,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_the_first_answer_a_client_stays_with_its_server() {
         let servers = Servers::default();
-        let (mut first, mut second) = (servers.add("first"), servers.add("second"));
+        let mut first = servers.add("first");
+        let mut second = servers.add("second");
         let (mut client, _) = client(&servers, &["first", "second"]);
         client.write_all(b"hello").await.expect("said");
         hears(&mut first, "hello").await;

@@ -25,7 +25,8 @@ pub fn owner(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
 }
 
 fn request(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-    let (sender, target) = (sender.octets(), target.octets());
+    let sender = sender.octets();
+    let target = target.octets();
     [
         &[0xff; 6][..],
         &mac,

@@ -40,12 +40,11 @@ impl Address for Server {
 
 fn start(world: &World, name: &'static str) -> Arc<Server> {
     let server = Arc::new(Server::default());
-    let (inner, state) = (
-        Process::new(world, name, Faults::NONE).client(),
-        Arc::clone(&server),
-    );
+    let inner = Process::new(world, name, Faults::NONE).client();
+    let state = Arc::clone(&server);
     let service = tower::service_fn(move |request| {
-        let (inner, is_cut_off) = (inner.clone(), state.is_cut_off.load(Relaxed));
+        let inner = inner.clone();
+        let is_cut_off = state.is_cut_off.load(Relaxed);
         async move {
             if is_cut_off {
                 std::future::pending::<()>().await;
@@ -53,11 +52,9 @@ fn start(world: &World, name: &'static str) -> Arc<Server> {
             inner.send(request).await
         }
     });
-    let (client, env, state) = (
-        kube::Client::new(service, "default"),
-        world.env(),
-        Arc::clone(&server),
-    );
+    let client = kube::Client::new(service, "default");
+    let env = world.env();
+    let state = Arc::clone(&server);
     tokio::spawn(async move { keep(state.as_ref(), &client, name, &env, &state.stop).await });
     server
 }

@@ -38,10 +38,8 @@ pub fn a_fault_without_an_effect_gives_no_verdict(world: &World) {
 
 pub fn a_broken_invariant_is_shrunk_to_its_fault(world: &World) {
     let scenario = "{rest: 0s, faults: [{fault: pause, target: 'pod:app=web', for: 1s}, {fault: restart, target: 'pod:app=solo', for: 1s}]}";
-    let (name, pod) = (
-        world.file("pod", ""),
-        "trireme kubectl get pods -l app=solo -o name",
-    );
+    let name = world.file("pod", "");
+    let pod = "trireme kubectl get pods -l app=solo -o name";
     let pod = pod.replacen(
         "trireme",
         &world.trireme_command(&[]).get_program().to_string_lossy(),

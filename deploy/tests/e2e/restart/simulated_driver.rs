@@ -79,7 +79,8 @@ fn a_user_without_privileges_has_whole_clusters_side_by_side() {
     let user = User(tempfile::tempdir().expect("a directory"));
     std::os::unix::fs::chown(user.0.path(), Some(USER), Some(USER)).expect("the user's");
     // The user may have no access to the directories above the program.
-    let (program, copy) = (env!("CARGO_BIN_EXE_trireme"), user.0.path().join("trireme"));
+    let program = env!("CARGO_BIN_EXE_trireme");
+    let copy = user.0.path().join("trireme");
     let linked = std::fs::hard_link(program, &copy);
     linked
         .or_else(|_| std::fs::copy(program, &copy).map(drop))

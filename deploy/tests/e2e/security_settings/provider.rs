@@ -111,7 +111,8 @@ impl Site {
 
     async fn respond(&self, request: Request<Incoming>) -> anyhow::Result<Response<String>> {
         let (head, body) = request.into_parts();
-        let (url, path) = (&self.url, head.uri.path());
+        let url = &self.url;
+        let path = head.uri.path();
         let credentials = head.headers.get("authorization");
         let document = if let Some(issuer) = path.strip_suffix("/.well-known/openid-configuration") {
             Some(json!({"issuer": format!("{url}{issuer}"), "jwks_uri": format!("{url}/keys")}))

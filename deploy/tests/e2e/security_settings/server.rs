@@ -142,7 +142,8 @@ impl Server {
     }
 
     fn command(&self, settings: &str) -> Command {
-        let (listen, ip) = (self.address, self.address.ip());
+        let listen = self.address;
+        let ip = self.address.ip();
         // Without the built-in pod network, the server leaves the routes of this machine alone.
         let basics = format!("pki: pki\ndata: data\naddress: {ip}\nlisten: {listen}\ncni: none\n");
         self.write("pki/server.yaml", &format!("{basics}{settings}"));

@@ -44,8 +44,10 @@ pub fn services_are_listed(world: &World, port: &str) {
 }
 
 pub fn files_are_copied(world: &World) {
-    let (source, other) = (world.file("note", "new"), world.file("other", "mine"));
-    let (source, other) = (&*source.to_string_lossy(), &*other.to_string_lossy());
+    let source = world.file("note", "new");
+    let other = world.file("other", "mine");
+    let source = &*source.to_string_lossy();
+    let other = &*other.to_string_lossy();
     world.trireme(&["cp", source, "/var/lib/cni/notes/"]);
     world.trireme(&["cp", "1:/var/lib/cni/notes/note", "m02:/var/lib/cni/copy"]);
     assert_eq!(read(world, "2", "/var/lib/cni/copy"), "new");
@@ -106,7 +108,8 @@ pub fn a_node_stops_and_starts(world: &World) {
 
 pub fn a_mount_ends_and_its_files_outlive_the_cluster(world: World) {
     let directory = tempfile::tempdir().expect("a directory");
-    let (source, target) = (directory.path().join("source"), directory.path().join("on/nodes"));
+    let source = directory.path().join("source");
+    let target = directory.path().join("on/nodes");
     std::fs::create_dir(&source).expect("a directory");
     std::fs::write(source.join("file"), "mine").expect("a file");
     let argument = format!("{}:{}", source.display(), target.display());

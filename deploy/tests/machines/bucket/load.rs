@@ -29,10 +29,8 @@ impl Load {
         );
         let mut command = server.command("stdbuf", &Vec::from_iter(line.split(' ')));
         let mut curl = command.stdout(Stdio::piped()).spawn().expect("curl");
-        let (lines, (sender, answers)) = (
-            BufReader::new(curl.stdout.take().expect("a pipe")).lines(),
-            channel(),
-        );
+        let lines = BufReader::new(curl.stdout.take().expect("a pipe")).lines();
+        let (sender, answers) = channel();
         std::thread::spawn(move || {
             let mut answer = String::new();
             for line in lines.map_while(Result::ok) {

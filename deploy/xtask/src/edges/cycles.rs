@@ -111,7 +111,8 @@ fn first_segments(text: &str) -> Vec<&str> {
     if !text.starts_with('{') {
         return vec![word(text)];
     }
-    let (mut segments, mut depth) = (Vec::new(), 0);
+    let mut segments = Vec::new();
+    let mut depth = 0;
     for (at, c) in text.char_indices() {
         depth += i32::from(c == '{') - i32::from(c == '}');
         match (depth, c) {
@@ -128,7 +129,8 @@ fn is_in_word(c: char) -> bool {
 }
 
 fn shortest_cycle<'a>(graph: &Graph<'a>, start: &'a str) -> Option<Vec<&'a str>> {
-    let (mut paths, mut seen) = (std::collections::VecDeque::from([vec![start]]), BTreeSet::new());
+    let mut paths = std::collections::VecDeque::from([vec![start]]);
+    let mut seen = BTreeSet::new();
     while let Some(path) = paths.pop_front() {
         for &next in graph.get(path.last()?).into_iter().flatten() {
             if next == start {

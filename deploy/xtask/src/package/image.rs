@@ -62,7 +62,8 @@ pub fn make(root: &Path, binary: &Path, directory: &Path) -> anyhow::Result<Stri
     let name = format!("trireme-{version}-{}-linux.oci.tar", platform.machine);
     let stage = directory.join("oci-layout.partial");
     disk::remove_tree(&stage)?;
-    let (layout, files) = (Layout(stage.join("layout")), stage.join("files"));
+    let layout = Layout(stage.join("layout"));
+    let files = stage.join("files");
     fs::create_dir_all(layout.0.join("blobs/sha256"))?;
     fs::create_dir_all(files.join("usr/bin"))?;
 

@@ -57,7 +57,8 @@ impl Api {
     pub fn rows<T>(&self, path: &str, read: impl Fn(&Value) -> Option<T>) -> anyhow::Result<Vec<T>> {
         let separator = if path.contains('?') { '&' } else { '?' };
         let first = format!("{path}{separator}includeObject=None&limit={PAGE}");
-        let (mut page, mut rows) = (self.get(&first, TABLE)?, Vec::new());
+        let mut page = self.get(&first, TABLE)?;
+        let mut rows = Vec::new();
         loop {
             rows.extend(items(&page["rows"]).filter_map(|row| read(&row["cells"])));
             match page["metadata"]["continue"].as_str() {
@@ -101,7 +102,8 @@ impl Api {
             body.len()
         );
         stream.write_all(request.as_bytes())?;
-        let (mut response, mut head) = (BufReader::new(stream), String::new());
+        let mut response = BufReader::new(stream);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") && response.read_line(&mut head)? > 0 {}
         let status = head
             .split_whitespace()

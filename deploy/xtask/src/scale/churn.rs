@@ -30,7 +30,8 @@ pub struct Outcome {
 impl Churn {
     /// Lists the pods, which shouldn't count as a cost of the churn.
     pub fn prepare(api: &Api) -> anyhow::Result<Self> {
-        let (mut pods, order) = (Vec::from_iter(workload::running_pods(api)?), RandomState::new());
+        let mut pods = Vec::from_iter(workload::running_pods(api)?);
+        let order = RandomState::new();
         pods.sort_by_cached_key(|pod| order.hash_one(pod));
         let version = workload::version(api)?;
         Ok(Self { pods, version })
@@ -39,7 +40,8 @@ impl Churn {
     /// Causes `rate` changes in a second. A deletion and the creation that follows it are two changes.
     pub fn run(self, api: &Api, rate: u32, duration: Duration) -> anyhow::Result<Outcome> {
         let Self { pods, version } = self;
-        let ((ready, replacements), (written, writes)) = (mpsc::channel(), mpsc::channel());
+        let (ready, replacements) = mpsc::channel();
+        let (written, writes) = mpsc::channel();
         let origin = Instant::now();
         let starts = std::thread::scope(|scope| {
             let watching = scope

@@ -47,10 +47,12 @@ struct Sample {
 impl Meter {
     /// Finds the processes in the output of `trireme status`.
     pub fn new(profile: &str, status: &Value) -> anyhow::Result<Self> {
-        let (mut servers, mut simulators) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut simulators = Vec::new();
         for component in items(&status["components"]) {
             let text = |field: &str| component[field].as_str().unwrap_or_default();
-            let (name, process) = (text("name"), component["pid"].as_u64().map(Process));
+            let name = text("name");
+            let process = component["pid"].as_u64().map(Process);
             let stopped = || format!("{name} isn't running");
             if name.starts_with(&format!("{profile}-sim-")) {
                 simulators.push(process.with_context(stopped)?);
@@ -151,7 +153,8 @@ impl Sample {
     }
 
     fn record_memory(&self, moment: &str, report: &mut Report) -> anyhow::Result<()> {
-        let (servers, simulators) = (resident(&self.servers), resident(&self.simulators));
+        let servers = resident(&self.servers);
+        let simulators = resident(&self.simulators);
         record(&format!("{moment}_mib"), servers, &simulators, report)
     }
 

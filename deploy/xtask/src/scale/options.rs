@@ -72,7 +72,8 @@ impl Options {
             patience: Duration::from_secs(1800),
             results: None,
         };
-        let (mut nodes, mut pods) = ("1000", None);
+        let mut nodes = "1000";
+        let mut pods = None;
         for pair in arguments.chunks(2) {
             let [flag, value] = *pair else {
                 bail!("{} needs a value", pair[0]);

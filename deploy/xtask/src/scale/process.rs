@@ -69,7 +69,8 @@ fn connections(sockets: &str, port: u16) -> usize {
     let port = format!(":{port:04X}");
     let is_connection = |line: &&str| {
         let mut fields = line.split_whitespace();
-        let (local, state) = (fields.nth(1), fields.nth(1));
+        let local = fields.nth(1);
+        let state = fields.nth(1);
         local.is_some_and(|local| local.ends_with(&port)) && state == Some(ESTABLISHED)
     };
     sockets.lines().filter(is_connection).count()

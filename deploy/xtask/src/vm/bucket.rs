@@ -35,7 +35,9 @@ pub fn bucket(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let [servers @ .., new, s3] = &mut machines[..] else {
         bail!("machines are missing");
     };
-    let (m1, new, s3) = (&servers[0], &*new, &*s3);
+    let m1 = &servers[0];
+    let new = &*new;
+    let s3 = &*s3;
     s3.upload(&crate::bucket::server()?, "minio")?;
     s3.run(&format!(
         "chmod +x minio; sudo mount -t tmpfs -o size=2g none /srv; sudo mkdir /srv/backups; {SERVE}"

@@ -21,7 +21,8 @@ pub fn declared(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "declared")?;
     let all = &inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?[..];
     inputs.install(all)?;
-    let (m1, w2) = (&all[0], &all[4]);
+    let m1 = &all[0];
+    let w2 = &all[4];
     let tokens = tokens(m1)?;
     all.iter()
         .try_for_each(|machine| describe(machine, "nodes: {max-pods: 50}"))?;
@@ -147,7 +148,8 @@ pub fn tokens(machine: &Machine) -> anyhow::Result<[String; 2]> {
 
 /// Runs each machine's command at the same time, as cloud-init would.
 pub fn set_up(all: &[Machine], [for_servers, for_nodes]: &[String; 2]) -> anyhow::Result<()> {
-    let (for_servers, for_nodes) = (for_servers.trim(), for_nodes.trim());
+    let for_servers = for_servers.trim();
+    let for_nodes = for_nodes.trim();
     for machine in all.iter().rev() {
         let command = match machine.name {
             "m1" => format!("TRIREME_INIT_TOKENS={for_servers},{for_nodes} trireme init"),

@@ -92,7 +92,8 @@ impl Image {
     fn build(&self, debian: Debian) -> anyhow::Result<()> {
         remove(&self.0)?;
         fs::create_dir_all(&self.0)?;
-        let (system, partial) = (self.0.join("system"), self.0.join("disk.partial"));
+        let system = self.0.join("system");
+        let partial = self.0.join("disk.partial");
         shell::run(
             Command::new("ssh-keygen")
                 .args(["-q", "-t", "ed25519", "-N", "", "-C", USER, "-f"])

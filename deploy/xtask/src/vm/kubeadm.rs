@@ -43,7 +43,9 @@ pub fn kubeadm(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
             "{KUBECTL} get pods -l app=before -o jsonpath={{..containerID}}"
         ))
     };
-    let (running, mut reader, mut written) = (containers()?, Reader::default(), Vec::new());
+    let running = containers()?;
+    let mut reader = Reader::default();
+    let mut written = Vec::new();
     for (name, headings, program) in [
         ("in", &["Checking", "Moving in"][..], "trireme"),
         ("back", &["Moving back"], "kube-apiserver"),
@@ -90,7 +92,8 @@ fn programs() -> anyhow::Result<PathBuf> {
 }
 
 fn create(all: &[Machine]) -> anyhow::Result<()> {
-    let (m1, unchecked) = (&all[0], "--ignore-preflight-errors all");
+    let m1 = &all[0];
+    let unchecked = "--ignore-preflight-errors all";
     let output = m1.run(&format!(
         "sudo kubeadm init --config kubeadm.yaml --upload-certs --skip-phases addon/kube-proxy {unchecked}"
     ))?;

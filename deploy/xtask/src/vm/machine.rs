@@ -87,7 +87,8 @@ impl<'a> Machine<'a> {
     /// When QEMU can't be started, or the machine is a container.
     pub fn power_on(&mut self, clock: &str) -> anyhow::Result<()> {
         ensure!(self.kind == Kind::Virtual, "a container has no clock of its own");
-        let (name, mac) = (self.name, &self.mac);
+        let name = self.name;
+        let mac = &self.mac;
         let mut qemu = self.network.command("qemu-system-x86_64");
         // The first accelerator that works is used, unless the variable names one.
         let accelerators = std::env::var("TRIREME_VM_ACCELERATOR");

@@ -70,7 +70,8 @@ impl Report {
 /// # Errors
 /// The last error of the condition, if it doesn't hold in time.
 pub fn wait<T>(what: &str, mut condition: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let (start, mut last) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut last = String::new();
     loop {
         let error = match condition() {
             Ok(value) => return Ok(value),

@@ -207,7 +207,8 @@ fn faults(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
 fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "settings")?;
     let machines = inputs.boot(&network, &["m1", "w1"])?;
-    let (server, worker) = (&machines[0], &machines[1]);
+    let server = &machines[0];
+    let worker = &machines[1];
     worker.run(
         "containerd config default | sed -e 's|SystemdCgroup = false|SystemdCgroup = true|' -e 's|/opt/cni/bin|/usr/lib/cni|' \
          -e 's|sandbox_image = .*|sandbox_image = \"localhost/trireme/pause:1\"|' > config.toml; \
@@ -295,7 +296,8 @@ fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "store")?;
     let machines = inputs.boot(&network, &["m1", "t1"])?;
     let before = inputs.install(&machines)?;
-    let (server, member) = (&machines[0], &machines[1]);
+    let server = &machines[0];
+    let member = &machines[1];
     let etcd = start_etcd(&network, server)?;
     report.step("an existing etcd", || {
         Reader::default().follow(&on_etcd, &machines)?;

@@ -75,7 +75,8 @@ impl<'a> Workload<'a> {
     /// When an allowed connection keeps failing, or a forbidden one works.
     pub fn check(&self) -> anyhow::Result<()> {
         let (web, strangers) = wait("the pods respond", || {
-            let (web, strangers) = (self.pods("web")?, self.pods("stranger")?);
+            let web = self.pods("web")?;
+            let strangers = self.pods("stranger")?;
             for pod in &web {
                 self.connect(pod, &targets("web", &web))?;
             }

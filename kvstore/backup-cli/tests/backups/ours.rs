@@ -146,7 +146,8 @@ fn a_restore_that_fails_leaves_nothing() {
         let file = backup(dir.path()).await;
         let whole = std::fs::read(&file).unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-        let (absent, empty) = (dir.path().join("absent"), dir.path().join("empty"));
+        let absent = dir.path().join("absent");
+        let empty = dir.path().join("empty");
         std::fs::create_dir(&empty).unwrap();
         for data in [&absent, &empty] {
             let args = [
@@ -308,10 +309,8 @@ fn a_backup_under_writes_is_of_one_revision() {
                 .unwrap();
             let restored = Ours::alone(&data);
             wait_ready(&restored.address).await;
-            let (theirs, ours) = (
-                all(&member.address, status.revision.0).await,
-                all(&restored.address, 0).await,
-            );
+            let theirs = all(&member.address, status.revision.0).await;
+            let ours = all(&restored.address, 0).await;
             assert_eq!(ours.header.unwrap().revision, status.revision.0);
             assert_eq!(ours.kvs, theirs.kvs, "the state of revision {}", status.revision);
             assert_eq!(

@@ -102,7 +102,8 @@ pub struct Etcd {
 impl Etcd {
     /// One member, with its data in `dir`.
     pub fn start(dir: &Path) -> Self {
-        let (client, peer) = (free_address(), free_address());
+        let client = free_address();
+        let peer = free_address();
         let child = std::process::Command::new("etcd")
             .arg("--data-dir")
             .arg(dir)

@@ -41,10 +41,8 @@ fn etcd_restores_a_backup_of_ours_with_every_key_lease_and_revision() {
             wait_ready(&etcd.address).await;
             let hash = history_hash(&ours, Revision::NONE).unwrap();
             let oldest = if whole { 2 } else { hash.compacted.0 };
-            let (mut ours, theirs) = (
-                content(&member.address, oldest).await,
-                content(&etcd.address, oldest).await,
-            );
+            let mut ours = content(&member.address, oldest).await;
+            let theirs = content(&etcd.address, oldest).await;
             if whole {
                 ours.compacted.clone_from(&theirs.compacted);
             }

@@ -183,7 +183,8 @@ impl Visited {
     /// Marks pages as visited. Returns `false` if one of them was marked already.
     fn mark(&mut self, pages: std::ops::Range<u64>) -> bool {
         pages.into_iter().all(|page| {
-            let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
+            let word = (page / 64) as usize;
+            let bit = 1 << (page % 64);
             if word >= self.0.len() {
                 self.0.resize(word + 1, 0);
             }
@@ -249,7 +250,10 @@ impl Page {
                 .map(|number| number as usize)
                 .ok_or_else(damaged)
         };
-        let (flags, position, key, value) = (number(0)?, number(4)?, number(8)?, number(12)?);
+        let flags = number(0)?;
+        let position = number(4)?;
+        let key = number(8)?;
+        let value = number(12)?;
         let slice = |from: Option<usize>, length: usize| {
             let from = from?;
             self.bytes.get(from..from.checked_add(length)?)

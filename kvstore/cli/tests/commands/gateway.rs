@@ -6,9 +6,13 @@ use test_ports::free_port;
 #[test]
 fn a_gateway_passes_clients_on_to_a_member_that_lives() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (client, peer, nobody, entrance) = (free_port(), free_port(), free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
+    let nobody = free_port();
+    let entrance = free_port();
     let url = |port: u16| format!("http://127.0.0.1:{port}");
-    let (client, peer) = (url(client), url(peer));
+    let client = url(client);
+    let peer = url(peer);
     let cluster = format!("m1={peer}");
     let member = Member::start(member(dir.path(), "m1", &client, &peer, &cluster));
     assert!(wait(|| member.says("ready to serve client requests")));

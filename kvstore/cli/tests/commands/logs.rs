@@ -9,7 +9,9 @@ use test_ports::free_port;
 #[test]
 fn what_etcds_tests_wait_for_is_said() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (plain, secure, peer) = (free_port(), free_port(), free_port());
+    let plain = free_port();
+    let secure = free_port();
+    let peer = free_port();
     let clients = format!("http://127.0.0.1:{plain},https://127.0.0.1:{secure}");
     let peers = format!("https://127.0.0.1:{peer}");
     let cluster = format!("m1={peers}");

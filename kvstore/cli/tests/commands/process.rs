@@ -49,7 +49,8 @@ fn secure(dir: &Path, endpoint: &str) -> Command {
 #[test]
 fn a_member_serves_by_flags_and_variables_and_stops_in_order() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (client, peer) = (free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
     let manager = UnixDatagram::bind(dir.path().join("notify")).expect("a socket");
     let mut command = kvstore();
     command
@@ -82,7 +83,8 @@ fn a_member_serves_by_flags_and_variables_and_stops_in_order() {
 fn the_raft_log_can_be_on_a_disk_of_its_own() {
     let dir = tempfile::tempdir().expect("a folder");
     let wal = dir.path().join("wal");
-    let (client, peer) = (url("http", free_port()), url("http", free_port()));
+    let client = url("http", free_port());
+    let peer = url("http", free_port());
     let start = |wal: Option<&Path>| {
         let mut command = member(dir.path(), "m1", &client, &peer, &format!("m1={peer}"));
         command.args(wal.map(|wal| format!("--wal-dir={}", wal.display())));
@@ -106,8 +108,10 @@ fn the_raft_log_can_be_on_a_disk_of_its_own() {
 #[test]
 fn data_and_wal_directories_are_private_even_if_they_were_not() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (data, wal) = (dir.path().join("m1"), dir.path().join("wal"));
-    let (client, peer) = (url("http", free_port()), url("http", free_port()));
+    let data = dir.path().join("m1");
+    let wal = dir.path().join("wal");
+    let client = url("http", free_port());
+    let peer = url("http", free_port());
     for case in ["new", "existing"] {
         let mut command = member(dir.path(), "m1", &client, &peer, &format!("m1={peer}"));
         command.arg("--wal-dir").arg(&wal);
@@ -124,7 +128,8 @@ fn data_and_wal_directories_are_private_even_if_they_were_not() {
 #[test]
 fn certificates_are_followed_and_strangers_turned_away() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
     for dir in [&old, &new] {
         std::fs::create_dir(dir).expect("a folder");
         issue(dir);
@@ -137,7 +142,8 @@ fn certificates_are_followed_and_strangers_turned_away() {
     for file in ["ca.crt", "server.crt", "server.key"] {
         install(&old, file);
     }
-    let (client, peer) = (free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
     let file = dir.path().join("etcd.yaml");
     let text = format!(
         "name: m1\ndata-dir: {data}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\n\
@@ -177,7 +183,9 @@ fn certificates_are_followed_and_strangers_turned_away() {
 fn plain_and_tls_share_a_port_and_http_has_its_own() {
     let dir = tempfile::tempdir().expect("a folder");
     issue(dir.path());
-    let (client, peer, http) = (free_port(), free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
+    let http = free_port();
     let both = format!("{},{}", url("http", client), url("https", client));
     let mut command = kvstore();
     command
@@ -224,7 +232,8 @@ fn three_members_talk_with_certificates_that_they_made() {
         .iter()
         .enumerate()
         .map(|(number, (client, peer))| {
-            let (client, peer) = (url("https", *client), url("https", *peer));
+            let client = url("https", *client);
+            let peer = url("https", *peer);
             let name = format!("m{number}");
             let mut command = member(dir.path(), &name, &client, &peer, &cluster.join(","));
             command.args(["--auto-tls", "--peer-auto-tls"]);

@@ -53,9 +53,12 @@ impl Drop for Cluster {
 
 impl Cluster {
     pub async fn start(program: &[String], cell: Cell) -> Self {
-        let (mut members, mut links) = (Vec::new(), JoinSet::new());
+        let mut members = Vec::new();
+        let mut links = JoinSet::new();
         for _ in 0..cell.members {
-            let (client, peer, delayed) = (free_address(), free_address(), free_address());
+            let client = free_address();
+            let peer = free_address();
+            let delayed = free_address();
             let listener = TcpListener::bind(&delayed).await.unwrap();
             links.spawn(link::serve(listener, peer.clone(), cell.round_trip / 2));
             members.push(Member {

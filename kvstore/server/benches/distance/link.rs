@@ -13,7 +13,8 @@ pub async fn serve(listener: TcpListener, target: String, delay: Duration) {
             continue;
         };
         if near.set_nodelay(true).and(far.set_nodelay(true)).is_ok() {
-            let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
+            let (from_near, to_near) = near.into_split();
+            let (from_far, to_far) = far.into_split();
             tokio::spawn(pump(from_near, to_far, delay));
             tokio::spawn(pump(from_far, to_near, delay));
         }

@@ -244,9 +244,11 @@ impl Contact {
     /// It can't store a vote while its sync hangs. If it agreed, the new term would depose the leader once the disks
     /// work again.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
-        let (myself, now) = (self.myself(), Instant::now());
+        let myself = self.myself();
+        let now = Instant::now();
         let mut state = self.state.lock();
-        let (round, timeout) = (state.pace.round(), state.pace.timeout(now));
+        let round = state.pace.round();
+        let timeout = state.pace.timeout(now);
         let can_store = state.syncing.is_none_or(|begun| now - begun <= timeout);
         can_store && state.voter.pre_vote(candidate, myself, round, now)
     }

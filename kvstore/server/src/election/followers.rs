@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn the_lease_ends_with_the_shortest_promise_of_a_quorum_counted_from_the_request() {
-        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3, 4, 5].map(MemberId))]);
+        let start = Instant::now();
+        let sets = [BTreeSet::from([1, 2, 3, 4, 5].map(MemberId))];
         let mut followers = Followers::new(1, start);
         let holds =
             |followers: &Followers, at| followers.holds_lease(MemberId(1), Voters(&sets), start + ms(at));
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_slow_follower_is_overdue_later_than_a_fast_one() {
-        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3].map(MemberId))]);
+        let start = Instant::now();
+        let sets = [BTreeSet::from([1, 2, 3].map(MemberId))];
         let mut followers = Followers::new(1, start + ms(50));
         assert_eq!(
             followers.overdue(MemberId(1), Voters(&sets), start + ms(80)),

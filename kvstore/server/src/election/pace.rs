@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn distance_lengthens_the_timeout_and_one_slow_probe_does_not() {
-        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        let mut pace = Pace::new(ms(250));
+        let now = Instant::now();
         pace.record_round_trip(MemberId(1), ms(0));
         pace.record_round_trip(MemberId(1), ms(900));
         assert_eq!(pace.timeout(now), ms(250));
@@ -114,14 +115,16 @@ mod tests {
 
     #[test]
     fn slow_disks_lengthen_elections_but_not_the_timeout() {
-        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        let mut pace = Pace::new(ms(250));
+        let now = Instant::now();
         pace.record_sync(ms(200));
         assert_eq!((pace.timeout(now), pace.round()), (ms(250), ms(1050)));
     }
 
     #[test]
     fn late_heartbeats_lengthen_the_timeout_for_a_while_and_outages_do_not() {
-        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        let mut pace = Pace::new(ms(250));
+        let now = Instant::now();
         pace.record_gap(ms(5000), now);
         assert_eq!(pace.timeout(now), ms(250));
         for (gap, timeout) in [(200, 400), (390, 780), (700, 1000)] {
@@ -133,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_configured_timeout_is_the_shortest() {
-        let (mut pace, now) = (Pace::new(ms(3000)), Instant::now());
+        let mut pace = Pace::new(ms(3000));
+        let now = Instant::now();
         pace.record_round_trip(MemberId(1), ms(300));
         assert_eq!(pace.timeout(now), ms(3000));
         assert_eq!(Pace::new(ms(100)).timeout(now), ms(100));

@@ -124,7 +124,8 @@ impl<'a> Health<'a> {
     }
 
     async fn run(&self, kind: &'static str, checks: &[&'static str]) -> Response<Body> {
-        let (mut text, mut failed) = (String::new(), false);
+        let mut text = String::new();
+        let mut failed = false;
         // A check that is requested by its own path can't be excluded.
         let whole = checks.len() > 1 || kind == "livez";
         for check in checks {

@@ -72,7 +72,8 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         ..RangeRequest::default()
     };
     let raised = alarms(&*view)?;
-    let (maintenance, engine) = (&shared.store.maintenance, shared.store.engine());
+    let maintenance = &shared.store.maintenance;
+    let engine = shared.store.engine();
     let hub = shared.store.hub.sizes();
     Ok(Snapshot {
         member_id: consensus.id,

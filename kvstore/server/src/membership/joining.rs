@@ -391,7 +391,8 @@ fn admitted_as(
             ..Identity::default()
         });
     }
-    let (name, peer_urls) = (local.name.clone(), local.peer_urls.clone());
+    let name = local.name.clone();
+    let peer_urls = local.peer_urls.clone();
     if Rejection::from_text(&response.refusal) == Some(Rejection::MemberNotFound) {
         return Err(MemberError::NotListed { name, peer_urls });
     }

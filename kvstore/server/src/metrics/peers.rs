@@ -142,7 +142,8 @@ pub struct PeersMetrics {
 impl PeersMetrics {
     pub fn new(builder: &Builder) -> Self {
         let round_trips = Buckets::doubling(0.0001, 16);
-        let (to, from) = (&["To"][..], &["From"][..]);
+        let to = &["To"][..];
+        let from = &["From"][..];
         Self {
             peers: Slots::default(),
             sent_bytes: builder.counters(

@@ -243,7 +243,8 @@ impl StateMetrics {
     /// Records an applied command that isn't written to the engine yet.
     pub fn applied(&self, command: &Command, reply: &Reply, events: &[Event], took: Duration) {
         self.apply[operation(command)][usize::from(reply.is_ok())].observe(took.as_secs_f64());
-        let (mut puts, mut bytes) = (0, 0);
+        let mut puts = 0;
+        let mut bytes = 0;
         for event in events.iter().filter(|event| event.r#type() == EventType::Put) {
             puts += 1;
             bytes += event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());

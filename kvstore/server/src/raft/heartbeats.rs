@@ -57,15 +57,14 @@ impl Heartbeats {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResponse, CallError> {
         let contact = &route.network.contact;
-        let (link, timeout) = (route.link(Lane::Control), contact.rpc_timeout());
+        let link = route.link(Lane::Control);
+        let timeout = contact.rpc_timeout();
         let (sender, mut outcomes) = mpsc::channel(1);
         let end = Instant::now() + timeout;
         loop {
             // Each attempt runs in its own task, because a late response still counts.
-            let (beat, sender) = (
-                beat(route, link.clone(), request, timeout + RESPONSE_GRACE_PERIOD),
-                sender.clone(),
-            );
+            let beat = beat(route, link.clone(), request, timeout + RESPONSE_GRACE_PERIOD);
+            let sender = sender.clone();
             tokio::spawn(async move { drop(sender.try_send(beat.await)) });
             let silence = contact.silence_of(request.vote.leader_id.term, route.target);
             let next = if silence.unwrap_or_else(|| self.responded.elapsed()) < SILENCE_TIMEOUT
@@ -121,11 +120,9 @@ fn beat(
     request: &AppendEntriesRequest<TypeConfig>,
     timeout: Duration,
 ) -> impl Future<Output = Result<AppendResponse, CallError>> + use<> {
-    let (message, term, route) = (
-        route.append_out(request),
-        request.vote.leader_id.term,
-        route.clone(),
-    );
+    let message = route.append_out(request);
+    let term = request.vote.leader_id.term;
+    let route = route.clone();
     async move {
         let sent = Instant::now();
         let round = route.network.contact.rounds.lock().current();

@@ -44,7 +44,8 @@ impl LogCache {
     pub fn read(&self, start: u64, end: u64, max_bytes: usize) -> Option<Vec<EntryOf<TypeConfig>>> {
         let first = self.entries.front()?.log_id.index;
         let skipped = usize::try_from(start.checked_sub(first)?).ok()?;
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for entry in self.entries.iter().skip(skipped) {
             let size = size(entry);
             if entry.log_id.index >= end || (bytes > 0 && bytes + size > max_bytes) {

@@ -169,7 +169,8 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<Streaming<raftpb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
-        let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.metrics));
+        let stop = self.stop.clone();
+        let metrics = Arc::clone(&self.metrics);
         let gate = Arc::clone(&self.gate);
         // End the stream at the first error: the leader is gone, or will open another stream.
         let mut messages = request

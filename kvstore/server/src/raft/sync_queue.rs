@@ -59,7 +59,8 @@ impl SyncQueue {
         metrics: &StateMetrics,
         contact: Arc<Contact>,
     ) -> io::Result<Self> {
-        let (writes, durations) = (metrics.wal_write.clone(), metrics.wal_fsync.clone());
+        let writes = metrics.wal_write.clone();
+        let durations = metrics.wal_fsync.clone();
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let write = move |log: &RaftLog| {
             let begun = Instant::now();

@@ -162,7 +162,8 @@ async fn observe(caller: &Caller, prefix: &Bytes, leaders: &Leaders) -> Result<(
                 None => continue,
             },
         };
-        let (key, revision) = (kv.key.clone(), Revision(header.revision));
+        let key = kv.key.clone();
+        let revision = Revision(header.revision);
         if !send(leaders, header, kv).await {
             return Ok(());
         }

@@ -56,7 +56,8 @@ struct Found {
 impl Found {
     /// Builds the response. A single chunk of keys is copied into the message, and several are sent without copying.
     fn into_response(self) -> Response<Encoded> {
-        let (head, mut pieces) = (self.head.encode_to_vec().into(), self.kvs);
+        let head = self.head.encode_to_vec().into();
+        let mut pieces = self.kvs;
         let tail = self.tail.encode_to_vec().into();
         if pieces.len() <= 1 {
             return Response::new(Encoded([head, pieces.pop().unwrap_or_default(), tail]));

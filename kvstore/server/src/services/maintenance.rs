@@ -76,10 +76,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
     /// Served from this member's own state, even without a quorum.
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.shared.access.require_user(&request).await?;
-        let (raft, leader) = (
-            self.shared.consensus.view(),
-            self.shared.consensus.connected_leader(),
-        );
+        let raft = self.shared.consensus.view();
+        let leader = self.shared.consensus.connected_leader();
         let revision = self.shared.store.hub.revision();
         let store = &self.shared.store;
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

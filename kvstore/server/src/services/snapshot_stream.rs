@@ -79,7 +79,8 @@ impl Snapshots {
     /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The runtime waits
     /// for the thread at shutdown, which matters because the thread holds the database open.
     fn start_blocking(&self, dir: PathBuf, sender: mpsc::Sender<Message>, permit: OwnedSemaphorePermit) {
-        let (store, stop) = (Arc::clone(&self.store), self.stop.clone());
+        let store = Arc::clone(&self.store);
+        let stop = self.stop.clone();
         tokio::task::spawn_blocking(move || {
             let gone = || stop.is_cancelled() || sender.is_closed();
             let done = tempfile::tempfile_in(dir)

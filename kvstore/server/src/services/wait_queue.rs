@@ -105,7 +105,8 @@ async fn enqueue(caller: &Caller, entry: &Entry, lease: LeaseId) -> Result<Queue
             Some(response_op::Response::ResponseRange(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
-    let (present, holder) = (found.next().flatten(), found.next().flatten());
+    let present = found.next().flatten();
+    let holder = found.next().flatten();
     let revision = present.as_ref().map_or(now, |kv| kv.create_revision);
     Ok(QueuePosition {
         prefix,

@@ -55,7 +55,8 @@ fn start(
         leaderless_timeout: requires_leader(&request).then_some(shared.consensus.failover_time()),
     };
     let (sender, receiver) = watch_responses::channel();
-    let (store, id) = (Arc::clone(&shared.store), shared.consensus.id);
+    let store = Arc::clone(&shared.store);
+    let id = shared.consensus.id;
     let stop = shared.cancel.child_token();
     support::spawn(async move {
         let mut serving = pin!(serve(options, request.into_inner(), sender, stop.clone()));

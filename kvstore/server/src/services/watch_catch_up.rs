@@ -73,7 +73,8 @@ pub(super) async fn page(store: &Store, work: CatchUp, hides_gaps: bool) -> Resu
 }
 
 fn from_disk(view: &dyn Read, interest: &Interest, spans: Spans) -> Result<HistoryPage, ReadError> {
-    let (mut events, mut limits) = (Vec::new(), PAGE);
+    let mut events = Vec::new();
+    let mut limits = PAGE;
     let mut next_revision = spans.next;
     for span in spans.revisions {
         let last = *span.end();
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_silent_catch_up_reports_only_the_revisions_that_it_has_read() {
-        let (began, mut silence) = (Instant::now(), Silence::default());
+        let began = Instant::now();
+        let mut silence = Silence::default();
         let mut read = |millis: u64, events: usize, next: i64| {
             let page = HistoryPage {
                 events: vec![Event::default(); events],

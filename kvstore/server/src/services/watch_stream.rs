@@ -334,7 +334,8 @@ impl WatchStream {
     }
 
     async fn send_events(&mut self, delivery: Delivery) -> Result<(), Gone> {
-        let (events, begun) = (delivery.events, Instant::now());
+        let events = delivery.events;
+        let begun = Instant::now();
         let common = self.response(delivery.revision);
         let mut count: usize = 0;
         let mut responses = Vec::with_capacity(delivery.watch_ids.len());
@@ -378,7 +379,8 @@ impl WatchStream {
             return Ok(false);
         };
         self.last_caught_up = work.watch_id;
-        let (watch_id, to) = (work.watch_id, work.to);
+        let watch_id = work.watch_id;
+        let to = work.to;
         match page(&self.options.store, work, self.has_bug(Bug::CompactionHidesGap)).await {
             Ok(Page::Events(read)) => {
                 let progress = self
@@ -389,7 +391,8 @@ impl WatchStream {
                 if let Some(revision) = progress {
                     self.deliver(Message::Progress { watch_id, revision }).await?;
                 }
-                let (events, next) = (read.events, read.next_revision);
+                let events = read.events;
+                let next = read.next_revision;
                 if !events.is_empty() {
                     let delivery = Delivery {
                         watch_ids: vec![watch_id],

@@ -82,7 +82,8 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
 /// go on where they were, through both, and again with the log.
 #[test]
 fn snapshots_neither_repeat_nor_skip_what_watchers_are_told() {
-    let (leader, follower) = (store(), store());
+    let leader = store();
+    let follower = store();
     apply(&leader, 10);
     apply(&follower, 10);
     let mut stream = follower.hub.subscribe();
@@ -118,7 +119,8 @@ fn readers_of_the_newest_state_and_of_older_ones_are_counted() {
     let store = store();
     apply(&store, 2);
     assert_eq!(store.open_views(), 0);
-    let (first, second) = (store.view(), store.view());
+    let first = store.view();
+    let second = store.view();
     apply(&store, 4);
     let third = store.view();
     assert_eq!(store.open_views(), 3);

@@ -23,7 +23,8 @@ pub fn merge(messages: Vec<Message>) -> impl Iterator<Item = Message> {
             Message::Events(delivery) if delivery.watch_ids.len() >= MANY_WATCHERS => delivery,
             other => return Some(other),
         };
-        let (mut bytes, mut parts) = (merged.events.size(), vec![merged.events]);
+        let mut bytes = merged.events.size();
+        let mut parts = vec![merged.events];
         while let Some(Message::Events(next)) = messages.peek()
             && next.watch_ids == merged.watch_ids
             && bytes + next.events.size() <= MERGED_BYTES

@@ -69,7 +69,8 @@ impl ChangedKeys {
             revisions: Vec::new(),
             next: newest + 1,
         };
-        let (mut current, mut found) = (from, 0);
+        let mut current = from;
+        let mut found = 0;
         for (compared, (revision, key)) in self.records.range(start..).enumerate() {
             if *revision != current && (compared >= COMPARED || found >= FOUND) {
                 spans.next = *revision;
@@ -120,7 +121,8 @@ mod tests {
     /// Returns what each search finds, until `newest` is reached.
     fn searches(index: &ChangedKeys, prefix: &str, from: i64, newest: i64) -> Option<Vec<Vec<i64>>> {
         let range = KeyRange::new(format!("{prefix}/").into(), format!("{prefix}0").into());
-        let (mut next, mut all) = (Revision(from), Vec::new());
+        let mut next = Revision(from);
+        let mut all = Vec::new();
         while next <= Revision(newest) {
             let spans = index.find(&range, next, Revision(newest))?;
             let revisions = spans.revisions.iter();

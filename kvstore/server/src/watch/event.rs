@@ -146,7 +146,9 @@ impl EncodedEvents {
 
     /// Splits the events into parts of at most `limit` bytes. A larger event gets a part of its own.
     pub fn parts(&self, limit: usize) -> Vec<Bytes> {
-        let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
+        let mut end = 0;
         for next in self.ends.iter().copied() {
             if next - start > limit && end > start {
                 parts.push(self.bytes.slice(start..end));

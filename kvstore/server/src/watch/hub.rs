@@ -396,7 +396,8 @@ impl WatchHub {
     /// Sends new events to the synced watchers.
     pub fn publish(&self, batch: Vec<Published>) {
         let mut state = self.state.lock();
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         for published in batch {
             if bytes > 0 && bytes + published.bytes > MESSAGE_BYTES {
                 state.publish(std::mem::take(&mut part));

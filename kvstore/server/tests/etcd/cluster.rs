@@ -272,7 +272,8 @@ async fn keeping_a_lease_alive_ends_when_a_needed_leader_is_lost() {
     let mut cluster = Cluster::start();
     put_soon(cluster.address(0), "k", "v").await;
     let leader = cluster.leader(0).await;
-    let (gone, left) = ((leader + 1) % 3, (leader + 2) % 3);
+    let gone = (leader + 1) % 3;
+    let left = (leader + 2) % 3;
     put_soon(cluster.address(left), "k", "v").await;
     let (requests, queue) = tokio::sync::mpsc::channel(1);
     let mut request = tonic::Request::new(ReceiverStream::new(queue));

@@ -96,7 +96,8 @@ fn a_waiter_whose_lease_is_over_is_told() {
     let node = single();
     runtime().block_on(async {
         put_soon(&node.address, "ready", "").await;
-        let (holder, waiter) = (grant(&node, 600).await, grant(&node, 2).await);
+        let holder = grant(&node, 600).await;
+        let waiter = grant(&node, 2).await;
         let held = lock(&node, holder).await.unwrap().unwrap();
         let waiting = lock(&node, waiter);
         let refused = waiting.await.unwrap().unwrap_err();
@@ -119,7 +120,8 @@ fn a_waiter_that_goes_away_leaves_the_queue() {
     runtime().block_on(async {
         put_soon(&node.address, "ready", "").await;
         let held = lock(&node, 0).await.unwrap().unwrap();
-        let (gone, patient) = (lock(&node, 0), lock(&node, 0));
+        let gone = lock(&node, 0);
+        let patient = lock(&node, 0);
         contestants(&node, "lock/", 3).await;
         gone.abort();
         contestants(&node, "lock/", 2).await;

@@ -95,7 +95,11 @@ fn http_2_is_answered_as_http_1() {
 /// connection with all its watches.
 #[test]
 fn calls_that_were_given_up_early_dont_end_the_connection() {
-    let (settings, headers, reset, ping, goaway) = (4, 1, 3, 6, 7);
+    let settings = 4;
+    let headers = 1;
+    let reset = 3;
+    let ping = 6;
+    let goaway = 7;
     let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
         let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
         let mut frame = vec![length[1], length[2], length[3], kind, flags];
@@ -134,7 +138,8 @@ fn calls_that_were_given_up_early_dont_end_the_connection() {
 
 /// Parses Prometheus' text format into samples and types. Panics if it is invalid.
 fn parse(text: &str) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
-    let (mut samples, mut types) = (BTreeMap::new(), BTreeMap::new());
+    let mut samples = BTreeMap::new();
+    let mut types = BTreeMap::new();
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').unwrap();
@@ -249,7 +254,8 @@ const NAMES: &[(&str, &str)] = &[
 
 #[test]
 fn metrics_count_what_was_done_on_this_member_only() {
-    let (node, idle) = (single(), single());
+    let node = single();
+    let idle = single();
     runtime().block_on(async {
         put_soon(&node.address, "a", "").await;
         let before = parse(&get(&node.address, "/metrics").await.body).0;

@@ -36,13 +36,16 @@ async fn reached(counter: &AtomicUsize, wanted: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_under_way_to_a_leader_that_dies_are_settled_under_the_next() {
     let (mut trio, leader, via) = led().await;
-    let (done, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let done = Arc::new(AtomicBool::new(false));
+    let written = Arc::new(AtomicUsize::new(0));
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
-            let (done, written) = (Arc::clone(&done), Arc::clone(&written));
+            let done = Arc::clone(&done);
+            let written = Arc::clone(&written);
             let mut client = kv(trio.address(via));
             tokio::spawn(async move {
-                let (mut acknowledged, mut failures) = (Vec::new(), Vec::new());
+                let mut acknowledged = Vec::new();
+                let mut failures = Vec::new();
                 for number in 0.. {
                     let key = format!("w/{writer}/{number}");
                     let request = PutRequest {
@@ -66,7 +69,8 @@ async fn writes_under_way_to_a_leader_that_dies_are_settled_under_the_next() {
     trio.kill(leader);
     put_soon(trio.address((leader + 2) % 3), "k", "again").await;
     done.store(true, Ordering::Relaxed);
-    let (mut acknowledged, mut failures) = (Vec::new(), BTreeSet::new());
+    let mut acknowledged = Vec::new();
+    let mut failures = BTreeSet::new();
     for writer in writers {
         let (keys, texts) = writer.await.unwrap();
         acknowledged.extend(keys);
@@ -96,10 +100,12 @@ async fn a_write_waits_its_whole_time_for_a_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_kept_through_a_follower_whose_leader_dies() {
     let (mut trio, leader, via) = led().await;
-    let (lost, renewed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let lost = Arc::new(AtomicBool::new(false));
+    let renewed = Arc::new(AtomicUsize::new(0));
     let mut keepers = Vec::new();
     for id in (1..).take(WRITERS) {
-        let (lost, renewed) = (Arc::clone(&lost), Arc::clone(&renewed));
+        let lost = Arc::clone(&lost);
+        let renewed = Arc::clone(&renewed);
         let address = trio.address(via).to_owned();
         keepers.push(tokio::spawn(async move {
             let mut leases = LeaseClient::new(channel(&address));

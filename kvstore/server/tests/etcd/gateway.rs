@@ -162,7 +162,8 @@ fn a_watch_answers_line_by_line() {
             {"create_request":{"key":"YmFy","watch_id":"7","prev_kv":true}}"#;
         let mut watch = Lines::open(at, "/v3/watch", two).await;
         assert_eq!(watch.status, 200);
-        let (mut created, mut events) = (Vec::new(), Vec::new());
+        let mut created = Vec::new();
+        let mut events = Vec::new();
         while created.len() < 2 || events.is_empty() {
             let result = split_header(watch.next().await.unwrap()["result"].take()).0;
             match result.get("events") {

@@ -127,7 +127,8 @@ async fn exchange(address: &str, path: &str, body: &str) -> (u16, Value) {
 fn json_answers_equal_those_of_etcd() {
     let etcd = Etcd::start();
     let node = single();
-    let (theirs, ours) = (&etcd.address, &node.address);
+    let theirs = &etcd.address;
+    let ours = &node.address;
     runtime().block_on(async {
         let ready = async |address: &str| {
             tokio::net::TcpStream::connect(address).await.is_ok()

@@ -246,7 +246,8 @@ impl History {
                     .push(event);
             }
         }
-        let (mut states, mut state) = (BTreeMap::from([(1, State::new())]), State::new());
+        let mut states = BTreeMap::from([(1, State::new())]);
+        let mut state = State::new();
         for (revision, events) in &events {
             for event in events {
                 let kv = event.kv.clone().unwrap();
@@ -342,7 +343,8 @@ fn check_real_time(operations: &mut [Operation]) {
         .collect();
     ends.sort_unstable();
     operations.sort_by_key(|operation| operation.began);
-    let (mut ended, mut newest) = (ends.into_iter().peekable(), 0);
+    let mut ended = ends.into_iter().peekable();
+    let mut newest = 0;
     for operation in operations.iter() {
         while let Some((_, revision)) = ended.next_if(|(end, _)| *end < operation.began) {
             newest = newest.max(revision);

@@ -622,7 +622,8 @@ fn a_corrupt_leader_steps_down_once_removals_leave_a_healthy_majority() {
         seats[0].all_published().await;
         let first = leader(&seats).await;
         let seat = |offset: usize| &seats[(first + offset) % seats.len()];
-        let (healthy, removed) = ([seat(1).id().await, seat(2).id().await], [seat(3), seat(4)]);
+        let healthy = [seat(1).id().await, seat(2).id().await];
+        let removed = [seat(3), seat(4)];
         for corrupt in removed.into_iter().chain([seat(0)]) {
             let raise = AlarmRequest {
                 action: AlarmAction::Activate.into(),

@@ -63,7 +63,8 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writes = Arc::new(AtomicUsize::new(0));
         let writers = (0..writers).map(|number| {
-            let (stop, address) = (Arc::clone(&stop), addresses[number % addresses.len()].clone());
+            let stop = Arc::clone(&stop);
+            let address = addresses[number % addresses.len()].clone();
             let writes = Arc::clone(&writes);
             tokio::spawn(async move {
                 let mut acknowledged = BTreeMap::new();
@@ -99,10 +100,8 @@ impl Load {
 
     /// Waits until this number of further writes were acknowledged.
     async fn goes_on_for(&self, writes: usize) {
-        let (enough, deadline) = (
-            self.writes.load(Ordering::Relaxed) + writes,
-            Instant::now() + PATIENCE,
-        );
+        let enough = self.writes.load(Ordering::Relaxed) + writes;
+        let deadline = Instant::now() + PATIENCE;
         while self.writes.load(Ordering::Relaxed) < enough {
             assert!(Instant::now() < deadline, "nothing is acknowledged any more");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -226,7 +225,9 @@ fn issue_15220_progress_is_never_ahead_of_events() {
         watch.create(watch_from(first)).await;
         // The events that each watcher got, and those that it must get.
         let mut told = BTreeMap::from([(0, first - 1)]);
-        let (mut promised, mut promises, mut asked) = (0, 0, Instant::now());
+        let mut promised = 0;
+        let mut promises = 0;
+        let mut asked = Instant::now();
         while promises < 60 {
             if asked.elapsed() > Duration::from_millis(5) {
                 watch

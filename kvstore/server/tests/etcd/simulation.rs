@@ -105,7 +105,8 @@ fn run_world(seed: u64) -> String {
         .build();
     let disks: BTreeMap<&str, MemoryDisk> = NAMES.iter().map(|name| (*name, MemoryDisk::new())).collect();
     for name in NAMES {
-        let (disk, trace) = (disks[name].clone(), trace.clone());
+        let disk = disks[name].clone();
+        let trace = trace.clone();
         let boots = Arc::new(Mutex::new(0_u64));
         let node_seed = random.u64();
         sim.host(name, move || {

@@ -134,7 +134,8 @@ async fn a_member_whose_quota_others_have_filled_says_so() {
         quota_bytes: if member == 0 { 64 << 10 } else { 0 },
         ..config
     });
-    let (small, large) = (trio.address(0), trio.address(1));
+    let small = trio.address(0);
+    let large = trio.address(1);
     put_soon(small, "key", &"x".repeat(1024)).await;
     assert!(alarms(small).await.is_empty());
     put_soon(large, "key", &"x".repeat(64 << 10)).await;

@@ -205,7 +205,8 @@ fn a_slow_watcher_loses_nothing_and_does_not_delay_others() {
             put(address, &format!("a/{number}"), &value).await.unwrap();
         }
         // Only now does the slow one read: 25 MB, more than all the queues on the way hold.
-        let (mut next, mut last_response) = (first, 0);
+        let mut next = first;
+        let mut last_response = 0;
         while next < first + count {
             let response = slow.next().await;
             for event in &response.events {
@@ -243,7 +244,9 @@ fn a_progress_notice_never_speaks_for_a_watcher_that_came_after_it() {
                 .ask(RequestUnion::ProgressRequest(WatchProgressRequest {}))
                 .await;
             watch.ask(RequestUnion::CreateRequest(prefix(first))).await;
-            let (mut created, mut told, mut events) = (false, false, 0);
+            let mut created = false;
+            let mut told = false;
+            let mut events = 0;
             while !(created && told && events == 21) {
                 let response = watch.next().await;
                 if response.watch_id == -1 {
@@ -346,7 +349,8 @@ fn a_watch_that_resumes_far_behind_gets_its_scattered_events_in_order() {
     runtime().block_on(async {
         let address = &node.address;
         let first = put_soon(address, "b/0", "").await;
-        let (large, mut expected) = ("x".repeat(300 << 10), Vec::new());
+        let large = "x".repeat(300 << 10);
+        let mut expected = Vec::new();
         for round in 0..90 {
             let is_watched = round % 7 == 0 || (30..36).contains(&round);
             let key = format!("{}/{round}", if is_watched { "a" } else { "b" });

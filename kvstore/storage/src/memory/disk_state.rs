@@ -156,7 +156,8 @@ fn bytes_of(space: &Records) -> u64 {
 fn promote(spaces: &mut Spaces, stage: &Spaces) -> i64 {
     let mut change = 0;
     for space in Space::STATE {
-        let (old, new) = (&mut spaces[space.number()], &stage[space.number()]);
+        let old = &mut spaces[space.number()];
+        let new = &stage[space.number()];
         change += bytes_of(new).cast_signed() - bytes_of(old).cast_signed();
         *old = new.clone();
     }

@@ -55,7 +55,8 @@ pub fn convert(engine: &dyn Engine, log: &RaftLog) -> Result<(), StorageError> {
         log.set_vote(vote)?;
     }
     let mut cursor = view.scan(Space::Log);
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     cursor.seek(&[])?;
     while let Some((key, record)) = cursor.entry() {
         bytes += record.len();

@@ -90,7 +90,8 @@ pub fn parse(bytes: &Bytes, file: u64) -> Option<Frame> {
 /// Reads the frames of a file, up to the first that is missing, torn or left from an earlier use of the file. Returns
 /// them with their offsets, and the offset at which they end. The first frame's link to its predecessor isn't checked.
 pub fn scan(bytes: &Bytes, file: u64) -> (Vec<(usize, Frame)>, usize) {
-    let (mut frames, mut at) = (Vec::<(usize, Frame)>::new(), 0);
+    let mut frames = Vec::<(usize, Frame)>::new();
+    let mut at = 0;
     while at < bytes.len()
         && let Some(frame) = parse(&bytes.slice(at..), file)
         && frames
@@ -132,7 +133,9 @@ mod tests {
 
     /// Three frames, each written after the one before was durable, and where they begin.
     fn file(number: u64) -> (BytesMut, Vec<usize>) {
-        let (mut out, mut starts, mut previous) = (BytesMut::new(), Vec::new(), 7);
+        let mut out = BytesMut::new();
+        let mut starts = Vec::new();
+        let mut previous = 7;
         for index in [1, 300, 70_000] {
             starts.push(out.len());
             let message = LogFrame {

@@ -67,16 +67,16 @@ mod tests {
     fn a_store_opens_only_with_its_own_log() {
         let root = tempfile::tempdir().expect("a folder");
         let at = |name: &str| root.path().join(name);
-        let (store, empty, full) = (at("store"), at("empty"), with_log(&at("full")));
+        let store = at("store");
+        let empty = at("empty");
+        let full = with_log(&at("full"));
         let location = |outside: Option<&PathBuf>, is_new| LogLocation {
             outside: outside.cloned(),
             is_new,
         };
-        let (new, usual, outside) = (
-            location(None, true),
-            location(None, false),
-            location(Some(&full), false),
-        );
+        let new = location(None, true);
+        let usual = location(None, false);
+        let outside = location(Some(&full), false);
 
         assert_eq!(new.choose(&store, None).expect("chosen"), store.join("raft"));
         assert_eq!(new.choose(&store, Some(&empty)).expect("chosen"), empty);

@@ -338,7 +338,8 @@ fn has_torn_end(path: &Path) -> Result<bool, StorageError> {
     let Some(damage) = wal::damage(path).map_err(failed_to_open(path))? else {
         return Ok(false);
     };
-    let (file, offset) = (damage.file.display(), damage.offset);
+    let file = damage.file.display();
+    let offset = damage.offset;
     if damage.followed {
         return Err(StorageError::Damaged(format!(
             "{file} is damaged at byte {offset}, before records that were written later"

@@ -73,7 +73,8 @@ fn counts_stay_exact_across_many_stretches() {
 
 #[test]
 fn a_page_at_an_old_revision_does_not_visit_the_keys_after_it() {
-    let (engine, counts) = (MemoryDisk::new().open(Duration::ZERO), PageCounts::default());
+    let engine = MemoryDisk::new().open(Duration::ZERO);
+    let counts = PageCounts::default();
     let page_from = |start: &'static str, revision: i64| RangeRequest {
         key: start.into(),
         range_end: "\0".into(),

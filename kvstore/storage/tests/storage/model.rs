@@ -586,7 +586,8 @@ impl World {
 
     /// Lists all keys at `revision` in pages of two, decoded and encoded in turn.
     fn check_pages(&self, revision: i64) {
-        let (view, state) = (self.engine.view(), &self.history[revision as usize - 1]);
+        let view = self.engine.view();
+        let state = &self.history[revision as usize - 1];
         let mut start = vec![0];
         for (number, keys) in Vec::from_iter(state.keys()).chunks(2).enumerate() {
             let request = RangeRequest {
@@ -617,7 +618,8 @@ impl World {
             revisions: 2,
             bytes: 40,
         };
-        let (mut events, mut next) = (Vec::new(), from);
+        let mut events = Vec::new();
+        let mut next = from;
         while next <= self.revision() {
             let page = history_page(
                 &*view,

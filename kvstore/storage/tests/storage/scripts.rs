@@ -341,7 +341,8 @@ impl Words {
     }
 
     fn put(&self) -> PutRequest {
-        let (ignore_value, ignore_lease) = (self.has("keep-value"), self.has("keep-lease"));
+        let ignore_value = self.has("keep-value");
+        let ignore_lease = self.has("keep-lease");
         PutRequest {
             key: self.key(1),
             value: self.key(2),

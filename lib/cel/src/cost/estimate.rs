@@ -111,7 +111,8 @@ impl Parts {
     }
 
     fn either(a: Option<Self>, b: Option<Self>) -> Option<Self> {
-        let (a, b) = (a?, b?);
+        let a = a?;
+        let b = b?;
         Some(Self {
             is_list: a.is_list,
             keys: a.keys.either(b.keys),

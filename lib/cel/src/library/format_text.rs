@@ -52,7 +52,9 @@ fn fill<T>(
     args: &[T],
     show: impl Fn(char, usize, &T) -> Result<String, EvalError>,
 ) -> Result<(String, usize), EvalError> {
-    let (mut text, mut used, mut rest) = (String::new(), 0, template);
+    let mut text = String::new();
+    let mut used = 0;
+    let mut rest = template;
     while let Some((before, after)) = rest.split_once('%') {
         text.push_str(before);
         if let Some(after) = after.strip_prefix('%') {
@@ -145,7 +147,8 @@ fn signed(value: i64, digits: String) -> String {
 /// Formats a number for `%f` or `%e` as `golang.org/x/text/message` does for English.
 fn in_english(verb: char, precision: usize, number: f64) -> String {
     const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
-    let (mut text, size) = (String::from(if number < 0.0 { "-" } else { "" }), number.abs());
+    let mut text = String::from(if number < 0.0 { "-" } else { "" });
+    let size = number.abs();
     if !size.is_finite() {
         return text + if size.is_nan() { "NaN" } else { "∞" };
     }

@@ -15,7 +15,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "sets.equivalent",
         signatures: &["(list<A>, list<A>) -> bool"],
         call: |args| {
-            let (a, b) = (items(args)?, items(&args[1..])?);
+            let a = items(args)?;
+            let b = items(&args[1..])?;
             Ok(Value::Bool(within(&a, &b) && within(&b, &a)))
         },
     },
@@ -23,7 +24,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "sets.intersects",
         signatures: &["(list<A>, list<A>) -> bool"],
         call: |args| -> Result<_, EvalError> {
-            let (a, b) = (items(args)?, items(&args[1..])?);
+            let a = items(args)?;
+            let b = items(&args[1..])?;
             Ok(Value::Bool(
                 a.iter().any(|item| b.iter().any(|other| item.equals(other))),
             ))

@@ -28,7 +28,8 @@ pub(super) fn read(text: &str, call: Implementation) -> Overload {
 /// Splits a list of types at the commas outside angle brackets.
 fn split(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
-    let (mut depth, mut start) = (0, 0);
+    let mut depth = 0;
+    let mut start = 0;
     for (at, c) in text.char_indices() {
         match c {
             '<' => depth += 1,

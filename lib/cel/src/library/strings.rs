@@ -45,7 +45,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "charAt",
         signatures: &["string.(int) -> string"],
         call: |args| {
-            let (text, at) = (characters(args), number(args, 1).unwrap_or(0));
+            let text = characters(args);
+            let at = number(args, 1).unwrap_or(0);
             match usize::try_from(at) {
                 Ok(index) if index == text.len() => Ok(Value::borrowed("")),
                 Ok(index) if index < text.len() => Ok(Value::text(text[index])),

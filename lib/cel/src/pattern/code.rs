@@ -91,7 +91,8 @@ impl Code {
             true => Instruction::Split(more, done),
             false => Instruction::Split(done, more),
         };
-        let (once, length) = (&self.instructions, distance(self.instructions.len()));
+        let once = &self.instructions;
+        let length = distance(self.instructions.len());
         let mut all = once.repeat(min);
         match max {
             None if min > 0 => all.push(split(-length, 1)),

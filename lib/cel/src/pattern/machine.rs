@@ -48,8 +48,10 @@ impl Machine {
         };
         let anchored = self.code.first() == Some(&Instruction::Assert(Position::TextStart));
         // Both lists are in the order of preference.
-        let (mut paths, mut advanced) = (Vec::new(), Vec::new());
-        let (mut at, mut found) = (from, None);
+        let mut paths = Vec::new();
+        let mut advanced = Vec::new();
+        let mut at = from;
+        let mut found = None;
         loop {
             if found.is_none() && (at == 0 || !anchored) {
                 search.follow(Path { next: 0, start: at }, at, &mut paths);
@@ -116,7 +118,8 @@ impl Search<'_> {
     }
 
     fn is_at(&self, position: Position, at: usize) -> bool {
-        let (before, after) = (self.text[..at].last(), self.text.get(at));
+        let before = self.text[..at].last();
+        let after = self.text.get(at);
         let is_word =
             |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
         match position {

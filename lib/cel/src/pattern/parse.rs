@@ -221,7 +221,8 @@ impl<'a> Parser<'a> {
         if let Some(class) = self.escaped_class()? {
             return self.emit_class(class);
         }
-        let (start, flags) = (self.rest, self.group.flags);
+        let start = self.rest;
+        let flags = self.group.flags;
         match self.next() {
             Some('(') => self.open(start),
             Some(')') => {
@@ -261,7 +262,8 @@ impl<'a> Parser<'a> {
 
     /// Reads what follows a `(`: a name, flags, or neither.
     fn open(&mut self, start: &str) -> Parsed<()> {
-        let (mut flags, mut captures) = (self.group.flags, true);
+        let mut flags = self.group.flags;
+        let mut captures = true;
         if self.eat("?P<") || self.eat("?<") {
             let (name, rest) = self.rest.split_once('>').ok_or_else(|| Fault::Name.of(start))?;
             if name.is_empty() || !name.chars().all(|c| c == '_' || c.is_ascii_alphanumeric()) {
@@ -270,7 +272,8 @@ impl<'a> Parser<'a> {
             self.rest = rest;
         } else if self.eat("?") {
             captures = false;
-            let (mut on, mut previous) = (true, None);
+            let mut on = true;
+            let mut previous = None;
             loop {
                 let c = self.next();
                 match c {
@@ -323,7 +326,8 @@ impl<'a> Parser<'a> {
 
     fn hexadecimal(&mut self) -> Option<u32> {
         if !self.eat("{") {
-            let (high, low) = (self.next()?, self.next()?);
+            let high = self.next()?;
+            let low = self.next()?;
             return Some(high.to_digit(16)? * 16 + low.to_digit(16)?);
         }
         let mut code = self.next()?.to_digit(16)?;
@@ -342,7 +346,8 @@ impl<'a> Parser<'a> {
         let Some(letter) = start.strip_prefix('\\').and_then(|rest| rest.get(..1)) else {
             return Ok(None);
         };
-        let (lower, rest) = (letter.to_ascii_lowercase(), &start[2..]);
+        let lower = letter.to_ascii_lowercase();
+        let rest = &start[2..];
         let mut negated = lower != letter;
         let class = if lower == "p" {
             let (name, rest) = match rest.strip_prefix('{') {

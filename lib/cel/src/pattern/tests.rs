@@ -3,7 +3,8 @@
 use super::{OutOfSteps, Pattern, Steps};
 
 fn matches<'t>(pattern: &str, text: &'t str) -> Vec<&'t str> {
-    let (compiled, mut steps) = (Pattern::new(pattern).expect(pattern), Steps::FULL);
+    let compiled = Pattern::new(pattern).expect(pattern);
+    let mut steps = Steps::FULL;
     let all = compiled.find_all(text, usize::MAX, &mut steps).unwrap();
     assert_eq!(
         compiled.is_match(text, &mut steps),
@@ -77,7 +78,8 @@ fn invalid_patterns_get_the_errors_of_go() {
 
 #[test]
 fn a_stored_pattern_that_go_rejects_keeps_working() {
-    let (pattern, mut steps) = (Pattern::stored(r"^\u0041$").unwrap(), Steps::FULL);
+    let pattern = Pattern::stored(r"^\u0041$").unwrap();
+    let mut steps = Steps::FULL;
     assert_eq!(pattern.is_match("A", &mut steps), Ok(true));
     assert_eq!(pattern.is_match("B", &mut steps), Ok(false));
 }

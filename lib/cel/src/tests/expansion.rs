@@ -61,7 +61,9 @@ fn large_values_within_upstreams_cost_are_allowed() {
 
 #[test]
 fn a_long_chain_of_variables_does_not_overflow_the_stack() {
-    let (mut env, mut programs, mut source) = (Env::new(), Vec::new(), "true".to_owned());
+    let mut env = Env::new();
+    let mut programs = Vec::new();
+    let mut source = "true".to_owned();
     for number in 0..400 {
         let name = format!("v{number}");
         programs.push((name.clone(), env.compile(&source).unwrap()));

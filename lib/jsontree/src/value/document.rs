@@ -76,7 +76,8 @@ impl Outline {
         let moved = |at: usize| if at < member.start { at } else { at + member.len() };
         let short = |number: usize| u16::try_from(number).ok();
         let packed = source.document.largest().map(|(_, span)| {
-            let (start, end) = (span.start as usize, span.end as usize);
+            let start = span.start as usize;
+            let end = span.end as usize;
             let has_member = start < member.start && member.start < end;
             Some([
                 short(moved(start))?,
@@ -135,7 +136,8 @@ impl Source {
     pub(crate) fn span_of(&self, wanted: &str) -> Option<Range<usize>> {
         let mut found = None;
         self.read(|reader| {
-            let (start, is_wanted) = (reader.at, reader.name() == wanted);
+            let start = reader.at;
+            let is_wanted = reader.name() == wanted;
             reader.skip();
             if is_wanted {
                 found = Some(start..reader.at);
@@ -223,7 +225,8 @@ impl<'a> Reader<'a> {
 
     /// Passes over an object that has members.
     fn object(&mut self) -> Source {
-        let (document, index) = (self.document, self.next_span);
+        let document = self.document;
+        let index = self.next_span;
         if let Some(span) = document.spans.get(index)
             && span.start as usize == self.at
         {

@@ -73,7 +73,8 @@ impl Parser<'_> {
             if self.skip(b']') {
                 return Some(Value::Array(Vec::new()));
             }
-            let (item, mut items) = (below(ty, None)?, Vec::with_capacity(4));
+            let item = below(ty, None)?;
+            let mut items = Vec::with_capacity(4);
             while items.is_empty() || self.skip(b',') {
                 items.push(self.value(item, below, level + 1)?);
             }
@@ -87,7 +88,8 @@ impl Parser<'_> {
     /// Reads the string whose first quote has been passed.
     #[inline(always)]
     fn string(&mut self) -> Option<String> {
-        let (text, start) = (self.text, self.at);
+        let text = self.text;
+        let start = self.at;
         let special = scan::first_special(text.as_bytes(), start);
         self.at = special;
         if self.skip(b'"') {

@@ -84,7 +84,8 @@ impl Scanner<'_> {
                 && self.text[start..].starts_with(known.text)
                 && level + known.spans[0].depth as usize <= MAX_DEPTH
         })?;
-        let (whole, next) = (known.spans[0], (self.spans.len() + known.spans.len()) as u32);
+        let whole = known.spans[0];
+        let next = (self.spans.len() + known.spans.len()) as u32;
         self.spans.extend(known.spans.iter().map(|span| Span {
             start: span.start - whole.start + start as u32,
             end: span.end - whole.start + start as u32,
@@ -103,10 +104,13 @@ impl Scanner<'_> {
         {
             return Some(passed);
         }
-        let (index, objects, values) = (self.spans.len(), self.objects, self.values);
+        let index = self.spans.len();
+        let objects = self.objects;
+        let values = self.values;
         self.spans.push(Span::default());
         self.objects += 1;
-        let (mut at, mut below) = (start, 0);
+        let mut at = start;
+        let mut below = 0;
         loop {
             if !self.is(at + 1, b'"') {
                 return None;

@@ -26,7 +26,8 @@ impl Skeleton {
         skeleton.object(fill);
         // No count exceeds the length, so all fit too.
         let end = u32::try_from(skeleton.text.len()).ok()?;
-        let (values, depth) = (skeleton.members as u32, skeleton.depth as u32);
+        let values = skeleton.members as u32;
+        let depth = skeleton.depth as u32;
         let span = Span {
             start: 0,
             end,

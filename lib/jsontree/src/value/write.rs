@@ -121,7 +121,8 @@ static ESCAPES: [u8; 256] = {
 
 #[inline(never)]
 fn escaped_length(text: &str) -> usize {
-    let (bytes, mut length) = (text.as_bytes(), text.len());
+    let bytes = text.as_bytes();
+    let mut length = text.len();
     let mut at = first_special(bytes, 0);
     while let Some(&byte) = bytes.get(at) {
         length += if ESCAPES[usize::from(byte)] == b'u' { 5 } else { 1 };

@@ -84,7 +84,8 @@ fn without_managed_fields(json: &str) -> (Cow<'_, str>, bool) {
     // The raw value is a part of `json`.
     let fields = object.metadata.managed_fields.get();
     let start = fields.as_ptr().addr() - json.as_ptr().addr();
-    let (before, after) = (&json[..start], &json[start + fields.len()..]);
+    let before = &json[..start];
+    let after = &json[start + fields.len()..];
     let has_others = before.matches(MANAGED_FIELDS).count() > 1 || after.contains(MANAGED_FIELDS);
     ([before, "null", after].concat().into(), has_others)
 }

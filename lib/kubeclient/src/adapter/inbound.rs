@@ -72,7 +72,8 @@ impl Walk {
             Slot::Array(_) if json == "null" => Some("[]".to_owned()),
             _ if slot.has_members() => self.members(json, slot, path),
             _ => {
-                let (slot, items) = (slot.item()?, tree::items(json)?);
+                let slot = slot.item()?;
+                let items = tree::items(json)?;
                 Some(tree::array(items.filter_map(|item| self.value(item, slot, path))))
             }
         }

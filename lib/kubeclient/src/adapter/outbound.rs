@@ -33,7 +33,8 @@ fn value(json: &str, slot: Slot) -> Option<String> {
         Slot::Revision => stand_ins::unwrap(json).or_else(|| members(json, slot)),
         _ if slot.has_members() => members(json, slot),
         _ => {
-            let (slot, items) = (slot.item()?, tree::items(json)?);
+            let slot = slot.item()?;
+            let items = tree::items(json)?;
             Some(tree::array(
                 items.map(|item| value(item, slot).map_or(item.into(), Cow::Owned)),
             ))

@@ -226,10 +226,8 @@ fn an_unreadable_object_stays_in_its_list_and_cannot_be_written_back() {
 fn events_are_adapted_however_the_stream_is_cut() {
     let added = json!({"type": "ADDED", "object": {"status": {"startTime": LAST_SECOND}}});
     let expired = json!({"type": "ERROR", "object": {"kind": "Status", "status": "Failure", "code": 410}});
-    let (stream, route) = (
-        format!("{added}\n{expired}\n"),
-        route("/api/v1/pods?watch=true").unwrap(),
-    );
+    let stream = format!("{added}\n{expired}\n");
+    let route = route("/api/v1/pods?watch=true").unwrap();
     for size in 1..=stream.len() {
         let mut partial = BytesMut::new();
         let chunks = stream.as_bytes().chunks(size);

@@ -134,7 +134,8 @@ pub(super) fn is_same_term(one: &Lease, other: &Lease) -> bool {
 /// Returns the value of the fencing header for the term of `lease`.
 pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<HeaderValue> {
     let acquired = serde_json::to_value(lease.spec.as_ref()?.acquire_time.as_ref()?).ok()?;
-    let (acquired, holder) = (acquired.as_str()?, LeaseRecord::from_lease(lease).holder);
+    let acquired = acquired.as_str()?;
+    let holder = LeaseRecord::from_lease(lease).holder;
     HeaderValue::try_from(format!(
         "{}/{} {acquired} {holder}",
         config.namespace, config.name

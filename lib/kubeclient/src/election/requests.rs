@@ -88,7 +88,8 @@ impl LeaseRequests {
 
     /// Updates the Lease at its resourceVersion, or creates the Lease if it has no resourceVersion.
     pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, LeaseError> {
-        let (post, body) = (PostParams::default(), serde_json::to_vec(lease)?);
+        let post = PostParams::default();
+        let body = serde_json::to_vec(lease)?;
         let (request, copies) = match lease.metadata.resource_version {
             Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
             // A creation isn't hedged, because a late copy could revive a term after the Lease was deleted.

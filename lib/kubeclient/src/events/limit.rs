@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn an_object_is_forgotten_once_its_bucket_is_full() {
-        let (mut limit, start) = (Limit::default(), Instant::now());
+        let mut limit = Limit::default();
+        let start = Instant::now();
         for number in 0..10_u32 {
             let object = ObjectReference {
                 name: Some(number.to_string()),
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn an_object_gets_25_events_and_then_one_in_five_minutes() {
-        let (mut limit, start) = (Limit::default(), Instant::now());
+        let mut limit = Limit::default();
+        let start = Instant::now();
         let mut allowed = |name: &str, seconds| {
             let object = ObjectReference {
                 name: Some(name.to_owned()),

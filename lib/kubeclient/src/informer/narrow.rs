@@ -36,7 +36,8 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
             held: watch::Sender::new(Namespaces::Only(BTreeSet::new())),
             requested: Mutex::new(Namespaces::All),
         });
-        let (table, shared) = (Table::new(), Some(Arc::clone(&narrowing)));
+        let table = Table::new();
+        let shared = Some(Arc::clone(&narrowing));
         Self {
             task: Task::start(source, Box::new(kind), Arc::clone(&table), shared, env),
             store: Store::new(table),

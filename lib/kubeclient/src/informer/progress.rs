@@ -64,11 +64,13 @@ impl Progress {
 
     /// Records a failed list or watch, and warns once for each persistent outage.
     pub(super) fn failed(&self, error: &Error) {
-        let (before, last) = (self.outage(), Instant::now());
+        let before = self.outage();
+        let last = Instant::now();
         let first = before.map_or(last, |outage| outage.first);
         let outage = Outage { first, last };
         *self.outage.lock() = Some(outage);
-        let (resource, error) = (&self.resource, error.to_string());
+        let resource = &self.resource;
+        let error = error.to_string();
         if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
             tracing::warn!(
                 resource,

@@ -45,7 +45,8 @@ impl<K: Send + Sync + 'static> Store<K> {
 
     pub fn list_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         // '0' follows '/' in ASCII, so this range holds exactly the keys that start with `namespace/`.
-        let (from, to) = (format!("{namespace}/"), format!("{namespace}0"));
+        let from = format!("{namespace}/");
+        let to = format!("{namespace}0");
         let found = self.table.range(Included(from.as_str()), Excluded(to.as_str()));
         found.into_iter().map(typed).collect()
     }
@@ -58,7 +59,8 @@ impl<K: Send + Sync + 'static> Store<K> {
         size: usize,
     ) -> impl Iterator<Item = Vec<Arc<K>>> + Send + use<K> {
         let table = Arc::clone(&self.table);
-        let (mut after, to) = (format!("{namespace}/"), format!("{namespace}0"));
+        let mut after = format!("{namespace}/");
+        let to = format!("{namespace}0");
         std::iter::from_fn(move || {
             table.read(|objects| {
                 let rest = objects.range::<str, _>((Excluded(after.as_str()), Excluded(to.as_str())));

@@ -33,7 +33,8 @@ struct Script {
 impl Script {
     fn respond(&mut self, request: &Request<Body>) -> (http::response::Builder, Vec<Value>, bool) {
         assert_eq!(request.headers()["trireme-omit"], "managedFields");
-        let (query, response) = (request.uri().query().unwrap_or_default(), Response::builder());
+        let query = request.uri().query().unwrap_or_default();
+        let response = Response::builder();
         let is_watch = query.contains("watch=true");
         self.lists += usize::from(!is_watch && !query.contains("limit=1"));
         if (is_watch && self.rejects_watches) || (!is_watch && self.rejects_lists) {

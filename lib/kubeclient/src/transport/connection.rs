@@ -101,7 +101,8 @@ impl Connection {
         if self.ask(shortcuts, ping.clone()).await {
             return;
         }
-        let (mut connection, shortcuts) = (self.clone(), Arc::clone(shortcuts));
+        let mut connection = self.clone();
+        let shortcuts = Arc::clone(shortcuts);
         let search = panics::spawn(UNIT, async move {
             while !connection.sender.is_closed() {
                 tokio::time::sleep(SHORTCUT_RETRY_DELAY).await;

@@ -129,10 +129,8 @@ async fn a_released_lease_passes_to_the_standby_and_two_never_hold_it() {
     let env = env();
     let objects = Objects::with_events(&env);
     let server = serve(&objects, &env).await;
-    let (a, b) = (
-        candidate(&env, &server.address, "a"),
-        candidate(&env, &server.address, "b"),
-    );
+    let a = candidate(&env, &server.address, "a");
+    let b = candidate(&env, &server.address, "b");
     let first = wins(&a).await;
     let standby = tokio::spawn(async move { wins(&b).await });
     // Longer than a lease lasts: it's being renewed.
@@ -150,11 +148,10 @@ async fn a_released_lease_passes_to_the_standby_and_two_never_hold_it() {
 async fn a_leader_that_reaches_no_server_gives_up_and_is_replaced() {
     let env = env();
     let objects = Objects::with_events(&env);
-    let (own, shared) = (serve(&objects, &env).await, serve(&objects, &env).await);
-    let (a, b) = (
-        candidate(&env, &own.address, "a"),
-        candidate(&env, &shared.address, "b"),
-    );
+    let own = serve(&objects, &env).await;
+    let shared = serve(&objects, &env).await;
+    let a = candidate(&env, &own.address, "a");
+    let b = candidate(&env, &shared.address, "b");
     let first = wins(&a).await;
     // Its only server dies with its renewals.
     drop(own);
@@ -166,7 +163,8 @@ async fn a_leader_that_reaches_no_server_gives_up_and_is_replaced() {
 
 #[test]
 fn renewals_in_a_lane_continue_while_the_leaders_runtime_stands_still() {
-    let (env, lane) = (env(), tokio::runtime::Runtime::new().unwrap());
+    let env = env();
+    let lane = tokio::runtime::Runtime::new().unwrap();
     let own = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -38,7 +38,8 @@ fn simulate_as<F: Future<Output = ()>>(
     for (name, _) in SERVERS {
         let servers = Arc::clone(&servers);
         sim.host(name, move || {
-            let (servers, env) = (Arc::clone(&servers), sim_env(1, &Trace::default()));
+            let servers = Arc::clone(&servers);
+            let env = sim_env(1, &Trace::default());
             async move {
                 let objects = Objects::with_events(&env);
                 objects.create(

@@ -41,9 +41,11 @@ impl World<'_> {
             writes: Arc::default(),
             trouble: Arc::default(),
         };
-        let (api, writes) = (Arc::clone(&world.api), Arc::clone(&world.writes));
+        let api = Arc::clone(&world.api);
+        let writes = Arc::clone(&world.writes);
         world.sim.host("api", move || {
-            let (api, writes) = (Arc::clone(&api), Arc::clone(&writes));
+            let api = Arc::clone(&api);
+            let writes = Arc::clone(&writes);
             let env = sim_env(1, &Trace::default());
             async move {
                 let objects = Objects::with_events(&env);
@@ -140,7 +142,8 @@ async fn candidate(name: &'static str, seed: u64, address: String, trouble: Trou
         let is_hidden = matches!(reason, Degraded::Stuck(_)) && led_for.is_zero();
         (names.contains(name) && !is_hidden).then_some(reason)
     });
-    let (maps, env) = (&maps, &env);
+    let maps = &maps;
+    let env = &env;
     let work = |leadership: kubeclient::Leadership| async move {
         loop {
             let map = ConfigMap {

@@ -34,7 +34,8 @@ fn a_namespace_is_unknown_until_it_is_listed_and_holds_up_no_other() {
         let header = Arc::new(Mutex::new(None::<http::HeaderValue>));
         let last = Arc::clone(&header);
         let service = tower::service_fn(move |request: http::Request<Body>| {
-            let (inner, uri) = (inner.clone(), request.uri().to_string());
+            let inner = inner.clone();
+            let uri = request.uri().to_string();
             if uri.contains("watch=true") {
                 *last.lock() = request.headers().get("trireme-namespaces").cloned();
             }

@@ -40,7 +40,8 @@ pub enum CustomNameError {
 impl CustomNames {
     /// Returns the valid entries, and the mistakes in the others.
     pub fn parse(data: &BTreeMap<String, String>, domain: &str) -> (Self, Vec<CustomNameError>) {
-        let (mut names, mut mistakes) = (Self::default(), Vec::new());
+        let mut names = Self::default();
+        let mut mistakes = Vec::new();
         for (number, words) in lines(data, HOSTS) {
             let Some(address) = words[0].parse::<IpAddr>().ok().filter(|_| words.len() > 1) else {
                 mistakes.push(CustomNameError::NotAHost(number));

@@ -36,7 +36,8 @@ impl Scopes {
     }
 
     pub(super) fn of_claim(claim: &PersistentVolumeClaim) -> Self {
-        let (spec, status) = (claim.spec.as_ref(), claim.status.as_ref());
+        let spec = claim.spec.as_ref();
+        let status = claim.status.as_ref();
         let change = status.and_then(|status| status.modify_volume_status.as_ref());
         let names = [
             spec.and_then(|spec| spec.volume_attributes_class_name.clone()),

@@ -117,7 +117,8 @@ fn list_item(
 }
 
 fn map_entry(table: &Table, name: &str, inner: &Type, entry: &[u8], depth: usize) -> Result<(String, Value)> {
-    let (mut key, mut found) = (String::new(), None);
+    let mut key = String::new();
+    let mut found = None;
     let mut reader = Reader::new(entry);
     while let Some((number, item)) = reader.next()? {
         match (number, &item) {
@@ -210,7 +211,10 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
         Some(id) => nested(builtin, *id, bytes, depth),
         None => Ok(Value::Object(Map::new())),
     };
-    let (mut raw, mut single, mut list, mut flag): (&[u8], _, _, _) = (&[], None, Vec::new(), None);
+    let mut raw: &[u8] = &[];
+    let mut single: _ = None;
+    let mut list: _ = Vec::new();
+    let mut flag: _ = None;
     let mut reader = Reader::new(bytes);
     while let Some((number, item)) = reader.next()? {
         match (kind, number, &item) {

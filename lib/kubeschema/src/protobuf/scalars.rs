@@ -11,7 +11,8 @@ pub(super) fn read_time(bytes: &[u8], micros: bool) -> Result<Option<Value>, Pro
     if bytes.is_empty() {
         return Ok(None);
     }
-    let (mut seconds, mut nanos) = (0_i64, 0_u32);
+    let mut seconds = 0_i64;
+    let mut nanos = 0_u32;
     let mut reader = Reader::new(bytes);
     while let Some((number, item)) = reader.next()? {
         match (number, item) {
@@ -53,7 +54,9 @@ pub(super) fn read_quantity(bytes: &[u8]) -> Result<Value, ProtobufError> {
 
 /// Decodes an int-or-string: `{1: kind (0 int, 1 string), 2: int, 3: string}`.
 pub(super) fn read_int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
-    let (mut is_text, mut number_value, mut text) = (false, 0_i32, String::new());
+    let mut is_text = false;
+    let mut number_value = 0_i32;
+    let mut text = String::new();
     let mut reader = Reader::new(bytes);
     while let Some((number, item)) = reader.next()? {
         match (number, item) {

@@ -23,7 +23,8 @@ fn pod() -> (DuplexStream, impl Fn(u16) -> Ready<io::Result<BoxedIo>>) {
 }
 
 async fn channels(ports: &[u16]) -> (Client, DuplexStream) {
-    let ((client, server), (pod, dial)) = (sockets().await, pod());
+    let (client, server) = sockets().await;
+    let (pod, dial) = pod();
     let subprotocol = Subprotocol::from_name("v4.channel.k8s.io");
     tokio::spawn(over_channels(server, subprotocol, ports.to_vec(), dial));
     (client, pod)
@@ -68,7 +69,8 @@ async fn the_pod_gets_the_input_of_a_websocket_client_that_is_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn the_pod_gets_the_input_of_a_spdy_client_that_is_gone() {
-    let ((near, far), (mut pod, dial)) = (tokio::io::duplex(1 << 20), pod());
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let (mut pod, dial) = pod();
     tokio::spawn(over_spdy(Box::new(far), dial));
     let mut session = Session::start(Box::new(near), Role::Client).expect("a session");
     let headers = |kind| Headers::new(&[("streamType", kind), ("port", "8080"), ("requestID", "0")]);

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn the_dictionary_is_the_one_that_peers_have() {
-        let (mut a, mut b) = (1_u32, 0_u32);
+        let mut a = 1_u32;
+        let mut b = 0_u32;
         for byte in bytes() {
             a = (a + u32::from(byte)) % 65521;
             b = (b + a) % 65521;

@@ -142,7 +142,8 @@ impl Decoder {
         let mut out = Vec::new();
         let mut buffer = [0; 4096];
         loop {
-            let (before_in, before_out) = (self.inflate.total_in(), self.inflate.total_out());
+            let before_in = self.inflate.total_in();
+            let before_out = self.inflate.total_out();
             self.inflate
                 .decompress(input, &mut buffer, FlushDecompress::Sync)
                 .map_err(io::Error::other)?;
@@ -173,7 +174,8 @@ mod tests {
     fn blocks_of_a_deflating_peer_and_of_our_own_are_read() {
         let one = Headers::new(&[("streamType", "error"), ("port", "80")]);
         let two = Headers::new(&[("streamType", "data"), ("port", "80"), ("origin", "public")]);
-        let (mut encoder, mut decoder) = (Encoder::default(), Decoder::new().expect("a decoder"));
+        let mut encoder = Encoder::default();
+        let mut decoder = Decoder::new().expect("a decoder");
         for headers in [&one, &two] {
             assert_eq!(
                 decoder.decode(&encoder.encode(headers)).expect("headers"),

@@ -173,7 +173,8 @@ impl Frame {
         data: &mut Vec<u8>,
         most: usize,
     ) -> io::Result<()> {
-        let (start, length) = (data.len(), most.min(self.unread));
+        let start = data.len();
+        let length = most.min(self.unread);
         data.resize(start + length, 0);
         io.read_exact(&mut data[start..]).await?;
         for (at, byte) in data[start..].iter_mut().enumerate() {
@@ -252,7 +253,8 @@ mod tests {
     #[tokio::test]
     async fn frames_that_violate_the_protocol_are_refused() {
         static BUDGET: Semaphore = Semaphore::const_new(0);
-        let (unmasked, reserved_bit) = (vec![0x82, 0], vec![0xc2, 0x80, 0, 0, 0, 0]);
+        let unmasked = vec![0x82, 0];
+        let reserved_bit = vec![0xc2, 0x80, 0, 0, 0, 0];
         for bytes in [
             unmasked,
             reserved_bit,

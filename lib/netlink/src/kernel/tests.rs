@@ -192,10 +192,8 @@ fn apply_with_iproute2(change: &Change) -> bool {
 fn shown() -> Vec<String> {
     let links: Vec<Value> = serde_json::from_str(&sh("ip -json -details address")).unwrap();
     let link = |link: &Value| {
-        let (info, is_up) = (
-            &link["linkinfo"],
-            link["flags"].as_array().unwrap().contains(&json!("UP")),
-        );
+        let info = &link["linkinfo"];
+        let is_up = link["flags"].as_array().unwrap().contains(&json!("UP"));
         let vxlan = (info["info_kind"] == "vxlan").then_some([&info["info_data"], &link["address"]]);
         let port = [&link["master"], &info["info_slave_data"]["hairpin"]];
         json!([link["ifname"], link["mtu"], is_up, info["info_kind"], vxlan, port]).to_string()
@@ -272,7 +270,8 @@ fn as_root_what_iproute2_has_made_is_listed() {
             seq 2000 | sed 's|.*|route add fd01:&::/64 dev vx proto 99|' | ip -batch -");
         let links = kernel.links().unwrap();
         let link = |name| links.iter().find(|link| link.name == name).unwrap();
-        let (vx, bridge) = (link("vx"), link("cni0"));
+        let vx = link("vx");
+        let bridge = link("cni0");
         assert_eq!((vx.mtu, vx.is_up, bridge.is_up), (1350, true, false));
         assert_eq!(vx.mac.unwrap().to_string(), "02:74:0a:00:00:01");
         assert_eq!(
@@ -357,15 +356,12 @@ fn as_root_a_batch_writes_elements_as_nft_does_or_not_at_all() {
         ("ip", "10.96.0.5", Batch::ipv4 as fn(_) -> _),
         ("ip6", "fd00::5", Batch::ipv6),
     ] {
-        let (address, port) = (Field::Address(address.parse().unwrap()), Field::Port(80));
-        let (indexed, served) = (
-            Tuple::new(&[port, Field::Index(3)]),
-            Tuple::new(&[address, Field::Protocol(Protocol::UDP), port]),
-        );
-        let (id, goto) = (
-            Data::Tuple(Tuple::new(&[Field::Priority(0x7000_0010)])),
-            Data::Goto("c".into()),
-        );
+        let address = Field::Address(address.parse().unwrap());
+        let port = Field::Port(80);
+        let indexed = Tuple::new(&[port, Field::Index(3)]);
+        let served = Tuple::new(&[address, Field::Protocol(Protocol::UDP), port]);
+        let id = Data::Tuple(Tuple::new(&[Field::Priority(0x7000_0010)]));
+        let goto = Data::Goto("c".into());
         isolated(|kernel| {
             sh(&format!(
                 "nft 'add table {ip} t; add chain {ip} t c
@@ -373,7 +369,8 @@ fn as_root_a_batch_writes_elements_as_nft_does_or_not_at_all() {
                 add map {ip} t chains {{ typeof {ip} daddr . meta l4proto . th dport : verdict; }}
                 add element {ip} t ids {{ {indexed} : {id} }}; add element {ip} t chains {{ {served} : {goto} }}'"
             ));
-            let (expected, socket) = (sh("nft list ruleset"), Socket::netfilter().unwrap());
+            let expected = sh("nft list ruleset");
+            let socket = Socket::netfilter().unwrap();
             let commit = |fill: &dyn Fn(&mut Batch)| {
                 let mut batch = batch("t");
                 fill(&mut batch);
@@ -460,7 +457,8 @@ fn as_root_notifications_are_decoded() {
 
 #[tokio::test]
 async fn a_call_that_has_timed_out_sends_no_further_request() {
-    let ((resume, stalled), (report, reported)) = (mpsc::channel(), mpsc::channel());
+    let (resume, stalled) = mpsc::channel();
+    let (report, reported) = mpsc::channel();
     let late = call(Duration::ZERO, move |kernel| {
         stalled.recv().unwrap();
         report.send(kernel.links()).unwrap();

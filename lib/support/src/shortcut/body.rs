@@ -110,9 +110,11 @@ enum Next {
 /// Sends the body of a response as fast as the client reads it. A server counts its frames against the client until they
 /// are dropped. So they are held until the window has room, and then copied, as a socket would copy them.
 pub(super) async fn send(body: impl http_body::Body<Data = Bytes>, pieces: &UnboundedSender<Piece>) {
-    let (mut body, window) = (pin!(body), Arc::new(Semaphore::new(WINDOW)));
+    let mut body = pin!(body);
+    let window = Arc::new(Semaphore::new(WINDOW));
     loop {
-        let (mut data, mut length) = (Vec::new(), 0);
+        let mut data = Vec::new();
+        let mut length = 0;
         let read = poll_fn(|cx| {
             while length < JOINED_BYTES {
                 match body.as_mut().poll_frame(cx) {

@@ -38,7 +38,8 @@ impl http_body::Body for Streamed {
 
 fn open() -> (Offer, Calls, Shortcut) {
     let shortcuts = Shortcuts::new(Random::from_os());
-    let (offer, mut calls) = (Offer::new(Arc::clone(&shortcuts), "test", 1), None);
+    let offer = Offer::new(Arc::clone(&shortcuts), "test", 1);
+    let mut calls = None;
     assert_eq!(
         offer.token(&HeaderMap::new(), |_| panic!("nobody has asked")),
         None
@@ -63,7 +64,8 @@ fn request() -> Request<Full<Bytes>> {
 
 /// Returns the server's end and the client's end of a response's body.
 async fn streamed() -> (Frames, super::Body) {
-    let ((_offer, mut calls, shortcut), (frames, body)) = (open(), mpsc::channel(1));
+    let (_offer, mut calls, shortcut) = open();
+    let (frames, body) = mpsc::channel(1);
     tokio::spawn(async move {
         let handler = async |request: Request<super::Body>| {
             assert!(request.extensions().is_empty());
@@ -166,7 +168,8 @@ async fn serve(request: Request<Incoming>, token: HeaderValue) -> io::Result<Res
 fn grpc_channel(offer: &Offer) -> GrpcChannel {
     let token = offer.open.get().unwrap().0.clone();
     let connector = tower::service_fn(move |_: Uri| {
-        let ((client, server), token) = (tokio::io::duplex(1 << 16), token.clone());
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let token = token.clone();
         let service = hyper::service::service_fn(move |request| serve(request, token.clone()));
         tokio::spawn(
             http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(server), service),

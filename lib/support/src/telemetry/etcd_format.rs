@@ -143,7 +143,8 @@ mod tests {
             .event_format(EtcdFormat)
             .finish();
         tracing::subscriber::with_default(subscriber, || {
-            let (path, source) = ("ca.crt".to_owned(), io::Error::other("no disk"));
+            let path = "ca.crt".to_owned();
+            let source = io::Error::other("no disk");
             let error: &dyn std::error::Error = &crate::tls::TlsError::File { path, source };
             tracing::warn!(name = "m\"1", count = 3, error, "ready to serve client requests");
         });

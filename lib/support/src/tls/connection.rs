@@ -68,7 +68,8 @@ impl ClientTls {
     }
 
     fn fixed(ca_pem: Option<&str>, identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
-        let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
+        let policy = TlsPolicy::default();
+        let conditions = Conditions::default();
         let config = client_config(ca_pem, identity, conditions, &policy, alpn)?;
         Ok(Self {
             config: Arc::new(Reloading::fixed(config)),
@@ -81,7 +82,8 @@ impl ClientTls {
     /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let config = Reloading::from_files(files.paths(), move || {
-            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
+            let cas = files.read_cas()?;
+            let identity = files.identity.read()?;
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
@@ -162,7 +164,8 @@ impl ServerTls {
     /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let config = Reloading::from_files(files.paths(), move || {
-            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
+            let cas = files.read_cas()?;
+            let identity = files.identity.read()?;
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,

@@ -38,10 +38,8 @@ pub struct TlsPolicy {
 
 impl TlsPolicy {
     pub(super) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        let (min, max) = (
-            self.min.unwrap_or(TlsVersion::V1_2),
-            self.max.unwrap_or(TlsVersion::V1_3),
-        );
+        let min = self.min.unwrap_or(TlsVersion::V1_2);
+        let max = self.max.unwrap_or(TlsVersion::V1_3);
         [
             (TlsVersion::V1_3, &version::TLS13),
             (TlsVersion::V1_2, &version::TLS12),

@@ -85,7 +85,8 @@ async fn connected(client: &ClientTls, server: &ServerTls) -> bool {
 #[tokio::test]
 async fn a_server_follows_its_files_and_keeps_what_worked() {
     let directory = TempDir::new("follow");
-    let (old, new) = (new_ca(), new_ca());
+    let old = new_ca();
+    let new = new_ca();
     let server_files = directory.identity("server", &issue(&old, "server", "a"));
     let server = ServerTls::from_files(files(server_files.clone(), None), TlsPolicy::default()).expect("tls");
     let trusting = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
@@ -109,7 +110,8 @@ async fn a_server_follows_its_files_and_keeps_what_worked() {
 #[tokio::test]
 async fn a_client_follows_its_files() {
     let directory = TempDir::new("client");
-    let (old, new) = (new_ca(), new_ca());
+    let old = new_ca();
+    let new = new_ca();
     let trusted = directory.write("trusted.crt", new.cert_pem());
     let server_files = directory.identity("server", &issue(&new, "server", "a"));
     let server =
@@ -252,7 +254,8 @@ fn self_signed_ca(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Id
 #[tokio::test]
 async fn a_ca_that_is_trusted_may_be_an_end_itself() {
     let day = time::Duration::days(1);
-    let (own, other) = ("127.0.0.1", "localhost");
+    let own = "127.0.0.1";
+    let other = "localhost";
     let good = || self_signed_ca(own, |_| ());
     let expired = self_signed_ca(own, |params| {
         params.not_after = time::OffsetDateTime::now_utc() - day;
@@ -261,10 +264,8 @@ async fn a_ca_that_is_trusted_may_be_an_end_itself() {
         params.not_before = time::OffsetDateTime::now_utc() + day;
     });
     let usage = |usage| self_signed_ca(own, |params| params.extended_key_usages = vec![usage]);
-    let (clients, servers) = (
-        usage(ExtendedKeyUsagePurpose::ClientAuth),
-        usage(ExtendedKeyUsagePurpose::ServerAuth),
-    );
+    let clients = usage(ExtendedKeyUsagePurpose::ClientAuth);
+    let servers = usage(ExtendedKeyUsagePurpose::ServerAuth);
     for (name, end, as_server, as_client) in [
         ("good", &good(), true, true),
         ("expired", &expired, false, false),

@@ -60,7 +60,8 @@ pub fn listeners(kind: SocketTable, table: &str) -> impl Iterator<Item = SocketA
         let mut words = line.split_whitespace().skip(1);
         let (address, port) = words.next()?.split_once(':')?;
         let state = words.nth(1)?;
-        let (address, port) = (parse_address(address)?, u16::from_str_radix(port, 16).ok()?);
+        let address = parse_address(address)?;
+        let port = u16::from_str_radix(port, 16).ok()?;
         (state == listens).then_some(SocketAddr::new(address, port))
     })
 }

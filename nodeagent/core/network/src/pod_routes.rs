@@ -115,7 +115,8 @@ impl PodRoutes {
 
     /// Returns this node's pod CIDRs.
     pub fn own_ranges(&self) -> Vec<IpNet> {
-        let (four, six) = (self.own.map(IpNet::V4), self.own_v6.map(IpNet::V6));
+        let four = self.own.map(IpNet::V4);
+        let six = self.own_v6.map(IpNet::V6);
         four.into_iter().chain(six).collect()
     }
 
@@ -174,7 +175,8 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
             }
             continue;
         }
-        let (node, address) = (claim.name.to_owned(), IpAddr::V4(node_address));
+        let node = claim.name.to_owned();
+        let address = IpAddr::V4(node_address);
         if let Some(owner) = owners.addresses.get(&address).filter(|owner| **owner != node) {
             plan.shared_addresses.insert(node.clone(), (*owner).to_owned());
         }
@@ -388,7 +390,8 @@ mod tests {
             ("10.160.2.0/24", "10.160.3.0/24", "10.160.2.7"),
         ] {
             let nodes = by_age([node("old", range, address), node("owner", owned, "10.0.0.2")]);
-            let (mut origin, route) = (origin(None), route(owned, "10.0.0.2", "eth0"));
+            let mut origin = origin(None);
+            let route = route(owned, "10.0.0.2", "eth0");
             origin.held = held(&[route], &TunnelState::default(), &Links::default());
             assert_eq!(
                 Vec::from_iter(plan(&nodes, &origin).unreachable.into_keys()),

@@ -183,7 +183,8 @@ fn unsupported(pod: &Pod, state: &NodeState) -> Option<Rejection> {
 }
 
 fn failed_filter(pod: &Pod, state: &NodeState) -> Option<Rejection> {
-    let (spec, node) = (pod.spec.as_ref()?, state.node.as_deref());
+    let spec = pod.spec.as_ref()?;
+    let node = state.node.as_deref();
     let taints = node
         .and_then(|node| node.spec.as_ref()?.taints.as_deref())
         .unwrap_or_default();

@@ -70,7 +70,8 @@ impl ResolvConf {
 
     /// Truncates servers and search domains to the limits of resolvers. Returns a warning for each list that was cut.
     fn fit_limits(&mut self) -> Vec<String> {
-        let (servers, searches) = (self.servers.len(), self.searches.len());
+        let servers = self.servers.len();
+        let searches = self.searches.len();
         self.servers.truncate(MAX_SERVERS);
         self.searches.truncate(MAX_SEARCHES);
         self.searches.retain(|domain| domain.len() <= SUBDOMAIN_MAX);

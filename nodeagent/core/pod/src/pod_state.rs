@@ -391,10 +391,8 @@ impl PodState {
             .active_deadline(model)
             .is_some_and(|deadline| deadline <= now)
         {
-            let (reason, message) = (
-                "DeadlineExceeded",
-                "Pod was active on the node longer than the specified deadline",
-            );
+            let reason = "DeadlineExceeded";
+            let message = "Pod was active on the node longer than the specified deadline";
             self.events.push(PodEvent::normal(reason, message.to_owned()));
             self.cause = Some(TerminationCause {
                 reason: reason.to_owned(),

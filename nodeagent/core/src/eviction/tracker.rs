@@ -58,8 +58,8 @@ impl PressureTracker {
         for (level, thresholds) in [(Level::Hard, policy.hard), (Level::Soft, policy.soft)] {
             for signal in Signal::ALL {
                 let state = measured(signal, level);
-                let (threshold, available) =
-                    (thresholds.minimum(signal, state.capacity), state.available.max(0));
+                let threshold = thresholds.minimum(signal, state.capacity);
+                let available = state.available.max(0);
                 let goal = threshold.saturating_add(policy.minimum_reclaim.minimum(signal, state.capacity));
                 let was_due = before
                     .iter()

@@ -36,7 +36,8 @@ impl Expansion {
 
     /// `on_node_bytes` is the size with which this node has mounted or last expanded the volume.
     pub fn due(claim: &PersistentVolumeClaim, volume: &PersistentVolume, on_node_bytes: i64) -> Option<Self> {
-        let (status, reported) = (claim.status.as_ref()?, Self::reported_bytes(claim)?);
+        let status = claim.status.as_ref()?;
+        let reported = Self::reported_bytes(claim)?;
         let capacity = storage(volume.spec.as_ref()?.capacity.as_ref())?;
         let allocated = storage(status.allocated_resources.as_ref());
         let size = allocated.unwrap_or(capacity).clone();
@@ -184,7 +185,8 @@ mod tests {
     #[test]
     fn a_failure_is_retried_until_it_is_infeasible_or_the_request_has_changed() {
         for (request, is_infeasible, wanted) in [("5", false, 9), ("5", true, 1), ("3", false, 2)] {
-            let (mut claim, mut attempts) = (claim(request, "NodeResizeInProgress"), 0);
+            let mut claim = claim(request, "NodeResizeInProgress");
+            let mut attempts = 0;
             while let Some(expansion) = due(&claim, 1).filter(|_| attempts < 9) {
                 expansion.fail(&mut claim, "no", is_infeasible, Timestamp::UNIX_EPOCH);
                 attempts += 1;

@@ -65,7 +65,8 @@ fn ignored(schema: Schema<'_>, path: &str, places: &[(&Value, String)], resolve:
     }
     let mut found = Vec::new();
     for (field, inner) in schema.object().iter().flat_map(|object| object.fields()) {
-        let (name, path) = (&*field.json, format!("{path}/{}", field.json));
+        let name = &*field.json;
+        let path = format!("{path}/{}", field.json);
         if OF_OTHERS.iter().any(|end| path.ends_with(end)) {
             continue;
         }

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn a_volume_that_fails_holds_up_no_other() {
-        let (model, now) = (model(), Timestamp::UNIX_EPOCH);
+        let model = model();
+        let now = Timestamp::UNIX_EPOCH;
         let mut table = VolumeTable::default();
         assert_eq!(names(&table.to_set_up(&model, now)), ["a", "b", "work"]);
         assert!(table.failed("a", "configmap \"a\" not found", now));
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn tries_come_less_and_less_often() {
-        let (model, now) = (model(), Timestamp::UNIX_EPOCH);
+        let model = model();
+        let now = Timestamp::UNIX_EPOCH;
         let mut table = VolumeTable::default();
         let mut waits = Vec::new();
         for _ in 0..7 {
@@ -232,7 +234,8 @@ mod tests {
 
     #[test]
     fn an_agent_that_starts_again_goes_on_with_what_is_there() {
-        let (model, now) = (model(), Timestamp::UNIX_EPOCH);
+        let model = model();
+        let now = Timestamp::UNIX_EPOCH;
         let mut table = VolumeTable::default();
         for name in ["a", "b", "work"] {
             table.set_up(name, at(name));

@@ -45,7 +45,8 @@ pub struct Metrics {
 
 impl Metrics {
     fn new() -> Self {
-        let (registry, proxy_registry) = (Registry::new(), Registry::new());
+        let registry = Registry::new();
+        let proxy_registry = Registry::new();
         let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
         let counters = |name: &str, help: &str, labels: &[&str]| {
             register(&registry, IntCounterVec::new(Opts::new(name, help), labels))

@@ -109,7 +109,8 @@ async fn watch_config_map(context: &Context, settings: &Settings) {
             Ok(()) => tracing::info!("using the DNS settings of the ConfigMap {NAMESPACE}/{DNS_NAME}"),
             Err(error) => {
                 tracing::warn!(%error, "failed to apply all of the ConfigMap {NAMESPACE}/{DNS_NAME}");
-                let (object, kind) = (map.object_ref(&()), EventKind::Warning);
+                let object = map.object_ref(&());
+                let kind = EventKind::Warning;
                 context.recorder.event(object, kind, INVALID, error.to_string());
             }
         }

@@ -60,7 +60,8 @@ pub fn drop_reserved_host_ports(context: &Context, model: &PodModel, sandbox: &m
         let Some(owner) = context.reserved.borrow().host_port_owner(mapping) else {
             return true;
         };
-        let (port, protocol) = (mapping.host_port, &mapping.protocol);
+        let port = mapping.host_port;
+        let protocol = &mapping.protocol;
         tracing::warn!(port, protocol, %owner, "failed to forward a reserved host port");
         let message = format!("Host port {port}/{protocol} isn't forwarded: it belongs to {owner}");
         context.warn(model, None, "NetworkRulesRefused", &message);
@@ -99,7 +100,8 @@ impl RejectionEvents {
             };
             let version = (key.as_ref().to_owned(), object.meta().resource_version.clone());
             if !reported.contains(&version) {
-                let (kind, node) = (K::kind(&()), &context.config.node_name);
+                let kind = K::kind(&());
+                let node = &context.config.node_name;
                 tracing::warn!(object = version.0, %reason, "failed to write all rules of a {kind}");
                 let message = format!("This {kind} {effect} on node {node}: {reason}");
                 context.recorder.event(

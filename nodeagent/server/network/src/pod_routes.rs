@@ -95,7 +95,8 @@ async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
     };
     let table = KernelRoutes::new(config.peers_file.clone().filter(|_| config.encrypts_pods));
     settings.remove_harmful_routes(&table, &reserved).await;
-    let (nodes, reserved) = (watch_nodes(client, env, false), watch::channel(reserved).1);
+    let nodes = watch_nodes(client, env, false);
+    let reserved = watch::channel(reserved).1;
     let mut reconciler = RouteReconciler::new(settings, reserved, &table, nodes.store(), client, env).await;
     let recorder = EventRecorder::new(
         client.clone(),

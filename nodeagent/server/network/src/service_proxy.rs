@@ -50,7 +50,8 @@ pub fn watch_slices(client: &Client, env: &Env) -> Informer<EndpointSlice> {
         is_paced: true,
         has_deltas: true,
     };
-    let (api, all) = (Api::all(client.clone()), watcher::Config::default());
+    let api = Api::all(client.clone());
+    let all = watcher::Config::default();
     Informer::with_delivery(api, all, delivery, env, |mut slice| {
         trim_slice(&mut slice);
         slice
@@ -240,7 +241,8 @@ impl ServiceProxy {
             return;
         }
         for table in &mut self.tables {
-            let (old, new) = (change.old.as_deref(), change.new.clone());
+            let old = change.old.as_deref();
+            let new = change.new.clone();
             table.rules.set_slice(&change.key, old, new);
         }
     }

@@ -191,7 +191,8 @@ impl Containerd {
 
 /// Copies containerd's log to the agent's log until the stream ends. Returns the last line.
 async fn forward(log: ChildStderr) -> String {
-    let (mut lines, mut last) = (BufReader::new(log).split(b'\n'), String::new());
+    let mut lines = BufReader::new(log).split(b'\n');
+    let mut last = String::new();
     while let Ok(Some(line)) = lines.next_segment().await {
         last = String::from_utf8_lossy(&line).into_owned();
         // Log each line at a lower level than its own, because shims ignore the configured log level, and containerd

@@ -141,7 +141,8 @@ impl Context {
 
     /// The node's allocatable resources.
     pub fn allocatable(&self) -> BTreeMap<String, Quantity> {
-        let (capacity, config) = (self.host_facts.capacity(), &self.config);
+        let capacity = self.host_facts.capacity();
+        let config = &self.config;
         let left = capacity.allocatable(config.reserved, &config.eviction);
         let huge_pages = &self.own_node.huge_pages;
         let memory_bytes = left.memory_bytes.saturating_sub(huge_pages.total_bytes()).max(0);

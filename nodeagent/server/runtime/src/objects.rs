@@ -41,9 +41,11 @@ impl Objects {
 
     /// Pins the objects of the pod's volumes. Those of variables and image pulls are only read when a container starts.
     pub fn pin(&self, model: &PodModel) -> Pins {
-        let (mut pins, namespace) = (Pins::default(), model.namespace.as_str());
+        let mut pins = Pins::default();
+        let namespace = model.namespace.as_str();
         for named in model.volumes().map(volume_references) {
-            let (maps, secrets) = (named.config_maps.into_iter(), named.secrets.into_iter());
+            let maps = named.config_maps.into_iter();
+            let secrets = named.secrets.into_iter();
             pins.config_maps
                 .extend(maps.filter_map(|name| self.config_maps.pin(namespace, name)));
             pins.secrets

@@ -151,7 +151,8 @@ impl Gate {
             };
             let caught_up = async {
                 store.synced().await;
-                let (mut changes, mut held) = (store.subscribe(), self.policies.held());
+                let mut changes = store.subscribe();
+                let mut held = self.policies.held();
                 while !is_current() {
                     tokio::select! {
                         biased;

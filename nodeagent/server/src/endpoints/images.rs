@@ -175,7 +175,8 @@ async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<(Pat
     fs::create_dir_all(dir).await?;
     let fresh = dir.join(format!(".upload-{upload}"));
     let received = async {
-        let (mut file, mut digest) = (File::create(&fresh).await?, Sha256::new());
+        let mut file = File::create(&fresh).await?;
+        let mut digest = Sha256::new();
         while let Some(frame) = body.frame().await {
             if let Ok(data) = frame.map_err(io::Error::other)?.into_data() {
                 digest.update(&data);
@@ -185,7 +186,8 @@ async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<(Pat
         file.sync_all().await?;
         let archive = dir.join(format!("{}.tar", hex::encode(digest.finalize())));
         let is_new = !fs::try_exists(&archive).await?;
-        let (from, to) = (fresh.clone(), archive.clone());
+        let from = fresh.clone();
+        let to = archive.clone();
         nodeagent_server_host::tasks::blocking(move || disk::rename(&from, &to)).await?;
         Ok((archive, is_new))
     };

@@ -27,7 +27,8 @@ enum Found {
 }
 
 pub(super) async fn handle(root: &Path, path: &[&str]) -> Response {
-    let (root, path) = (root.to_owned(), path.join("/"));
+    let root = root.to_owned();
+    let path = path.join("/");
     match blocking(move || open(&root, &path)).await {
         Ok(Found::File(file)) => send(file),
         Ok(Found::Directory(names)) => listing(&names),
@@ -40,10 +41,8 @@ fn open(root: &Path, path: &str) -> io::Result<Found> {
     let target = root.join(path).canonicalize()?;
     let below = target.strip_prefix(&root).map_err(io::Error::other)?;
     // Resolve the path again without links, because one of its parts may have been replaced meanwhile.
-    let (flags, resolve) = (
-        OFlags::PATH | OFlags::CLOEXEC,
-        ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS,
-    );
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
     let opened = openat2(
         File::open(&root)?,
         Path::new(".").join(below),
@@ -117,7 +116,8 @@ mod tests {
     #[test]
     fn links_are_followed_only_within_the_log_directory() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (root, outside) = (dir.path().join("log"), dir.path().join("outside"));
+        let root = dir.path().join("log");
+        let outside = dir.path().join("outside");
         fs::create_dir_all(root.join("pods")).expect("a directory");
         fs::write(root.join("pods/0.log"), "line").expect("a file");
         fs::write(&outside, "private").expect("a file");

@@ -29,7 +29,8 @@ pub(super) async fn handle(
         Err(error) => return response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     let dial = move |port| {
-        let (context, network) = (Arc::clone(&context), network.clone());
+        let context = Arc::clone(&context);
+        let network = network.clone();
         async move { context.host.dial_pod(&network, port).await }
     };
     match upgrade::requested(request.headers()) {

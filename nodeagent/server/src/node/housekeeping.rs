@@ -175,7 +175,8 @@ impl Housekeeper {
     }
 
     async fn evict(&mut self, shortage: &Shortage, load: &HostLoad) {
-        let (context, scarce) = (&self.context, shortage.signal);
+        let context = &self.context;
+        let scarce = shortage.signal;
         // Query the runtime only under disk pressure. Under memory or PID pressure, the runtime may not respond.
         let mut containers = Vec::new();
         if scarce.is_of_disk() {
@@ -222,10 +223,8 @@ impl Housekeeper {
     async fn end(&mut self, view: &PodView, message: String, threshold: Option<Level>) {
         tracing::warn!(pod = %view.model.name, namespace = %view.model.namespace, message, "evicting a pod");
         self.context.warn(&view.model, None, "Evicted", &message);
-        let (level, own) = (
-            threshold.unwrap_or(Level::Hard),
-            view.model.grace_period_seconds(),
-        );
+        let level = threshold.unwrap_or(Level::Hard);
+        let own = view.model.grace_period_seconds();
         let grace = match (level, self.context.config.eviction_max_pod_grace_seconds) {
             (Level::Hard, _) => IMMEDIATE_SECONDS,
             (Level::Soft, ..0) => own,

@@ -40,10 +40,13 @@ pub(crate) async fn renew_lease(context: Arc<Context>) {
 
 async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
     let shortest = context.config.lease_renewal;
-    let (mut held, mut every) = (None, shortest);
+    let mut held = None;
+    let mut every = shortest;
     let mut limit = first_limit(shortest, context.own_node.started.elapsed());
     loop {
-        let (began, was_held, wanted) = (Instant::now(), held.is_some(), *wanted.borrow());
+        let began = Instant::now();
+        let was_held = held.is_some();
+        let wanted = *wanted.borrow();
         let before = every;
         match timeout(limit, renew(context, held.take(), wanted)).await {
             Ok(Ok((lease, interval))) => (held, every) = (Some(lease), interval),

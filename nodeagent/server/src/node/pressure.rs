@@ -16,7 +16,8 @@ pub(super) struct Pressure {
 
 impl Pressure {
     pub async fn measure(context: &Context) -> Self {
-        let (config, load) = (&context.config, context.host.load().await);
+        let config = &context.config;
+        let load = context.host.load().await;
         let all_pods = PodCgroups::new(&config.cgroup_root, QosClass::Guaranteed, "").qos_parent;
         let used = context.host.group_usage(&all_pods).await.working_set_bytes;
         let capacity = context.host_facts.memory_bytes;

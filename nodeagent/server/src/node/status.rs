@@ -367,7 +367,8 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         address,
     };
     let port = context.config.listen.rsplit(':').next();
-    let (mut capacity, mut allocatable) = (context.capacity(), context.allocatable());
+    let mut capacity = context.capacity();
+    let mut allocatable = context.allocatable();
     for (resource, (all, healthy)) in context.device_plugins.amounts() {
         capacity.insert(resource.clone(), Quantity(all.to_string()));
         allocatable.insert(resource, Quantity(healthy.to_string()));
@@ -567,7 +568,8 @@ mod tests {
         let gpus = |all: &str, healthy: &str| {
             status(json!({"capacity": {"example.com/gpu": all}, "allocatable": {"example.com/gpu": healthy}}))
         };
-        let (stored, own) = (gpus("8", "8"), gpus("8", "7"));
+        let stored = gpus("8", "8");
+        let own = gpus("8", "7");
         let next = merged(own.clone(), stored);
         assert_eq!(
             (&next.capacity, &next.allocatable),
@@ -583,7 +585,8 @@ mod tests {
     #[test]
     fn conditions_and_attached_volumes_of_others_stay() {
         let condition = |kind: &str, status: &str, at: &str| json!({"type": kind, "status": status, "lastTransitionTime": at});
-        let (then, now) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
+        let then = "2026-01-01T00:00:00Z";
+        let now = "2026-01-02T00:00:00Z";
         let stored = status(json!({
             "conditions": [condition("Ready", "True", then), condition("MemoryPressure", "True", then),
                 condition("NetworkUnavailable", "False", then)],

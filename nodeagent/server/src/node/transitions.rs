@@ -43,7 +43,8 @@ pub(super) fn of_cordon(is_cordoned: &mut bool, stored: Option<&Node>) -> Option
 
 /// Returns the new boot ID if the stored status is from an earlier boot.
 pub(super) fn reboot(stored: &NodeStatus, new: &NodeStatus) -> Option<String> {
-    let (old, new) = (stored.node_info.as_ref()?, new.node_info.as_ref()?);
+    let old = stored.node_info.as_ref()?;
+    let new = new.node_info.as_ref()?;
     (!old.boot_id.is_empty() && old.boot_id != new.boot_id).then(|| new.boot_id.clone())
 }
 

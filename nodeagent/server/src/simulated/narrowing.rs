@@ -44,7 +44,8 @@ struct Narrowing {
 
 /// Returns `None` unless `uri` reads a collection that grows with the cluster.
 fn split(uri: &Uri, node: &str) -> Option<Narrowing> {
-    let (path, query) = (uri.path(), uri.query().unwrap_or_default());
+    let path = uri.path();
+    let query = uri.query().unwrap_or_default();
     let mut versions = ["/api/v1", "/apis/discovery.k8s.io/v1"].into_iter();
     let rest = versions.find_map(|version| path.strip_prefix(version))?;
     let segments: Vec<&str> = rest.split('/').collect();

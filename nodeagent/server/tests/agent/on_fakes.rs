@@ -191,7 +191,8 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
         .join(format!("pods/{uid}/volumes/kubernetes.io~projected/all"));
     let read = |name: &str| {
         use nodeagent_server::NodeHost as _;
-        let (host, path) = (Arc::clone(&world.host), volume.join(name));
+        let host = Arc::clone(&world.host);
+        let path = volume.join(name);
         async move { String::from_utf8(host.read_file(&path).await.unwrap_or_default()).expect("text") }
     };
     assert_eq!(

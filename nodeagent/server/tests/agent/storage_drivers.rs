@@ -20,7 +20,8 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let server = Server::start(&api, &Env::production(), Faults::NONE).await;
     let dir = tempfile::tempdir().expect("a directory");
     let node_ip = "127.0.0.1".parse().expect("an address");
-    let (data, run) = (dir.path().join("data"), dir.path().join("run"));
+    let data = dir.path().join("data");
+    let run = dir.path().join("run");
     let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
     config.api_servers = vec![server.address.clone()];
     config.listen = "127.0.0.1:0".to_owned();

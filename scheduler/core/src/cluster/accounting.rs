@@ -64,7 +64,8 @@ impl Cluster {
         let Some(placed) = &self.pods[slot] else {
             return false;
         };
-        let (info, node) = (&placed.info, &mut self.nodes[placed.node]);
+        let info = &placed.info;
+        let node = &mut self.nodes[placed.node];
         if !node.pods.remove(&slot) {
             return false;
         }
@@ -93,7 +94,8 @@ impl Cluster {
         let Some(placed) = &self.pods[slot] else {
             return;
         };
-        let (info, node) = (&placed.info, &mut self.nodes[placed.node]);
+        let info = &placed.info;
+        let node = &mut self.nodes[placed.node];
         if !node.pods.insert(slot) {
             return;
         }

@@ -83,7 +83,8 @@ fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<Devi
 fn node_selector(chosen: &[Chosen<'_>]) -> Option<NodeSelector> {
     let mut term = NodeSelectorTerm::default();
     for chosen in chosen {
-        let (slice, device) = (&chosen.candidate.slice.object.spec, chosen.candidate.device);
+        let slice = &chosen.candidate.slice.object.spec;
+        let device = chosen.candidate.device;
         let (name, selector) = if slice.per_device_node_selection == Some(true) {
             (&device.node_name, &device.node_selector)
         } else {

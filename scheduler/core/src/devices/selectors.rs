@@ -174,7 +174,8 @@ mod tests {
     fn the_steps_of_regular_expressions_are_charged_to_the_attempt() {
         let cost = |pattern: &str| {
             let program = device_env().compile(&format!("device.driver.matches('{pattern}')"));
-            let (program, mut spent) = (program.expect("compiled"), 0);
+            let program = program.expect("compiled");
+            let mut spent = 0;
             let selected = verdict(&program, &"a".repeat(63), &Published::default(), &mut spent);
             assert!(!selected.expect("evaluated"));
             spent

@@ -81,11 +81,9 @@ mod tests {
             templates.share(&mut pod.template);
             pod
         };
-        let (first, second, other) = (
-            pod("a", "web", "ssd"),
-            pod("b", "web", "ssd"),
-            pod("c", "web", "hdd"),
-        );
+        let first = pod("a", "web", "ssd");
+        let second = pod("b", "web", "ssd");
+        let other = pod("c", "web", "hdd");
         assert!(Arc::ptr_eq(&first.template, &second.template));
         assert_ne!(first.node_selector, other.node_selector);
         for number in 0..1000 {

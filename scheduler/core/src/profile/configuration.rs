@@ -205,7 +205,8 @@ impl Configuration {
                 ..Profile::default()
             });
         }
-        let (election, default) = (given.leader_election, Self::default());
+        let election = given.leader_election;
+        let default = Self::default();
         if election
             .resource_namespace
             .is_some_and(|namespace| !namespace.is_empty() && namespace != "kube-system")

@@ -17,7 +17,8 @@ pub(super) fn locality(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> 
         let holders = cluster.nodes_with_image(image);
         // Scale the size by the fraction of nodes that have the image. Otherwise, all pods would go to the few nodes
         // that have a rare image. Nodes mostly agree on the size, so it is scaled only when it differs.
-        let (mut size, mut scaled) = (0, 0);
+        let mut size = 0;
+        let mut scaled = 0;
         for &(slot, size_here) in holders {
             if size_here != size {
                 size = size_here;

@@ -10,7 +10,8 @@ use crate::profile::{Profile, Resource, Strategy};
 /// Returns the weighted mean of the scores of the profile's resources. Those that the node lacks don't count.
 pub(super) fn fit(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo, profile: &Profile) -> i64 {
     let is_ratio = matches!(profile.strategy, Strategy::RequestedToCapacityRatio(_));
-    let (mut sum, mut weights) = (0, 0);
+    let mut sum = 0;
+    let mut weights = 0;
     for (resource, weight) in &profile.resources {
         let (has, used) = usage(cluster, slot, pod, resource);
         if has == 0 {
@@ -38,11 +39,9 @@ pub(super) fn fit(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo, profile: &Pr
 
 /// Returns how much of a resource the node has, and how much would be requested with the pod.
 fn usage(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo, resource: &Resource) -> (i64, i64) {
-    let (has, used, asks) = (
-        &cluster.allocatable[slot],
-        &cluster.score_requested[slot],
-        &pod.score_requests,
-    );
+    let has = &cluster.allocatable[slot];
+    let used = &cluster.score_requested[slot];
+    let asks = &pod.score_requests;
     let (has, used, asks) = match resource {
         Resource::Cpu => (has.milli_cpu, used.milli_cpu, asks.milli_cpu),
         Resource::Memory => (has.memory, used.memory, asks.memory),
@@ -85,7 +84,8 @@ fn on_line(points: &[(i64, i64)], x: i64) -> i64 {
         None => points.last().map_or(0, |(_, y)| *y),
         Some(0) => points[0].1,
         Some(next) => {
-            let ((x0, y0), (x1, y1)) = (points[next - 1], points[next]);
+            let (x0, y0) = points[next - 1];
+            let (x1, y1) = points[next];
             y0 + (y1 - y0) * (x - x0) / (x1 - x0)
         }
     }

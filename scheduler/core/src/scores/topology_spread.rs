@@ -59,7 +59,8 @@ pub(super) fn score(
             .filter(|(_, ignored)| !**ignored)
             .map(|(score, _)| *score)
     };
-    let (least, most) = (counted().min().unwrap_or(0), counted().max().unwrap_or(0));
+    let least = counted().min().unwrap_or(0);
+    let most = counted().max().unwrap_or(0);
     for (score, ignored) in scores.iter_mut().zip(&ignored) {
         *score = if *ignored {
             0

@@ -446,7 +446,8 @@ fn pods_that_share_a_claim_follow_its_devices() {
 
 #[test]
 fn a_claim_is_written_step_by_step_whatever_happened_to_it() {
-    let (mut cluster, pod) = (cluster(&["n1"]), pod("p", &["c"]));
+    let mut cluster = cluster(&["n1"]);
+    let pod = pod("p", &["c"]);
     offer(&mut cluster, "n1", on("n1"), plain(&["a"]));
     ask(&mut cluster, "c", exactly(json!({})));
     let (_, actions) = decide(&mut cluster, &pod).expect("a node");

@@ -174,7 +174,8 @@ fn a_volume_that_was_decided_for_one_claim_is_not_given_to_another() {
     let other = volumes.claims["default/c"].clone();
     volumes.claims.insert("default/d".to_owned(), other);
     let mut cluster = cluster(vec![node("n1", json!({}))], vec![]);
-    let (first, second) = (with_claim("a", "c"), with_claim("b", "d"));
+    let first = with_claim("a", "c");
+    let second = with_claim("b", "d");
     let n1 = cluster.node("n1").expect("known").clone();
     let actions = volumes.actions(&first, "n1", &n1);
     assert_eq!(actions.len(), 1);

@@ -120,11 +120,14 @@ async fn pods_are_bound_told_why_not_and_woken_when_room_appears() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_survives_the_loss_of_a_leader_and_of_responses() {
-    let (first_env, nodes, pods) = (env(1), 10, 300);
+    let first_env = env(1);
+    let nodes = 10;
+    let pods = 300;
     let api = Api::with_events(&first_env);
     api.add_invariant(|write| {
         let node = |pod: Option<&Value>| pod.map_or(Value::Null, |pod| pod["spec"]["nodeName"].clone());
-        let (old, new) = (node(write.old), node(write.new));
+        let old = node(write.old);
+        let new = node(write.new);
         match old.is_null() || old == new {
             true => Ok(()),
             false => Err(format!("{} moves from {old} to {new}", write.key.name).into()),

@@ -41,7 +41,8 @@ fn check(write: &Write<'_>) -> Result<(), Violation> {
     if write.key.plural != "pods" || node_of(old) == node_of(new) {
         return Ok(());
     }
-    let (name, node) = (&write.key.name, node_of(new));
+    let name = &write.key.name;
+    let node = node_of(new);
     if !node_of(old).is_empty() {
         return Err(format!("{name} moves to {node}").into());
     }

@@ -29,10 +29,8 @@ pub struct UsedNames {
 /// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are accepted. The
 /// function is idempotent. `now` is in RFC 3339 format.
 pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
-    let (requested, accepted) = (
-        Crd::new(crd).spec().names(),
-        Crd::new(crd).status().accepted_names(),
-    );
+    let requested = Crd::new(crd).spec().names();
+    let accepted = Crd::new(crd).status().accepted_names();
     let mut result = accepted.raw().cloned().unwrap_or_default();
     let mut names = Names::edit(&mut result);
     let mut conflict: Option<(&str, String)> = None;

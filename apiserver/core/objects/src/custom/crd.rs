@@ -407,10 +407,8 @@ impl CustomVersion {
         if let Some(text) = &version.deprecation_warning {
             return Some(text.clone());
         }
-        let (group, kind) = (
-            &self.definition.header.spec.group,
-            &self.definition.header.status.accepted_names.kind,
-        );
+        let group = &self.definition.header.spec.group;
+        let kind = &self.definition.header.status.accepted_names.kind;
         let newer = self.definition.header.spec.versions.iter().filter(|other| {
             other.served && !other.deprecated && compare_versions(&other.name, &version.name).is_lt()
         });

@@ -32,7 +32,8 @@ impl Walk {
         let is_resource = is_root || schema.x_kubernetes_embedded_resource();
         let steps = if is_resource { &[] } else { steps };
         if let Some(default) = schema.get(Props::DEFAULT) {
-            let (node, path) = (Node::compile_part(schema, is_resource), path.child("default"));
+            let node = Node::compile_part(schema, is_resource);
+            let path = path.child("default");
             if node.types.is_empty() && !schema.type_().is_empty() {
                 // No value is of an unknown type.
                 let found = validation::type_of(default);

@@ -28,7 +28,8 @@ pub fn resolve<'a>(
     brackets: bool,
 ) -> Result<(FieldPath, Props<'a>), PathError> {
     let word = |text: &str| text.find(['.', '[', ']']).unwrap_or(text.len());
-    let (mut path, mut rest) = (FieldPath::default(), text);
+    let mut path = FieldPath::default();
+    let mut rest = text;
     while !rest.is_empty() {
         let name;
         (name, rest) = match rest.split_at_checked(1) {
@@ -57,7 +58,8 @@ pub fn resolve<'a>(
 
 /// Reads `'name']`, and returns the name and the rest.
 fn key(text: &str) -> Option<(String, &str)> {
-    let (mut name, mut rest) = (String::new(), text.strip_prefix('\'')?.chars());
+    let mut name = String::new();
+    let mut rest = text.strip_prefix('\'')?.chars();
     loop {
         name.push(match rest.next()? {
             '\'' => return Some((name, rest.as_str().strip_prefix(']')?)),

@@ -154,7 +154,9 @@ fn name(text: &str) -> (String, usize) {
 
 /// Finds the `]` that closes a `[` that comes just before `text`. Brackets inside quotes are ignored.
 fn closing(text: &str) -> Option<usize> {
-    let (mut depth, mut quote, mut escaped) = (0, None, false);
+    let mut depth = 0;
+    let mut quote = None;
+    let mut escaped = false;
     for (at, c) in text.char_indices() {
         match (quote, c) {
             _ if escaped => escaped = false,

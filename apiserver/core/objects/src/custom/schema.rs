@@ -154,10 +154,8 @@ impl Compiler {
         let properties = properties.map(|(name, property)| (name.to_owned(), self.node(property)));
         let properties = properties.collect();
         let mut below_schema = |field| Some(Box::new(self.node(subschema(schema, field)?)));
-        let (additional, items) = (
-            below_schema(Props::ADDITIONAL_PROPERTIES),
-            below_schema(Props::ITEMS),
-        );
+        let additional = below_schema(Props::ADDITIONAL_PROPERTIES);
+        let items = below_schema(Props::ITEMS);
         let list = match schema.x_kubernetes_list_type() {
             Some("set") => ListType::Set,
             Some("map") => ListType::Map(texts(schema.x_kubernetes_list_map_keys())),

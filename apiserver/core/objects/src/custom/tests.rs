@@ -85,7 +85,8 @@ fn an_established_definition_serves_its_versions() {
     let resources = definition.resources();
     let names: Vec<String> = resources.iter().map(Resource::api_version).collect();
     assert_eq!(names, ["example.com/v1", "example.com/v1beta1"]);
-    let (stored, other) = (&resources[0], &resources[1]);
+    let stored = &resources[0];
+    let other = &resources[1];
     assert_eq!(stored.key("n", "t"), "/registry/example.com/toys/n/t");
     assert!(!stored.needs_conversion() && other.needs_conversion());
     assert_eq!(
@@ -364,10 +365,8 @@ fn an_update_is_warned_of_kept_violations_but_never_keeps_those_of_transition_ru
         });
         crd.resources().remove(0).strategy
     };
-    let (old, new) = (
-        toy(json!({"size": 1, "tags": ["a"]})),
-        toy(json!({"size": 2, "tags": ["a"]})),
-    );
+    let old = toy(json!({"size": 1, "tags": ["a"]}));
+    let new = toy(json!({"size": 2, "tags": ["a"]}));
     let violation = ["spec.tags: Invalid value: no"];
     let plain = with_rule("size(self) > 1");
     assert_eq!(plain.validate_update(&new, &old), []);

@@ -309,11 +309,9 @@ impl Walk {
         let mut outcomes = |alternatives: &[Node]| -> Vec<ErrorList> {
             alternatives.iter().map(&mut validate_alternative).collect()
         };
-        let (any_of, one_of, all_of) = (
-            outcomes(&checks.any_of),
-            outcomes(&checks.one_of),
-            outcomes(&checks.all_of),
-        );
+        let any_of = outcomes(&checks.any_of);
+        let one_of = outcomes(&checks.one_of);
+        let all_of = outcomes(&checks.all_of);
         let forbidden = checks
             .not
             .as_ref()

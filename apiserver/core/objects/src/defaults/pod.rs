@@ -89,10 +89,8 @@ fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
 
 /// Keeps `podIP` equal to the first of `podIPs`. If they differ, `podIP` wins, because old clients know only that.
 fn pod_ips(mut status: Edit<'_, PodStatus<'static>>) {
-    let (single, first) = (
-        status.view().pod_ip(),
-        status.view().pod_ips().first().unwrap_or_default().ip(),
-    );
+    let single = status.view().pod_ip();
+    let first = status.view().pod_ips().first().unwrap_or_default().ip();
     if single.is_empty() && !first.is_empty() {
         let first = first.to_owned();
         status.pod_ip().set(first);
@@ -124,7 +122,8 @@ fn pod_spec(spec: &mut Edit<'_, PodSpec<'static>>) {
     spec.termination_grace_period_seconds().set_default(30);
     spec.scheduler_name().set_if_zero("default-scheduler");
     // `serviceAccount` is a deprecated alias of `serviceAccountName`; set both.
-    let (name, alias) = (spec.view().service_account_name(), spec.view().service_account());
+    let name = spec.view().service_account_name();
+    let alias = spec.view().service_account();
     if name != alias {
         let account = if name.is_empty() { alias } else { name }.to_owned();
         spec.service_account_name().set(account.as_str());

@@ -52,7 +52,8 @@ impl<'s> Normalizer<'s> {
         if self.path.is_empty() {
             return wrong_value(found, expected);
         }
-        let (found, path) = (describe(found, expected), self.path.join("."));
+        let found = describe(found, expected);
+        let path = self.path.join(".");
         TypeError(format!(
             "json: cannot unmarshal {found} into Go struct field {}.{path} of type {expected}",
             self.owner.rsplit('.').next().unwrap_or_default()

@@ -190,7 +190,8 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let (mut map, mut unknown) = (Map::new(), BTreeSet::new());
+        let mut map = Map::new();
+        let mut unknown = BTreeSet::new();
         while let Some(key) = access.next_key::<String>()? {
             let is_repeated = map.contains_key(&key) || unknown.contains(&key);
             if is_repeated {

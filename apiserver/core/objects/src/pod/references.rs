@@ -91,7 +91,8 @@ const WITH_SECRET: [Field<Volume>; 7] = [
 
 /// `NodeGraph::reads_only_spec` must know every reference outside of the spec.
 pub fn references(pod: &Value) -> Vec<Reference<'_>> {
-    let (pod, mut found) = (Pod::new(pod), Collector::default());
+    let pod = Pod::new(pod);
+    let mut found = Collector::default();
     let spec = pod.spec();
     found.add_if_named(
         Kind::ServiceAccount,
@@ -142,7 +143,8 @@ impl<'a> Collector<'a> {
         let variables = container.env().iter();
         for variable in variables.filter(|variable| variable.raw().unwrap_or_default().may_mention("KeyRef"))
         {
-            let (source, location) = (variable.value_from(), location(Some(variable.name())));
+            let source = variable.value_from();
+            let location = location(Some(variable.name()));
             self.add_if_named(Kind::Secret, source.secret_key_ref().name(), location);
             self.add_if_named(Kind::ConfigMap, source.config_map_key_ref().name(), location);
         }

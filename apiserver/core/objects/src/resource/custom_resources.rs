@@ -25,7 +25,8 @@ impl Crd {
 }
 
 fn resource(version: CustomVersion) -> Resource {
-    let (crd, kind) = (&version.definition, version.kind());
+    let crd = &version.definition;
+    let kind = version.kind();
     let names = crd.names();
     // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
     let verbs = [

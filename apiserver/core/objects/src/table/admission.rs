@@ -57,7 +57,8 @@ fn go_selector(selector: LabelSelector<'_>) -> String {
     let labels = selector.match_labels().iter();
     let labels = Vec::from_iter(labels.map(|(key, value)| format!("{key}: {value},"))).concat();
     let expressions = selector.match_expressions().iter().map(|expression| {
-        let (key, operator) = (expression.key(), expression.operator());
+        let key = expression.key();
+        let operator = expression.operator();
         let values = Vec::from_iter(expression.values()).join(" ");
         format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
     });

@@ -7,7 +7,8 @@ use kubeview::{Object, View};
 
 /// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`. Longer durations are less precise.
 pub fn human_duration(seconds: i64) -> String {
-    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
     let two = |big: i64, unit: char, small: i64, rest: char| {
         if small == 0 {
             format!("{big}{unit}")

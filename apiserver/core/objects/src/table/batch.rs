@@ -48,7 +48,8 @@ pub const CRON_JOBS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let (spec, status) = (CronJob::new(object).spec(), CronJob::new(object).status());
+        let spec = CronJob::new(object).spec();
+        let status = CronJob::new(object).status();
         let job = spec.job_template().spec();
         let last = match status.last_schedule_time() {
             None => NONE.to_owned(),

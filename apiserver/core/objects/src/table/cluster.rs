@@ -138,7 +138,8 @@ pub const API_SERVICES: Printer = Printer {
 
 fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     // Events of `events.k8s.io` use other names for some fields, so try both.
-    let (event, renamed) = (Event::new(object), events_v1::Event::new(object));
+    let event = Event::new(object);
+    let renamed = events_v1::Event::new(object);
     let subject = event.involved_object().present().unwrap_or(renamed.regarding());
     let first = event.first_timestamp().or(renamed.deprecated_first_timestamp());
     let first = first.or(event.event_time());

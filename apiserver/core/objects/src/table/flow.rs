@@ -20,7 +20,8 @@ pub const SCHEMAS: Printer = Printer {
         column("MissingPL"),
     ],
     cells: |object, now| {
-        let (spec, status) = (FlowSchema::new(object).spec(), FlowSchema::new(object).status());
+        let spec = FlowSchema::new(object).spec();
+        let status = FlowSchema::new(object).status();
         let dangling = status.conditions().iter().find(|c| c.type_() == "Dangling");
         cells![
             name(object),

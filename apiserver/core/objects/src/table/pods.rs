@@ -28,7 +28,8 @@ pub const POD_TEMPLATES: Printer = Printer {
     columns: &[NAME, column("Containers"), column("Images"), column("Pod Labels")],
     cells: |object, _| {
         let template = PodTemplate::new(object).template();
-        let (spec, labels) = (template.spec(), labels(template.metadata().labels()));
+        let spec = template.spec();
+        let labels = labels(template.metadata().labels());
         cells![name(object), containers(spec), images(spec), labels]
     },
 };
@@ -130,7 +131,8 @@ fn running(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) {
             summary.count_restarts(status);
         }
     }
-    let (mut any_running, mut failure) = (false, None);
+    let mut any_running = false;
+    let mut failure = None;
     for status in pod.status().container_statuses().iter().rev() {
         summary.count_restarts(status);
         let state = status.state();

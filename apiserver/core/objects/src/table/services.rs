@@ -52,7 +52,8 @@ fn external(service: Service<'_>) -> String {
 }
 
 fn port(port: ServicePort<'_>) -> String {
-    let (number, protocol) = (port.port(), or(port.protocol(), "TCP"));
+    let number = port.port();
+    let protocol = or(port.protocol(), "TCP");
     match port.node_port() {
         0 => format!("{number}/{protocol}"),
         node_port => format!("{number}:{node_port}/{protocol}"),

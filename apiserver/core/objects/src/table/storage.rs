@@ -64,7 +64,8 @@ pub const CLAIMS: Printer = Printer {
     ],
     cells: |object, now| {
         let claim = PersistentVolumeClaim::new(object);
-        let (spec, status) = (claim.spec(), claim.status());
+        let spec = claim.spec();
+        let status = claim.status();
         let bound = match spec.volume_name() {
             "" => Default::default(),
             _ => status,
@@ -194,7 +195,8 @@ pub const RESOURCE_SLICES: Printer = Printer {
     columns: &[NAME, column("Node"), column("Driver"), column("Pool"), AGE],
     cells: |object, now| {
         let spec = ResourceSlice::new(object).spec();
-        let (node, pool) = (or(spec.node_name(), ""), spec.pool().name());
+        let node = or(spec.node_name(), "");
+        let pool = spec.pool().name();
         cells![name(object), node, spec.driver(), pool, age(object, now)]
     },
 };

@@ -56,7 +56,8 @@ pub const DEPLOYMENTS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let (spec, status) = (Deployment::new(object).spec(), Deployment::new(object).status());
+        let spec = Deployment::new(object).spec();
+        let status = Deployment::new(object).status();
         cells![
             name(object),
             format!("{}/{}", status.ready_replicas(), spec.replicas().unwrap_or(0)),
@@ -73,7 +74,8 @@ pub const DEPLOYMENTS: Printer = Printer {
 pub const STATEFUL_SETS: Printer = Printer {
     columns: &[NAME, column("Ready"), AGE, wide("Containers"), wide("Images")],
     cells: |object, now| {
-        let (spec, status) = (StatefulSet::new(object).spec(), StatefulSet::new(object).status());
+        let spec = StatefulSet::new(object).spec();
+        let status = StatefulSet::new(object).status();
         let ready = format!("{}/{}", status.ready_replicas(), spec.replicas().unwrap_or(0));
         let pod = spec.template().spec();
         cells![
@@ -101,7 +103,8 @@ pub const DAEMON_SETS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let (spec, status) = (DaemonSet::new(object).spec(), DaemonSet::new(object).status());
+        let spec = DaemonSet::new(object).spec();
+        let status = DaemonSet::new(object).status();
         let pod = spec.template().spec();
         cells![
             name(object),
@@ -178,7 +181,8 @@ pub const DISRUPTION_BUDGETS: Printer = Printer {
 };
 
 fn replica_set(object: &Value, selector: String, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (ReplicaSet::new(object).spec(), ReplicaSet::new(object).status());
+    let spec = ReplicaSet::new(object).spec();
+    let status = ReplicaSet::new(object).status();
     cells![
         name(object),
         spec.replicas().unwrap_or(0),
@@ -207,7 +211,8 @@ fn autoscaler(object: &Value, now: Timestamp) -> Vec<Value> {
         &GroupVersionKind::new("autoscaling", "v2", "HorizontalPodAutoscaler"),
     );
     let autoscaler = HorizontalPodAutoscaler::new(&newest);
-    let (spec, status) = (autoscaler.spec(), autoscaler.status());
+    let spec = autoscaler.spec();
+    let status = autoscaler.status();
     let metrics = spec.metrics().iter().enumerate();
     let targets =
         metrics.map(|(i, metric)| target(metric, status.current_metrics().get(i).unwrap_or_default()));

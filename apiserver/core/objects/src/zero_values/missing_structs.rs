@@ -12,7 +12,8 @@ use std::sync::LazyLock;
 
 /// The steps of each built-in kind, by `apiVersion` and `kind`.
 static STEPS: LazyLock<BTreeMap<String, BTreeMap<&str, Vec<Step>>>> = LazyLock::new(|| {
-    let (table, mut all) = (kubeschema::builtin(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    let table = kubeschema::builtin();
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (id, def) in table.types() {
         for kind in &def.kinds {
             let steps = table

@@ -104,7 +104,8 @@ fn owner(write: &Write<'_>) -> Result<(), ApiError> {
         return write.deny("must not set blockOwnerDeletion on an owner reference");
     }
     let stored = write.existing("nodes", "", node)?;
-    let (given, stored) = (owner.uid(), tree::uid(&stored));
+    let given = owner.uid();
+    let stored = tree::uid(&stored);
     if given != stored {
         let why = format!("node {node} UID mismatch: expected {given} got {stored}");
         return Err(write.request.forbidden(why));

@@ -278,7 +278,8 @@ fn host_ports(subject: &Subject<'_>) -> Option<Violation> {
         fails
     })?;
     let uses = if count == 1 { "uses" } else { "use" };
-    let (word, ports) = (plural("hostPort", ports.len()), Vec::from_iter(ports));
+    let word = plural("hostPort", ports.len());
+    let ports = Vec::from_iter(ports);
     violation("hostPort", format!("{who} {uses} {word} {}", ports.join(", ")))
 }
 
@@ -286,7 +287,8 @@ fn probe_hosts(subject: &Subject<'_>) -> Option<Violation> {
     if subject.minor < 34 {
         return None;
     }
-    let (mut hosts, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut hosts = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for container in subject.spec.all_containers() {
         let handlers: [LifecycleHandler<'_>; 5] = [
             container.liveness_probe().cast(),
@@ -307,7 +309,8 @@ fn probe_hosts(subject: &Subject<'_>) -> Option<Violation> {
     if names.is_empty() {
         return None;
     }
-    let (count, uses) = (names.len(), if names.len() == 1 { "uses" } else { "use" });
+    let count = names.len();
+    let uses = if names.len() == 1 { "uses" } else { "use" };
     violation(
         "probe or lifecycle host",
         format!(
@@ -348,14 +351,17 @@ fn proc_mounts(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn se_linux(subject: &Subject<'_>) -> Option<Violation> {
-    let (mut types, mut user, mut role) = (BTreeSet::new(), false, false);
+    let mut types = BTreeSet::new();
+    let mut user = false;
+    let mut role = false;
     let setters = subject.setters(|context| {
         let options = context.se_linux_options();
         let kind = options.type_();
         let known = SE_LINUX_TYPES
             .iter()
             .any(|(since, name)| *since <= subject.minor && *name == kind);
-        let (sets_user, sets_role) = (!options.user().is_empty(), !options.role().is_empty());
+        let sets_user = !options.user().is_empty();
+        let sets_role = !options.role().is_empty();
         if !known {
             types.insert(kind);
         }
@@ -495,7 +501,8 @@ fn restricted_capabilities(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn restricted_volumes(subject: &Subject<'_>) -> Option<Violation> {
-    let (mut names, mut kinds) = (Vec::new(), BTreeSet::new());
+    let mut names = Vec::new();
+    let mut kinds = BTreeSet::new();
     for volume in subject.spec.volumes() {
         let mut sources = volume.raw().and_then(Value::as_object).into_iter().flatten();
         let source = sources.find(|(field, source)| *field != Volume::NAME.name() && !source.is_null());

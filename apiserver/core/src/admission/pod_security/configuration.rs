@@ -81,10 +81,8 @@ impl PodSecurityConfig {
         if document.kind != KIND || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
             return Err(PodSecurityConfigError::Kind);
         }
-        let (defaults, exemptions) = (
-            document.defaults.unwrap_or_default(),
-            document.exemptions.unwrap_or_default(),
-        );
+        let defaults = document.defaults.unwrap_or_default();
+        let exemptions = document.exemptions.unwrap_or_default();
         for (field, names) in [
             ("usernames", &exemptions.usernames),
             ("namespaces", &exemptions.namespaces),

@@ -235,7 +235,8 @@ pub fn evaluate(
 impl Evaluation {
     /// Handles an unsatisfied expression according to the binding's actions.
     fn deny(&mut self, policy: &ValidatingPolicy, binding: &Binding, review: &Review<'_>, denial: &Denial) {
-        let (name, message) = (&policy.policy.name, &denial.message);
+        let name = &policy.policy.name;
+        let message = &denial.message;
         for action in &binding.actions {
             let done = match action.as_str() {
                 "Deny" => {

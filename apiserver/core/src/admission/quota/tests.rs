@@ -151,7 +151,8 @@ fn services_and_claims_are_charged_for_what_an_update_adds() {
     let hard = json!({"services": "1", "services.nodeports": "1"});
     let quota_of_services = quota(&hard, &json!({"services": "1", "services.nodeports": "0"}));
     let services = ("", "services");
-    let (plain, open) = (service("ClusterIP"), service("NodePort"));
+    let plain = service("ClusterIP");
+    let open = service("NodePort");
     assert_eq!(
         charged(services, &quota_of_services, &plain, Some(&plain)),
         Ok(None)

@@ -58,7 +58,8 @@ fn without_its_plugin_a_pod_needs_no_service_account() {
 
 #[test]
 fn images_are_always_pulled_unless_an_update_keeps_them() {
-    let (cluster, old) = (Cluster::usual(), pod());
+    let cluster = Cluster::usual();
+    let old = pod();
     let policy = |case: &Case<'_>, image: &str| {
         let mut object = pod();
         object["spec"]["containers"][0]["image"] = image.into();

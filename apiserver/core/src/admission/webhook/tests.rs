@@ -24,10 +24,8 @@ pub(crate) fn with<T>(
     namespace: Option<&Value>,
     work: impl FnOnce(&Review<'_>) -> T,
 ) -> T {
-    let (groups, extra) = (
-        vec!["dev".to_owned()],
-        BTreeMap::from([("team".to_owned(), vec!["x".to_owned()])]),
-    );
+    let groups = vec!["dev".to_owned()];
+    let extra = BTreeMap::from([("team".to_owned(), vec!["x".to_owned()])]);
     work(&Review {
         operation: Operation::Create,
         resource,

@@ -73,7 +73,8 @@ impl NodeGraph {
 
     pub fn upsert_volume(&mut self, volume: &Value) {
         let spec = PersistentVolume::new(volume).spec();
-        let (claim, csi) = (spec.claim_ref(), spec.csi());
+        let claim = spec.claim_ref();
+        let csi = spec.csi();
         // Several in-tree volume sources have a `secretRef` field, so read each source as if it were an RBD source.
         let sources = spec.raw().and_then(Value::as_object).into_iter().flatten();
         let secrets: BTreeSet<_> = sources

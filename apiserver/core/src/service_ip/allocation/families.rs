@@ -43,14 +43,16 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
         return errors;
     }
     errors = apply_policy(edit, old);
-    let (spec, path) = (edit.view(), FieldPath::new("spec"));
+    let spec = edit.view();
+    let path = FieldPath::new("spec");
     let cluster = Vec::from_iter(networks.iter().map(|network| family(network.addr())));
     let mut families = spec.ip_families().to_vec();
     for (i, ip) in spec.cluster_ips().iter().enumerate().skip(families.len()) {
         match ip.parse().map(family) {
             Ok(family) if cluster.contains(&family) => families.push(family),
             Ok(family) => {
-                let (path, ips) = (path.child("clusterIPs").index(i), spec.cluster_ips().as_slice());
+                let path = path.child("clusterIPs").index(i);
+                let ips = spec.cluster_ips().as_slice();
                 errors.push(FieldError::invalid(
                     &path,
                     ips,

@@ -22,7 +22,8 @@ pub(super) fn prepare_create(csr: &mut Value) {
 /// Keeps only the changes of the conditions, and for `status` also that of the certificate.
 pub(super) fn prepare_subresource(subresource: &str, new: &mut Value, old: &Value) {
     let wanted = reset(new, old);
-    let (mut csr, wanted) = (Csr::edit(new), Csr::new(&wanted).status());
+    let mut csr = Csr::edit(new);
+    let wanted = Csr::new(&wanted).status();
     csr.status().copy_from(wanted, CsrStatus::CONDITIONS);
     if subresource == "status" {
         csr.status().copy_from(wanted, CsrStatus::CERTIFICATE);

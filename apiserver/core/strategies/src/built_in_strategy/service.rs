@@ -10,7 +10,8 @@ use kubeview::{Edit, Field, View};
 
 /// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
-    let (mut service, old) = (Service::edit(new), Service::new(old).spec());
+    let mut service = Service::edit(new);
+    let old = Service::new(old).spec();
     let mut spec = service.spec();
     keep_addresses(&mut spec, old);
     keep_node_ports(&mut spec, old);

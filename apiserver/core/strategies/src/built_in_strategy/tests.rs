@@ -13,7 +13,8 @@ fn created(group: &str, plural: &str, mut object: Value) -> Value {
 }
 
 fn updated(group: &str, plural: &str, old: &Value, change: impl FnOnce(&mut Value)) -> Value {
-    let (strategy, mut new) = (built_in(group, plural), old.clone());
+    let strategy = built_in(group, plural);
+    let mut new = old.clone();
     change(&mut new);
     strategy.default(&mut new);
     strategy.prepare_for_update(&mut new, old);

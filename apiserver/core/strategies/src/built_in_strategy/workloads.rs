@@ -107,7 +107,8 @@ impl Hooks for Workloads {
 /// other values that the request has for them.
 fn generate_selector(job: &mut Value) {
     const UID_LABEL: &str = "batch.kubernetes.io/controller-uid";
-    let (uid, name) = (Value::from(tree::uid(job)), Value::from(tree::name(job)));
+    let uid = Value::from(tree::uid(job));
+    let name = Value::from(tree::name(job));
     let mut job = Job::edit(job);
     let mut spec = job.spec();
     if spec.view().manual_selector() == Some(true) {

@@ -23,7 +23,8 @@ const MAX_ANNOTATION_BYTES: usize = 5 << 10;
 
 pub(super) fn validating(object: &Value) -> ErrorList {
     let policy = ValidatingAdmissionPolicy::new(object);
-    let (spec, path) = (policy.spec(), FieldPath::new("spec"));
+    let spec = policy.spec();
+    let path = FieldPath::new("spec");
     let (mut errors, env) = common(spec, &path);
     let annotations = spec.audit_annotations();
     if spec.validations().is_empty() && annotations.is_empty() {
@@ -74,10 +75,8 @@ pub(super) fn validating(object: &Value) -> ErrorList {
 }
 
 pub(super) fn mutating(object: &Value) -> ErrorList {
-    let (spec, path) = (
-        MutatingAdmissionPolicy::new(object).spec(),
-        FieldPath::new("spec"),
-    );
+    let spec = MutatingAdmissionPolicy::new(object).spec();
+    let path = FieldPath::new("spec");
     let (mut errors, env) = common(spec.cast(), &path);
     errors.extend(no_deletions(
         spec.match_constraints(),
@@ -137,11 +136,9 @@ fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
     if let Some(error) = check::one_of(mutation, Mutation::PATCH_TYPE, path, &kinds) {
         return vec![error];
     }
-    let (kind, patch, apply) = (
-        mutation.patch_type(),
-        Mutation::JSON_PATCH,
-        Mutation::APPLY_CONFIGURATION,
-    );
+    let kind = mutation.patch_type();
+    let patch = Mutation::JSON_PATCH;
+    let apply = Mutation::APPLY_CONFIGURATION;
     let (field, other, ty) = match kind {
         "JSONPatch" => (patch, apply, Type::list(Type::object("JSONPatch"))),
         _ => (apply, patch, Type::object("Object")),
@@ -174,7 +171,8 @@ fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorLi
     if let Some(kind) = spec.param_kind().present() {
         errors.extend(param_kind(kind, &path.child("paramKind")));
     }
-    let (constraints, at) = (spec.match_constraints(), path.child("matchConstraints"));
+    let constraints = spec.match_constraints();
+    let at = path.child("matchConstraints");
     errors.extend(match_resources(constraints, &at));
     if !constraints.is_set() {
         errors.push(FieldError::required(&at, ""));
@@ -235,7 +233,8 @@ pub(super) fn conditions(conditions: List<'_, MatchCondition<'_>>, env: &Env, pa
             &[Type::Bool],
             &path,
         ));
-        let (name, path) = (condition.name(), path.child("name"));
+        let name = condition.name();
+        let path = path.child("name");
         errors.extend(check::non_empty(name, &path, check::qualified_name));
         if !name.is_empty() {
             errors.extend(check::unique(&mut seen, name, &path));
@@ -252,7 +251,8 @@ fn expression<'a, V: View<'a>>(
     types: &[Type],
     path: &FieldPath,
 ) -> Option<FieldError> {
-    let (text, path): (&str, _) = (holder.get_as(field), path.child(field));
+    let text: &str = holder.get_as(field);
+    let path: _ = path.child(field);
     if text.trim().is_empty() {
         return Some(FieldError::required(&path, format!("{field} is not specified")));
     }
@@ -287,7 +287,8 @@ fn validation(validation: Validation<'_>, env: &Env, of_messages: &Env, path: &F
     } else if !text.is_empty() {
         errors.extend(expression(validation, field, of_messages, &[Type::String], path));
     }
-    let (message, at) = (validation.message(), path.child("message"));
+    let message = validation.message();
+    let at = path.child("message");
     if !message.is_empty() && message.trim().is_empty() {
         errors.push(FieldError::invalid(
             &at,

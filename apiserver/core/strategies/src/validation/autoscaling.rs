@@ -38,10 +38,12 @@ pub(super) fn status(object: &Value) -> ErrorList {
 }
 
 pub(super) fn autoscaler(object: &Value) -> ErrorList {
-    let (object, path) = (in_v2(object), FieldPath::new("spec"));
+    let object = in_v2(object);
+    let path = FieldPath::new("spec");
     let spec = HorizontalPodAutoscaler::new(&object).spec();
     let mut errors = ErrorList::new();
-    let (min, max) = (spec.min_replicas(), spec.max_replicas());
+    let min = spec.min_replicas();
+    let max = spec.max_replicas();
     if let Some(min @ ..1) = min {
         errors.push(FieldError::invalid(&path.child("minReplicas"), min, AT_LEAST_ONE));
     }
@@ -139,7 +141,8 @@ fn metric_source(source: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     use ContainerResourceMetricSource as Resource;
     // Read every metric source as an object source or a resource source: these two types cover the other three's
     // fields.
-    let (object, resource) = (ObjectMetricSource::new(source), Resource::new(source));
+    let object = ObjectMetricSource::new(source);
+    let resource = Resource::new(source);
     let mut errors = ErrorList::new();
     if kind == "Object" {
         let path = path.child("describedObject");
@@ -252,7 +255,8 @@ fn scaling_rules(rules: HPAScalingRules<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::invalid(&at, seconds, why));
         }
     }
-    let (field, choices) = (HPAScalingRules::SELECT_POLICY, ["Disabled", "Max", "Min"]);
+    let field = HPAScalingRules::SELECT_POLICY;
+    let choices = ["Disabled", "Max", "Min"];
     errors.extend(check::optional_one_of(rules, field, path, &choices));
     let tolerance = rules
         .tolerance()

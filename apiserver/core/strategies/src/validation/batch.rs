@@ -28,7 +28,8 @@ const MAX_FAILED_INDEXES: i64 = 100_000;
 
 pub(super) fn job(job: &Value) -> ErrorList {
     let job = Job::new(job);
-    let (name, spec) = (job.metadata().name(), job.spec());
+    let name = job.metadata().name();
+    let spec = job.spec();
     let mut errors = generated_selector(job);
     errors.extend(job_with_selector(spec, &FieldPath::new("spec")));
     if let Some(completions @ 1..) = spec.completions().filter(|_| is_indexed(spec)) {
@@ -48,7 +49,8 @@ fn is_indexed(spec: JobSpec<'_>) -> bool {
 /// Checks that a Job's generated selector matches only that Job's pods.
 fn generated_selector(job: Job<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (meta, selector) = (job.metadata(), job.spec().selector());
+    let meta = job.metadata();
+    let selector = job.spec().selector();
     if job.spec().manual_selector() == Some(true) || !selector.is_set() {
         return errors;
     }
@@ -71,7 +73,8 @@ fn generated_selector(job: Job<'_>) -> ErrorList {
     let label = |key: &str| Some(expected.iter().find(|(known, _)| *known == key)?.1);
     let is_valid = label_selector::validate(selector, &path).is_empty();
     if is_valid && !LabelSelector::from_object(selector.raw()).matches_labels(label) {
-        let (path, why) = (FieldPath::new("spec.selector"), "`selector` not auto-generated");
+        let path = FieldPath::new("spec.selector");
+        let why = "`selector` not auto-generated";
         errors.push(FieldError::invalid(&path, selector.raw().cloned(), why));
     }
     errors
@@ -114,7 +117,8 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
         JobSpec::MAX_FAILED_INDEXES,
     ];
     let mut errors = check::not_negative(spec, &numbers, path);
-    let (field, modes) = (JobSpec::COMPLETION_MODE, ["NonIndexed", INDEXED]);
+    let field = JobSpec::COMPLETION_MODE;
+    let modes = ["NonIndexed", INDEXED];
     errors.extend(check::optional_one_of(spec, field, path, &modes));
     if is_indexed(spec) {
         errors.extend(indexed_numbers(spec, path));
@@ -163,7 +167,8 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
 
 fn indexed_numbers(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (completions, most) = (spec.completions(), spec.max_failed_indexes());
+    let completions = spec.completions();
+    let most = spec.max_failed_indexes();
     if completions.is_none() {
         errors.push(FieldError::required(
             &path.child("completions"),
@@ -210,8 +215,10 @@ fn managed_by(name: &str, path: &FieldPath) -> ErrorList {
 
 /// Checks what an update of a Job changes. The scheduling constraints and resources of a suspended Job may still change.
 pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
-    let (old, path) = (Job::new(old), FieldPath::new("spec"));
-    let (now, before) = (Job::new(new).spec(), old.spec());
+    let old = Job::new(old);
+    let path = FieldPath::new("spec");
+    let now = Job::new(new).spec();
+    let before = old.spec();
     let mut errors = ErrorList::new();
     if !is_indexed(now) {
         errors.extend(check::immutable(now, before, &[JobSpec::COMPLETIONS], &path));
@@ -238,7 +245,8 @@ pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     }
     let mut allowed = tree_of(before.template()).clone();
     copy_mutable_fields(now.template(), &mut allowed);
-    let (now, allowed) = (now.template(), PodTemplateSpec::new(&allowed));
+    let now = now.template();
+    let allowed = PodTemplateSpec::new(&allowed);
     errors.extend(check::immutable(
         now,
         allowed,
@@ -258,7 +266,8 @@ fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
             }
         }
     };
-    let (from, mut to) = (from.spec(), to.spec());
+    let from = from.spec();
+    let mut to = to.spec();
     copy_resources(from.containers(), to.containers());
     copy_resources(from.init_containers(), to.init_containers());
     to.affinity().copy_from(from.affinity(), Affinity::NODE_AFFINITY);
@@ -299,7 +308,8 @@ pub(super) fn cron_job_name(object: &Value) -> Option<FieldError> {
 }
 
 pub(super) fn cron_job(object: &Value) -> ErrorList {
-    let (spec, path) = (CronJob::new(object).spec(), FieldPath::new("spec"));
+    let spec = CronJob::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = Vec::from_iter(time_zone(spec));
     let text = spec.schedule();
     let schedule_path = path.child("schedule");
@@ -321,9 +331,11 @@ pub(super) fn cron_job(object: &Value) -> ErrorList {
         CronJobSpec::FAILED_JOBS_HISTORY_LIMIT,
     ];
     errors.extend(check::not_negative(spec, &numbers, &path));
-    let (field, policies) = (CronJobSpec::CONCURRENCY_POLICY, ["Allow", "Forbid", "Replace"]);
+    let field = CronJobSpec::CONCURRENCY_POLICY;
+    let policies = ["Allow", "Forbid", "Replace"];
     errors.extend(check::one_of(spec, field, &path, &policies));
-    let (job, path) = (spec.job_template().spec(), path.child("jobTemplate.spec"));
+    let job = spec.job_template().spec();
+    let path = path.child("jobTemplate.spec");
     errors.extend(job_spec(job, &path));
     if let Some(selector) = job.selector().raw() {
         let path = path.child("selector");

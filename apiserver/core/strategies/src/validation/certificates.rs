@@ -51,7 +51,8 @@ const USAGES: [&str; 23] = [
 /// Validates the spec of a new CSR. Updates can't change it.
 pub(super) fn request(object: &Value) -> ErrorList {
     let request = CertificateSigningRequest::new(object);
-    let (spec, path) = (request.spec(), FieldPath::new("spec"));
+    let spec = request.spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     if let Some(why) = request_problem(spec.request()) {
         let shown = spec.get(Spec::REQUEST).cloned();

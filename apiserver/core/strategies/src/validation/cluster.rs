@@ -11,10 +11,8 @@ use super::{check, dispatch};
 
 /// Checks the finalizers of a new namespace. As in upstream, the paths of the errors have no index.
 pub(super) fn namespace(object: &Value) -> ErrorList {
-    let (finalizers, path) = (
-        Namespace::new(object).spec().finalizers(),
-        FieldPath::new("spec.finalizers"),
-    );
+    let finalizers = Namespace::new(object).spec().finalizers();
+    let path = FieldPath::new("spec.finalizers");
     finalizers
         .iter()
         .flat_map(|name| finalizer(name, &path))
@@ -59,7 +57,8 @@ pub(super) fn namespace_status(object: &Value) -> Option<FieldError> {
 }
 
 pub(super) fn lease(object: &Value) -> ErrorList {
-    let (spec, path) = (Lease::new(object).spec(), FieldPath::new("spec"));
+    let spec = Lease::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     if let Some(seconds @ ..=0) = spec.lease_duration_seconds() {
         let path = path.child("leaseDurationSeconds");

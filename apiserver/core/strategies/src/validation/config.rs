@@ -15,7 +15,8 @@ const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 pub(super) fn config_map(object: &Value) -> ErrorList {
     let map = ConfigMap::new(object);
     let mut errors = ErrorList::new();
-    let (data, binary) = (FieldPath::new("data"), FieldPath::new("binaryData"));
+    let data = FieldPath::new("data");
+    let binary = FieldPath::new("binaryData");
     let mut total = 0;
     for (key, value) in map.data().iter() {
         errors.extend(check::config_map_key(key, &data.key(key)));
@@ -41,7 +42,8 @@ fn decoded_len(base64: &str) -> usize {
 
 pub(super) fn secret(object: &Value) -> ErrorList {
     let secret = Secret::new(object);
-    let (data, path) = (secret.data(), FieldPath::new("data"));
+    let data = secret.data();
+    let path = FieldPath::new("data");
     let mut errors = ErrorList::new();
     for key in data.keys() {
         errors.extend(check::config_map_key(key, &path.key(key)));

@@ -54,7 +54,8 @@ fn fixed_name(object: &Value, wanted: &str, why: &str) -> ErrorList {
 }
 
 fn approval(object: &Value) -> Option<FieldError> {
-    let (crd, (state, why)) = (Crd::new(object), Approval::of(object));
+    let crd = Crd::new(object);
+    let (state, why) = Approval::of(object);
     let path = FieldPath::new("metadata.annotations").key(APPROVAL);
     match state {
         _ if !is_protected(crd.spec().group()) => None,
@@ -88,7 +89,8 @@ pub(super) fn kind_name(kind: &str, path: &FieldPath) -> Option<FieldError> {
 }
 
 fn validate(object: &Value, options: Options<'_>) -> ErrorList {
-    let (spec, path) = (Crd::new(object).spec(), FieldPath::new("spec"));
+    let spec = Crd::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     let group = spec.group();
     let group_path = path.child("group");
@@ -163,7 +165,8 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = validate(new, options(Depth::FirstErrors, known));
     if !errors.is_empty() {
         // An error that may stay must not hide a new one of a later stage.
-        let (new, old) = ((new, known), (old, Default::default()));
+        let new = (new, known);
+        let old = (old, Default::default());
         let added = check::ratchet(new, old, |(object, known)| {
             validate(object, options(Depth::AllErrors, known))
         });
@@ -177,8 +180,10 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
         errors.extend(approval(new));
     }
     let (new, old) = (Crd::new(new), Crd::new(old));
-    let (path, names_path) = (FieldPath::new("spec"), FieldPath::new("spec.names"));
-    let (names, old_names) = (new.spec().names(), old.spec().names());
+    let path = FieldPath::new("spec");
+    let names_path = FieldPath::new("spec.names");
+    let names = new.spec().names();
+    let old_names = old.spec().names();
     errors.extend(check::immutable(new.spec(), old.spec(), &[Spec::GROUP], &path));
     errors.extend(check::immutable(names, old_names, &[Names::PLURAL], &names_path));
     let mut conditions = old.status().conditions().iter();

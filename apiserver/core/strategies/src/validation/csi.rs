@@ -18,7 +18,8 @@ const MAX_NODE_ID: usize = 256;
 const AGENT: &str = "trireme-agent";
 
 pub(super) fn driver(object: &Value) -> ErrorList {
-    let (spec, path) = (CSIDriver::new(object).spec(), FieldPath::new("spec"));
+    let spec = CSIDriver::new(object).spec();
+    let path = FieldPath::new("spec");
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
     let mut errors = Vec::from_iter(check::optional_one_of(
         spec,
@@ -147,9 +148,11 @@ pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 pub(super) fn attachment(object: &Value) -> ErrorList {
-    let (spec, path) = (VolumeAttachment::new(object).spec(), FieldPath::new("spec"));
+    let spec = VolumeAttachment::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = storage::driver_name(spec.attacher(), &path.child("attacher"));
-    let (source, at) = (spec.source(), path.child("source"));
+    let source = spec.source();
+    let at = path.child("source");
     let why = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     errors.extend(
         match (
@@ -181,7 +184,8 @@ pub(super) fn attachment(object: &Value) -> ErrorList {
 pub(super) fn attachment_status(object: &Value) -> ErrorList {
     const MAX_METADATA: usize = 256 * 1024;
     const MAX_MESSAGE: usize = 1024;
-    let (status, path) = (VolumeAttachment::new(object).status(), FieldPath::new("status"));
+    let status = VolumeAttachment::new(object).status();
+    let path = FieldPath::new("status");
     let mut errors = ErrorList::new();
     let sizes = status
         .attachment_metadata()
@@ -212,7 +216,8 @@ pub(super) fn attachment_status(object: &Value) -> ErrorList {
 }
 
 pub(super) fn capacity(object: &Value) -> ErrorList {
-    let (capacity, root) = (CSIStorageCapacity::new(object), FieldPath::default());
+    let capacity = CSIStorageCapacity::new(object);
+    let root = FieldPath::default();
     let mut errors = check::selector(capacity, CSIStorageCapacity::NODE_TOPOLOGY, &root);
     errors.extend(check::subdomain(
         capacity.storage_class_name(),
@@ -231,7 +236,8 @@ pub(super) fn capacity(object: &Value) -> ErrorList {
 }
 
 pub(super) fn attributes_class(object: &Value) -> ErrorList {
-    let (class, path) = (VolumeAttributesClass::new(object), FieldPath::new("parameters"));
+    let class = VolumeAttributesClass::new(object);
+    let path = FieldPath::new("parameters");
     let driver = class.driver_name().to_lowercase();
     let mut errors = check::non_empty(&driver, &FieldPath::new("driverName"), check::qualified_name);
     errors.extend(storage::parameters(class.parameters(), &path));

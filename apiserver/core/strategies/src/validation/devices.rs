@@ -42,7 +42,8 @@ const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 type Compile = fn(&Env, &str) -> Result<Program, CompileError>;
 
 pub(super) fn class(object: &Value) -> ErrorList {
-    let (spec, path) = (DeviceClass::new(object).spec(), FieldPath::new("spec"));
+    let spec = DeviceClass::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = bounded(
         spec.selectors(),
         MAX_SELECTORS,
@@ -122,7 +123,8 @@ fn bounded_set<'a, T: Read<'a>, E: IntoIterator<Item = FieldError>>(
 }
 
 fn claim_spec(spec: ResourceClaimSpec<'_>, path: &FieldPath, compile: Compile) -> ErrorList {
-    let (devices, path) = (spec.devices(), path.child("devices"));
+    let devices = spec.devices();
+    let path = path.child("devices");
     let names = request_names(devices);
     let at = path.child("requests");
     let mut errors = bounded_set(
@@ -251,7 +253,8 @@ fn toleration(toleration: DeviceToleration<'_>, path: &FieldPath) -> ErrorList {
         path,
         &["Equal", "Exists"],
     ));
-    let (value, at) = (toleration.value(), path.child("value"));
+    let value = toleration.value();
+    let at = path.child("value");
     match toleration.operator() {
         "Exists" if !value.is_empty() => errors.push(FieldError::invalid(
             &at,

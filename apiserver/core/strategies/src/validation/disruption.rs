@@ -10,7 +10,8 @@ use kubeview::policy_v1::{
 use super::check;
 
 pub(super) fn budget(object: &Value) -> ErrorList {
-    let (spec, path) = (PodDisruptionBudget::new(object).spec(), FieldPath::new("spec"));
+    let spec = PodDisruptionBudget::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     if spec.min_available().is_some() && spec.max_unavailable().is_some() {
         let why = "minAvailable and maxUnavailable cannot be both set";
@@ -21,10 +22,8 @@ pub(super) fn budget(object: &Value) -> ErrorList {
         errors.extend(check::at_most_100_percent(spec, field, &path));
     }
     errors.extend(check::selector(spec, BudgetSpec::SELECTOR, &path));
-    let (field, policies) = (
-        BudgetSpec::UNHEALTHY_POD_EVICTION_POLICY,
-        ["AlwaysAllow", "IfHealthyBudget"],
-    );
+    let field = BudgetSpec::UNHEALTHY_POD_EVICTION_POLICY;
+    let policies = ["AlwaysAllow", "IfHealthyBudget"];
     errors.extend(check::optional_one_of(spec, field, &path, &policies));
     errors
 }

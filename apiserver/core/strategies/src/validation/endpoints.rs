@@ -51,7 +51,8 @@ fn is_link_local_multicast(address: IpAddr) -> bool {
 pub(super) fn endpoints(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     for (subset, path) in check::items(Endpoints::new(object).subsets(), &FieldPath::new("subsets")) {
-        let (ready, not_ready) = (subset.addresses(), subset.not_ready_addresses());
+        let ready = subset.addresses();
+        let not_ready = subset.not_ready_addresses();
         if ready.is_empty() && not_ready.is_empty() {
             let why = "must specify `addresses` or `notReadyAddresses`";
             errors.push(FieldError::required(&path, why));
@@ -102,7 +103,8 @@ fn endpoint_address(address: EndpointAddress<'_>, path: &FieldPath) -> ErrorList
 }
 
 pub(super) fn slice(object: &Value) -> ErrorList {
-    let (slice, root) = (EndpointSlice::new(object), FieldPath::default());
+    let slice = EndpointSlice::new(object);
+    let root = FieldPath::default();
     let kinds = ["FQDN", "IPv4", "IPv6"];
     let mut errors = Vec::from_iter(check::one_of(slice, EndpointSlice::ADDRESS_TYPE, &root, &kinds));
     errors.extend(slice_ports(slice.ports(), &root.child("ports")));
@@ -112,7 +114,8 @@ pub(super) fn slice(object: &Value) -> ErrorList {
         return errors;
     }
     for (endpoint, path) in check::items(slice.endpoints(), &path) {
-        let (addresses, at) = (endpoint.addresses(), path.child("addresses"));
+        let addresses = endpoint.addresses();
+        let at = path.child("addresses");
         if addresses.is_empty() {
             errors.push(FieldError::required(&at, "must contain at least 1 address"));
         }
@@ -140,7 +143,8 @@ fn hints(hints: EndpointHints<'_>, path: &FieldPath) -> ErrorList {
         (EndpointHints::FOR_NODES, check::subdomain),
     ] {
         // Hints for zones and for nodes have the same field.
-        let (list, path): (List<'_, ForZone<'_>>, _) = (hints.get_as(field), path.child(field));
+        let list: List<'_, ForZone<'_>> = hints.get_as(field);
+        let path: _ = path.child(field);
         if let Some(error) = check::at_most(list.len(), MAX_HINTS, &path) {
             errors.push(error);
             break;

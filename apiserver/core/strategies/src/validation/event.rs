@@ -15,7 +15,8 @@ const MAX_NOTE: usize = 1024;
 
 /// Runs the checks that apply to creates and updates in both groups (`legacyValidateEvent`).
 pub(super) fn event(group: &str, object: &Value) -> ErrorList {
-    let (event, core) = (Event::new(object), CoreEvent::new(object));
+    let event = Event::new(object);
+    let core = CoreEvent::new(object);
     let (subject, note, controller, controller_field) = match group {
         "" => (
             core.involved_object(),
@@ -47,7 +48,8 @@ pub(super) fn event(group: &str, object: &Value) -> ErrorList {
     if !is_timed {
         return errors;
     }
-    let (root, path) = (FieldPath::default(), FieldPath::new(controller_field));
+    let root = FieldPath::default();
+    let path = FieldPath::new(controller_field);
     errors.extend(controller.is_empty().then(|| FieldError::required(&path, "")));
     errors.extend(check::qualified_name(controller, &path));
     let too_long = |text: &str, field: &str, max: usize| {

@@ -33,10 +33,8 @@ pub(super) fn webhooks(object: &Value) -> ErrorList {
 fn webhook(hook: Webhook<'_>, path: &FieldPath) -> ErrorList {
     let one_of = |field, supported: [&str; 2]| check::optional_one_of(hook, field, path, &supported);
     let mut errors = check::non_empty(hook.name(), &path.child("name"), full_name);
-    let (versions, at) = (
-        hook.admission_review_versions(),
-        path.child("admissionReviewVersions"),
-    );
+    let versions = hook.admission_review_versions();
+    let at = path.child("admissionReviewVersions");
     errors.extend(review_versions(versions, "must specify one of v1, v1beta1", &at));
     errors.extend(check::each(hook.rules(), &path.child("rules"), webhook_rule));
     errors.extend(one_of(Webhook::FAILURE_POLICY, ["Fail", "Ignore"]));
@@ -94,7 +92,8 @@ pub(super) fn webhook_rule(rule: RuleWithOperations<'_>, path: &FieldPath) -> Er
         (RuleWithOperations::API_VERSIONS, "API version"),
         (RuleWithOperations::RESOURCES, "resource"),
     ] {
-        let (values, path): (List<'_, &str>, _) = (rule.get_as(field), path.child(field));
+        let values: List<'_, &str> = rule.get_as(field);
+        let path: _ = path.child(field);
         if values.is_empty() {
             errors.push(FieldError::required(&path, ""));
         }
@@ -212,7 +211,8 @@ fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
         path,
     );
     errors.extend(service_port(service, path));
-    let (text, path) = (service.path().unwrap_or(""), path.child("path"));
+    let text = service.path().unwrap_or("");
+    let path = path.child("path");
     if matches!(text, "" | "/") {
         return errors;
     }

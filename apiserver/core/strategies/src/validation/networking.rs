@@ -17,7 +17,8 @@ use super::{check, service};
 const INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 
 pub(super) fn ingress(object: &Value) -> ErrorList {
-    let (spec, path) = (Ingress::new(object).spec(), FieldPath::new("spec"));
+    let spec = Ingress::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     if let Some(backend) = spec.default_backend().present() {
         errors.extend(ingress_backend(backend, &path.child("defaultBackend")));
@@ -27,7 +28,8 @@ pub(super) fn ingress(object: &Value) -> ErrorList {
     }
     for (rule, path) in check::items(spec.rules(), &path.child("rules")) {
         errors.extend(check::unless_empty(rule.host(), &path.child("host"), host));
-        let (paths, path) = (rule.http().paths(), path.child("http.paths"));
+        let paths = rule.http().paths();
+        let path = path.child("http.paths");
         if rule.http().is_set() && paths.is_empty() {
             errors.push(FieldError::required(&path, ""));
         }
@@ -178,7 +180,8 @@ fn backend_service(service: IngressServiceBackend<'_>, path: &FieldPath) -> Erro
 }
 
 pub(super) fn network_policy(object: &Value) -> ErrorList {
-    let (spec, path) = (NetworkPolicy::new(object).spec(), FieldPath::new("spec"));
+    let spec = NetworkPolicy::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = check::selector(spec, NetworkPolicySpec::POD_SELECTOR, &path);
     for (rule, path) in check::items(spec.ingress(), &path.child("ingress")) {
         errors.extend(check::each(rule.ports(), &path.child("ports"), policy_port));
@@ -188,7 +191,8 @@ pub(super) fn network_policy(object: &Value) -> ErrorList {
         errors.extend(check::each(rule.ports(), &path.child("ports"), policy_port));
         errors.extend(check::each(rule.to(), &path.child("to"), policy_peer));
     }
-    let (kinds, path) = (spec.policy_types(), path.child("policyTypes"));
+    let kinds = spec.policy_types();
+    let path = path.child("policyTypes");
     if kinds.len() > 2 {
         let why = "may not specify more than two policyTypes";
         errors.push(FieldError::invalid(&path, kinds.as_slice(), why));
@@ -201,7 +205,8 @@ pub(super) fn network_policy(object: &Value) -> ErrorList {
 }
 
 fn policy_port(port: NetworkPolicyPort<'_>, path: &FieldPath) -> ErrorList {
-    let (field, protocols) = (NetworkPolicyPort::PROTOCOL, ["TCP", "UDP", "SCTP"]);
+    let field = NetworkPolicyPort::PROTOCOL;
+    let protocols = ["TCP", "UDP", "SCTP"];
     let mut errors = Vec::from_iter(check::optional_one_of(port, field, path, &protocols));
     let first = port.port();
     if first.is_some() {
@@ -271,10 +276,8 @@ fn ip_block(block: IPBlock<'_>, path: &FieldPath) -> ErrorList {
 
 pub(super) fn ingress_class(object: &Value) -> ErrorList {
     const MAX_CONTROLLER: usize = 250;
-    let (spec, path) = (
-        IngressClass::new(object).spec(),
-        FieldPath::new("spec.controller"),
-    );
+    let spec = IngressClass::new(object).spec();
+    let path = FieldPath::new("spec.controller");
     let mut errors = Vec::from_iter(check::max_bytes(spec.controller(), MAX_CONTROLLER, &path));
     errors.extend(check::domain_prefixed_path(spec.controller(), &path));
     if let Some(parameters) = spec.parameters().present() {
@@ -306,10 +309,8 @@ fn class_parameters(parameters: Parameters<'_>, path: &FieldPath) -> ErrorList {
 }
 
 pub(super) fn ip_address(object: &Value) -> ErrorList {
-    let (parent, path) = (
-        IPAddress::new(object).spec().parent_ref(),
-        FieldPath::new("spec.parentRef"),
-    );
+    let parent = IPAddress::new(object).spec().parent_ref();
+    let path = FieldPath::new("spec.parentRef");
     if !parent.is_set() {
         return vec![FieldError::required(&path, "")];
     }
@@ -333,10 +334,8 @@ pub(super) fn ip_address(object: &Value) -> ErrorList {
 }
 
 pub(super) fn service_cidr(object: &Value) -> ErrorList {
-    let (cidrs, path) = (
-        ServiceCIDR::new(object).spec().cidrs(),
-        FieldPath::new("spec.cidrs"),
-    );
+    let cidrs = ServiceCIDR::new(object).spec().cidrs();
+    let path = FieldPath::new("spec.cidrs");
     let invalid = |why: &str| FieldError::invalid(&path, cidrs.as_slice(), why);
     let mut errors = match cidrs.len() {
         0 => return vec![FieldError::required(&path, "at least one CIDR required")],

@@ -21,7 +21,8 @@ pub(super) fn node(object: &Value) -> ErrorList {
         let path = FieldPath::new("metadata.nodeSwapStatus.capacity");
         errors.push(FieldError::invalid(&path, bytes, "must be greater than zero"));
     }
-    let (ranges, path) = (node.spec().pod_cidrs(), FieldPath::new("spec.podCIDRs"));
+    let ranges = node.spec().pod_cidrs();
+    let path = FieldPath::new("spec.podCIDRs");
     errors.extend(check::each(ranges, &path, check::cidr));
     let sixes = ranges.iter().filter(|range| range.contains(':')).count();
     if ranges.len() > 2 || (ranges.len() == 2 && sixes != 1) {

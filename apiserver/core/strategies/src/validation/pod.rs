@@ -45,7 +45,8 @@ pub(super) use volumes::plain_source;
 /// Runs the rules that apply only to a new pod.
 pub(super) fn create(pod: &Value) -> ErrorList {
     let pod = Pod::new(pod);
-    let (spec, path) = (pod.spec(), FieldPath::new("spec"));
+    let spec = pod.spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     if !spec.ephemeral_containers().is_empty() {
         let path = path.child("ephemeralContainers");
@@ -61,7 +62,8 @@ pub(super) fn create(pod: &Value) -> ErrorList {
 
 /// Runs the validation that applies to both new and updated pods.
 pub(super) fn any(pod: Pod<'_>) -> ErrorList {
-    let (spec, path) = (pod.spec(), FieldPath::new("spec"));
+    let spec = pod.spec();
+    let path = FieldPath::new("spec");
     let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
     errors.extend(claims_of_mirror(pod));
@@ -117,7 +119,8 @@ pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
 /// Validates a template's labels and annotations. As in upstream, error paths omit `metadata`.
 fn template_metadata(meta: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = object_meta::validate_labels(meta.labels(), &path.child("labels"));
-    let (annotations, path) = (meta.annotations(), path.child("annotations"));
+    let annotations = meta.annotations();
+    let path = path.child("annotations");
     errors.extend(object_meta::validate_annotations(annotations, &path));
     errors
 }
@@ -239,7 +242,8 @@ fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         let why = "must be between 1 and 2147483647, inclusive";
         errors.push(FieldError::invalid(&path, seconds, why));
     }
-    let (field, policies) = (PodSpec::PREEMPTION_POLICY, ["PreemptLowerPriority", "Never"]);
+    let field = PodSpec::PREEMPTION_POLICY;
+    let policies = ["PreemptLowerPriority", "Never"];
     if spec.has(field) {
         errors.extend(check::one_of(spec, field, path, &policies));
     }
@@ -257,7 +261,8 @@ fn hostname_override(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let Some(name) = spec.hostname_override() else {
         return ErrorList::new();
     };
-    let (mut errors, path) = (ErrorList::new(), path.child("hostnameOverride"));
+    let mut errors = ErrorList::new();
+    let path = path.child("hostnameOverride");
     for field in [PodSpec::SET_HOSTNAME_AS_FQDN, PodSpec::HOST_NETWORK] {
         if spec.get_as(field) {
             let why = format!("may not be specified when {field} is true");
@@ -281,7 +286,8 @@ fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         } else {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
-        let (direct, template) = (claim.resource_claim_name(), claim.resource_claim_template_name());
+        let direct = claim.resource_claim_name();
+        let template = claim.resource_claim_template_name();
         if direct.is_some() == template.is_some() {
             let why = if direct.is_some() {
                 "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
@@ -327,7 +333,8 @@ const MAX_SEARCH_CHARS: usize = 2048;
 fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let config = spec.dns_config();
-    let (servers, server_path) = (config.nameservers(), path.child("nameservers"));
+    let servers = config.nameservers();
+    let server_path = path.child("nameservers");
     if spec.dns_policy() == "None" {
         if !config.is_set() {
             let why = "must provide `dnsConfig` when `dnsPolicy` is None";
@@ -343,7 +350,8 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::invalid(&server_path, servers.as_slice(), why));
     }
     errors.extend(check::each(servers, &server_path, check::ip));
-    let (searches, search_path) = (config.searches(), path.child("searches"));
+    let searches = config.searches();
+    let search_path = path.child("searches");
     if searches.len() > MAX_SEARCHES {
         let why = format!("must not have more than {MAX_SEARCHES} search paths");
         errors.push(FieldError::invalid(&search_path, searches.as_slice(), why));

@@ -54,7 +54,8 @@ fn amounts(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
 }
 
 pub(super) fn quota(object: &Value) -> ErrorList {
-    let (spec, path) = (ResourceQuota::new(object).spec(), FieldPath::new("spec"));
+    let spec = ResourceQuota::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = amounts(spec.hard(), &path.child("hard"));
     errors.extend(quota_scopes(spec, &path.child("scopes")));
     let path = path.child("scopeSelector.matchExpressions");
@@ -143,7 +144,8 @@ fn scope_expression(
     path: &FieldPath,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (scope, operator) = (expression.scope_name(), expression.operator());
+    let scope = expression.scope_name();
+    let operator = expression.operator();
     let values = expression.values().as_slice();
     if !SCOPES.contains(&scope) {
         errors.push(FieldError::invalid(

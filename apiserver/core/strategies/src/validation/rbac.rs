@@ -66,7 +66,8 @@ fn policy_rule(rule: PolicyRule<'_>, namespaced: bool, path: &FieldPath) -> Erro
 
 pub(super) fn binding(object: &Value, namespaced: bool) -> ErrorList {
     let binding = RoleBinding::new(object);
-    let (role, path) = (binding.role_ref(), FieldPath::new("roleRef"));
+    let role = binding.role_ref();
+    let path = FieldPath::new("roleRef");
     let mut errors = Vec::from_iter(check::supported(
         role.api_group(),
         &path.child("apiGroup"),

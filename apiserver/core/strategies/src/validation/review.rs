@@ -18,8 +18,10 @@ pub fn access_review(plural: &str, namespace: &str, object: &Value) -> ErrorList
     }
     // The three kinds share these fields.
     let review = SubjectAccessReview::new(object);
-    let (spec, path) = (review.spec(), FieldPath::new("spec"));
-    let (resource, other) = (spec.resource_attributes(), spec.non_resource_attributes());
+    let spec = review.spec();
+    let path = FieldPath::new("spec");
+    let resource = spec.resource_attributes();
+    let other = spec.non_resource_attributes();
     let mut fail = |field: &str, value: Option<&Value>, why: &str| {
         errors.push(FieldError::invalid(&FieldPath::new(field), value.cloned(), why));
     };
@@ -102,11 +104,9 @@ fn selector(
     validate: fn(LabelSelectorRequirement<'_>, &FieldPath) -> ErrorList,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (text, requirements, at) = (
-        selector.raw_selector(),
-        selector.requirements(),
-        path.child("requirements"),
-    );
+    let text = selector.raw_selector();
+    let requirements = selector.requirements();
+    let at = path.child("requirements");
     if !text.is_empty() && !requirements.is_empty() {
         let why = "may not specified at the same time as requirements";
         errors.push(FieldError::invalid(&path.child("rawSelector"), text, why));

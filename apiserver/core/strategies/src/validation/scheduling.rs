@@ -20,8 +20,10 @@ const SYSTEM_CLASSES: [(&str, i64); 2] = [
 
 pub(super) fn priority_class(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (class, root) = (PriorityClass::new(object), FieldPath::default());
-    let (name, value) = (class.metadata().name(), class.value());
+    let class = PriorityClass::new(object);
+    let root = FieldPath::default();
+    let name = class.metadata().name();
+    let value = class.value();
     if name.starts_with(SYSTEM_PREFIX) {
         let problem = match SYSTEM_CLASSES.iter().find(|(known, _)| *known == name) {
             None => Some(format!("{name} is not a known system priority class")),

@@ -21,7 +21,8 @@ fn has_health_port(spec: Spec<'_>) -> bool {
 
 pub(super) fn service(object: &Value) -> ErrorList {
     let service = Service::new(object);
-    let (spec, path) = (service.spec(), FieldPath::new("spec"));
+    let spec = service.spec();
+    let path = FieldPath::new("spec");
     let mut errors = Vec::from_iter(topology_mode(service));
     match spec.type_() {
         "ExternalName" => errors.extend(external_name(spec, &path)),
@@ -96,7 +97,9 @@ fn external_name(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
 
 fn ports(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (mut names, mut numbers, mut node_ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut numbers = BTreeSet::new();
+    let mut node_ports = BTreeSet::new();
     for (port, path) in check::items(spec.ports(), path) {
         if !port.name().is_empty() {
             errors.extend(check::label(port.name(), &path.child("name")));
@@ -104,7 +107,9 @@ fn ports(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         } else if spec.ports().len() > 1 {
             errors.push(FieldError::required(&path.child("name"), ""));
         }
-        let (number, node_port, protocol) = (port.port(), port.node_port(), port.protocol());
+        let number = port.port();
+        let node_port = port.node_port();
+        let protocol = port.protocol();
         errors.extend(check::port_number(number, &path.child("port")));
         errors.extend(check::protocol(port, ServicePort::PROTOCOL, &path));
         errors.extend(check::port(port.target_port(), &path.child("targetPort")));
@@ -136,10 +141,8 @@ fn affinity(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         path,
         &["ClientIP", "None"],
     ));
-    let (config, path) = (
-        spec.session_affinity_config(),
-        path.child("sessionAffinityConfig"),
-    );
+    let config = spec.session_affinity_config();
+    let path = path.child("sessionAffinityConfig");
     let at = path.child("clientIP.timeoutSeconds");
     errors.push(
         match (spec.session_affinity(), config.client_ip().timeout_seconds()) {
@@ -166,7 +169,8 @@ pub fn cluster_ip_fields(new: Spec<'_>, old: Spec<'_>) -> ErrorList {
 /// Checks that `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree
 /// (`ValidateServiceClusterIPsRelatedFields`).
 fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
-    let (ips, ips_path) = (spec.cluster_ips(), path.child("clusterIPs"));
+    let ips = spec.cluster_ips();
+    let ips_path = path.child("clusterIPs");
     let invalid = |why: &str| FieldError::invalid(&ips_path, ips.as_slice(), why);
     let mut errors = Vec::from_iter(match (spec.cluster_ip(), ips.first()) {
         ("", None) => None,
@@ -259,14 +263,16 @@ fn load_balancer(service: Service<'_>, path: &FieldPath) -> ErrorList {
 fn traffic(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let policies = ["Cluster", "Local"];
-    let (external, field) = (spec.external_traffic_policy(), Spec::EXTERNAL_TRAFFIC_POLICY);
+    let external = spec.external_traffic_policy();
+    let field = Spec::EXTERNAL_TRAFFIC_POLICY;
     if is_externally_accessible(spec) {
         errors.extend(check::one_of(spec, field, path, &policies));
     } else if !external.is_empty() {
         let why = "may only be set for externally-accessible services";
         errors.push(FieldError::invalid(&path.child(field), external, why));
     }
-    let (health, health_path) = (spec.health_check_node_port(), path.child("healthCheckNodePort"));
+    let health = spec.health_check_node_port();
+    let health_path = path.child("healthCheckNodePort");
     match (has_health_port(spec), health) {
         (false, 0) => {}
         (false, _) => {
@@ -357,10 +363,8 @@ fn list_update<'a>(
 /// Validates the load balancer addresses in a Service's status.
 pub(super) fn status(object: &Value) -> ErrorList {
     let service = Service::new(object);
-    let (list, path) = (
-        service.status().load_balancer().ingress(),
-        FieldPath::new("status.loadBalancer.ingress"),
-    );
+    let list = service.status().load_balancer().ingress();
+    let path = FieldPath::new("status.loadBalancer.ingress");
     if service.spec().type_() != "LoadBalancer" && !list.is_empty() {
         return vec![FieldError::forbidden(
             &path,
@@ -386,7 +390,8 @@ pub(super) fn status(object: &Value) -> ErrorList {
 /// Validates the IP and the host name of a load balancer, in the status of a Service or an Ingress.
 pub(super) fn ingress_point(ingress: LoadBalancerIngress<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = check::unless_empty(ingress.ip(), &path.child("ip"), check::ip);
-    let (name, path) = (ingress.hostname(), path.child("hostname"));
+    let name = ingress.hostname();
+    let path = path.child("hostname");
     errors.extend(check::unless_empty(name, &path, check::subdomain));
     errors.extend(not_an_ip(name, &path));
     errors

@@ -94,10 +94,8 @@ pub(super) fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
             errors.extend(data_source(spec.get_as(field), &path.child(field)));
         }
     }
-    let (source, reference) = (
-        spec.data_source().cast::<TypedObjectReference<'_>>(),
-        spec.data_source_ref(),
-    );
+    let source = spec.data_source().cast::<TypedObjectReference<'_>>();
+    let reference = spec.data_source_ref();
     if source.is_set() && reference.is_set() {
         let shown = || path.child("dataSource").to_string();
         let fields = [
@@ -163,7 +161,8 @@ pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (PersistentVolumeClaim::new(new), PersistentVolumeClaim::new(old));
     let path = FieldPath::new("spec");
     let mut errors = Vec::from_iter(class_annotation_update(new, old));
-    let (now, before) = (without_allowed_changes(new, old), check::tree_of(old.spec()));
+    let now = without_allowed_changes(new, old);
+    let before = check::tree_of(old.spec());
     if !zero_values::same_as(old.spec(), Some(&now)) {
         let changes = check::differences(before, &now, &path);
         let why = format!(
@@ -218,7 +217,8 @@ fn class_annotation_update(
     new: PersistentVolumeClaim<'_>,
     old: PersistentVolumeClaim<'_>,
 ) -> Option<FieldError> {
-    let (now, before) = (class_annotation(new), class_annotation(old));
+    let now = class_annotation(new);
+    let before = class_annotation(old);
     let is_moved = now.is_none()
         && old.spec().storage_class_name().is_none()
         && new.spec().storage_class_name() == before;
@@ -234,7 +234,8 @@ fn class_annotation_update(
 
 /// Returns the spec of `new`, with the values of `old` in the fields that an update may change.
 fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>) -> Value {
-    let (annotation, old) = (class_annotation(old), old.spec());
+    let annotation = class_annotation(old);
+    let old = old.spec();
     let mut tree = check::tree_of(new.spec()).clone();
     let mut spec = ClaimSpec::edit(&mut tree);
     if old.volume_name().is_empty() {

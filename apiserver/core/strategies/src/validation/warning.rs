@@ -77,7 +77,8 @@ fn fractional<'a>(amounts: Map<'a, &'a Value>, name: &str, path: &FieldPath) -> 
 }
 
 fn fractional_storage(spec: PersistentVolumeClaimSpec<'_>, path: &FieldPath) -> Vec<String> {
-    let (resources, path) = (spec.resources(), path.child("resources"));
+    let resources = spec.resources();
+    let path = path.child("resources");
     let requests = fractional(resources.requests(), "storage", &path.child("requests"));
     let limits = fractional(resources.limits(), "storage", &path.child("limits"));
     requests.into_iter().chain(limits).collect()

@@ -26,7 +26,8 @@ fn selected_template(
     kind: &str,
     path: &FieldPath,
 ) -> ErrorList {
-    let (selector, at) = (spec.selector(), path.child("selector"));
+    let selector = spec.selector();
+    let at = path.child("selector");
     let mut errors = check::selector(spec, ReplicaSetSpec::SELECTOR, path);
     let is_valid = errors.is_empty();
     if !selector.is_set() && kind != "DaemonSet" {
@@ -82,7 +83,8 @@ fn template(template: PodTemplateSpec<'_>, kind: &str, path: &FieldPath) -> Erro
         return vec![FieldError::required(&path, "")];
     };
     let mut errors = pod::template(tree, &path);
-    let (spec, path) = (template.spec(), path.child("spec"));
+    let spec = template.spec();
+    let path = path.child("spec");
     let policy = spec.restart_policy();
     errors.extend(supported(policy, &path.child("restartPolicy"), &["Always"]));
     if spec.active_deadline_seconds().is_some() {
@@ -93,7 +95,8 @@ fn template(template: PodTemplateSpec<'_>, kind: &str, path: &FieldPath) -> Erro
 }
 
 pub(super) fn deployment(object: &Value) -> ErrorList {
-    let (spec, path) = (Deployment::new(object).spec(), FieldPath::new("spec"));
+    let spec = Deployment::new(object).spec();
+    let path = FieldPath::new("spec");
     let numbers = [
         DeploymentSpec::REPLICAS,
         DeploymentSpec::MIN_READY_SECONDS,
@@ -132,7 +135,8 @@ fn deployment_strategy(strategy: DeploymentStrategy<'_>, path: &FieldPath) -> Er
             vec![FieldError::required(&at, why)]
         }
         ("RollingUpdate", Some(rolling)) => {
-            let (unavailable, surge) = (Rolling::MAX_UNAVAILABLE, Rolling::MAX_SURGE);
+            let unavailable = Rolling::MAX_UNAVAILABLE;
+            let surge = Rolling::MAX_SURGE;
             let mut errors = check::int_or_percent(rolling, unavailable, &at);
             errors.extend(check::int_or_percent(rolling, surge, &at));
             if check::is_zero(rolling, unavailable) && check::is_zero(rolling, surge) {
@@ -151,7 +155,8 @@ fn deployment_strategy(strategy: DeploymentStrategy<'_>, path: &FieldPath) -> Er
 }
 
 pub(super) fn replica_set(object: &Value) -> ErrorList {
-    let (spec, path) = (ReplicaSet::new(object).spec(), FieldPath::new("spec"));
+    let spec = ReplicaSet::new(object).spec();
+    let path = FieldPath::new("spec");
     let numbers = [ReplicaSetSpec::REPLICAS, ReplicaSetSpec::MIN_READY_SECONDS];
     let mut errors = check::not_negative(spec, &numbers, &path);
     errors.extend(selected_template(spec, spec.template(), "ReplicaSet", &path));
@@ -160,7 +165,8 @@ pub(super) fn replica_set(object: &Value) -> ErrorList {
 
 pub(super) fn replication_controller(object: &Value) -> ErrorList {
     use ReplicationControllerSpec as Spec;
-    let (spec, path) = (ReplicationController::new(object).spec(), FieldPath::new("spec"));
+    let spec = ReplicationController::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = check::not_negative(spec, &[Spec::MIN_READY_SECONDS, Spec::REPLICAS], &path);
     if let Some(labels) = spec.selector().raw().filter(|labels| !tree::is_empty(labels)) {
         let selector = LabelSelector::from_map(labels);
@@ -178,11 +184,13 @@ pub(super) fn replication_controller(object: &Value) -> ErrorList {
 
 pub(super) fn daemon_set(object: &Value) -> ErrorList {
     use DaemonSetSpec as Spec;
-    let (spec, path) = (DaemonSet::new(object).spec(), FieldPath::new("spec"));
+    let spec = DaemonSet::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = selected_template(spec.cast(), spec.template(), "DaemonSet", &path);
     let numbers = [Spec::MIN_READY_SECONDS, Spec::REVISION_HISTORY_LIMIT];
     errors.extend(check::not_negative(spec, &numbers, &path));
-    let (strategy, path) = (spec.update_strategy(), path.child("updateStrategy"));
+    let strategy = spec.update_strategy();
+    let path = path.child("updateStrategy");
     match (strategy.type_(), strategy.rolling_update().present()) {
         ("OnDelete", _) => {}
         ("RollingUpdate", Some(rolling)) => errors.extend(daemon_rolling(rolling, &path)),
@@ -197,7 +205,8 @@ pub(super) fn daemon_set(object: &Value) -> ErrorList {
 
 fn daemon_rolling(rolling: RollingUpdateDaemonSet<'_>, path: &FieldPath) -> ErrorList {
     use RollingUpdateDaemonSet as Rolling;
-    let (mut errors, path) = (ErrorList::new(), path.child("rollingUpdate"));
+    let mut errors = ErrorList::new();
+    let path = path.child("rollingUpdate");
     let fields = [Rolling::MAX_UNAVAILABLE, Rolling::MAX_SURGE];
     for field in fields {
         errors.extend(check::int_or_percent(rolling, field, &path));
@@ -220,7 +229,8 @@ fn daemon_rolling(rolling: RollingUpdateDaemonSet<'_>, path: &FieldPath) -> Erro
 
 pub(super) fn stateful_set(object: &Value) -> ErrorList {
     use StatefulSetSpec as Spec;
-    let (spec, path) = (StatefulSet::new(object).spec(), FieldPath::new("spec"));
+    let spec = StatefulSet::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = stateful_settings(spec, &path);
     let numbers = [Spec::REPLICAS, Spec::MIN_READY_SECONDS];
     errors.extend(check::not_negative(spec, &numbers, &path));
@@ -343,7 +353,8 @@ pub(super) fn stateful_set_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 pub(super) fn controller_revision(object: &Value) -> ErrorList {
-    let (revision, path) = (ControllerRevision::new(object), FieldPath::default());
+    let revision = ControllerRevision::new(object);
+    let path = FieldPath::default();
     let mut errors = ErrorList::new();
     match revision.data() {
         None => errors.push(FieldError::required(&path.child("data"), "data is mandatory")),
@@ -362,7 +373,8 @@ pub(super) fn controller_revision(object: &Value) -> ErrorList {
 pub(super) fn status(plural: &str, new: &Value, old: &Value) -> ErrorList {
     // Read every workload's status as a StatefulSet's, which has all compared counters but `fullyLabeledReplicas`. A
     // counter that a kind lacks reads as 0.
-    let (status, path) = (StatefulSet::new(new).status(), FieldPath::new("status"));
+    let status = StatefulSet::new(new).status();
+    let path = FieldPath::new("status");
     let mut errors = ErrorList::new();
     let Some(fields) = tree_of(status).as_object() else {
         return errors;
@@ -376,10 +388,8 @@ pub(super) fn status(plural: &str, new: &Value, old: &Value) -> ErrorList {
         "fullyLabeledReplicas",
         status.cast::<ReplicaSetStatus>().fully_labeled_replicas(),
     );
-    let (updated, current) = (
-        ("updatedReplicas", status.updated_replicas()),
-        ("currentReplicas", status.current_replicas()),
-    );
+    let updated = ("updatedReplicas", status.updated_replicas());
+    let current = ("currentReplicas", status.current_replicas());
     let own: &[(&str, i64)] = match plural {
         "deployments" => &[updated],
         "statefulsets" => &[updated, current],

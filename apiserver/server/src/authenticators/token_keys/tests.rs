@@ -124,10 +124,8 @@ fn a_verified_token_vouches_for_no_other() {
     let good = token(&ours);
     assert!(ours.verify(&good, 1500).is_ok());
     let foreign = token(&keys(P384, "a"));
-    let ((signed, signature), (_, foreign_signature)) = (
-        good.rsplit_once('.').expect("three parts"),
-        foreign.rsplit_once('.').expect("three parts"),
-    );
+    let (signed, signature) = good.rsplit_once('.').expect("three parts");
+    let (_, foreign_signature) = foreign.rsplit_once('.').expect("three parts");
     let other_claims = token(&keys(P256, "b"));
     let (other_claims, _) = other_claims.rsplit_once('.').expect("three parts");
     for forged in [

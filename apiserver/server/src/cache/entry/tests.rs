@@ -29,7 +29,8 @@ fn decode(object: &Value, decoding: &Decoding) -> Entry {
 
 #[test]
 fn each_form_equals_the_edited_tree() {
-    let (mut first, mut none) = (pod("a"), pod("a"));
+    let mut first = pod("a");
+    let mut none = pod("a");
     // Without labels, `managedFields` is the first member of the stored metadata.
     first["metadata"].as_object_mut().unwrap().remove("labels");
     none["metadata"].as_object_mut().unwrap().remove("managedFields");
@@ -63,7 +64,8 @@ fn each_form_equals_the_edited_tree() {
 fn pods_of_one_template_share_labels_field_sets_and_most_of_their_specs() {
     let decoding = pods();
     let [a, b] = ["a", "b"].map(|name| {
-        let (mut pod, token) = (pod(name), format!("kube-api-access-{name}"));
+        let mut pod = pod(name);
+        let token = format!("kube-api-access-{name}");
         pod["spec"]["nodeName"] = name.into();
         pod["spec"]["containers"][0]["args"] = json!(["é".repeat(999), token.repeat(2), "y".repeat(999)]);
         pod["spec"]["volumes"] = json!([{"name": token}, {"name": "z".repeat(999)}]);
@@ -72,7 +74,8 @@ fn pods_of_one_template_share_labels_field_sets_and_most_of_their_specs() {
         entry
     });
     assert!(Arc::ptr_eq(&a.labels, &b.labels));
-    let (mut of_a, mut own) = (Vec::new(), 0);
+    let mut of_a = Vec::new();
+    let mut own = 0;
     a.write(Form::default(), 7, |piece| of_a.push(piece.as_ptr()));
     b.write(Form::default(), 7, |piece| {
         if !of_a.contains(&piece.as_ptr()) {

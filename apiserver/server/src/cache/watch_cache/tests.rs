@@ -125,7 +125,8 @@ async fn pages_show_the_state_of_their_first_page() {
         states.push(state);
     }
     for (state, at) in states.iter().zip(10..) {
-        let (mut seen, mut start) = (BTreeMap::new(), String::new());
+        let mut seen = BTreeMap::new();
+        let mut start = String::new();
         loop {
             let page = cache.page(&Filter::default(), &start, 7, at).expect("history");
             seen.extend(
@@ -191,10 +192,8 @@ async fn the_history_of_large_objects_is_bounded_in_bytes() {
 }
 
 fn store(cache: &WatchCache, plural: &str, key: &str, object: &Value) {
-    let (decoding, revision) = (
-        Decoding::new(FieldRule::built_in("", plural, true), None),
-        cache.revision() + 1,
-    );
+    let decoding = Decoding::new(FieldRule::built_in("", plural, true), None);
+    let revision = cache.revision() + 1;
     let entry =
         Entry::decode(key.to_owned(), &stored_bytes(object), revision, &decoding, None).expect("an object");
     cache.apply(
@@ -212,7 +211,8 @@ fn put_pod(cache: &WatchCache, namespace: &str, name: &str, node: &str) {
 
 /// Selects the pods of a node, and counts the pods that it is asked about.
 fn on_node(node: &str, visits: &Arc<AtomicUsize>) -> Filter {
-    let (wanted, visits) = (node.to_owned(), Arc::clone(visits));
+    let wanted = node.to_owned();
+    let visits = Arc::clone(visits);
     Filter {
         node: Some(node.to_owned()),
         fields: Some(Arc::new(move |entry| {
@@ -225,10 +225,12 @@ fn on_node(node: &str, visits: &Arc<AtomicUsize>) -> Filter {
 
 #[tokio::test]
 async fn an_event_visits_only_the_watchers_that_it_concerns() {
-    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    let cache = filled();
+    let visits = Arc::new(AtomicUsize::new(0));
     let mut watches = Vec::new();
     for number in 0..500 {
-        let (name, counter) = (format!("p{number}"), Arc::clone(&visits));
+        let name = format!("p{number}");
+        let counter = Arc::clone(&visits);
         let by_name = Filter {
             name: Some(name.clone()),
             ..Filter::namespace("ns")
@@ -279,12 +281,15 @@ async fn keys_with_the_same_hash_stay_apart() {
 
 #[tokio::test]
 async fn lists_of_many_objects_are_exact_and_visit_only_their_node() {
-    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    let cache = filled();
+    let visits = Arc::new(AtomicUsize::new(0));
     let mut model = BTreeMap::new();
     for step in 0..6000 {
         let number = step * 7919 % 3000;
-        let (namespace, name) = (["a", "a-b", "b"][number % 3], format!("p{number}"));
-        let (key, node) = (format!("{namespace}/{name}"), format!("n{}", step % 70));
+        let namespace = ["a", "a-b", "b"][number % 3];
+        let name = format!("p{number}");
+        let key = format!("{namespace}/{name}");
+        let node = format!("n{}", step % 70);
         if step >= 3000 && (namespace == "a-b" || number % 5 == 0) {
             let revision = cache.revision() + 1;
             model.remove(&key);
@@ -327,7 +332,8 @@ async fn lists_of_many_objects_are_exact_and_visit_only_their_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_node_or_object_resumes_after_the_history_has_moved_on() {
-    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    let cache = filled();
+    let visits = Arc::new(AtomicUsize::new(0));
     put_pod(&cache, "ns", "quiet", "quiet");
     put_pod(&cache, "ns", "missed", "missed");
     for _ in 0..1100 {
@@ -425,7 +431,8 @@ async fn the_ledger_follows_lists_changes_and_the_end_of_a_cache() {
         "/registry/configmaps/".to_owned(),
         Accounting::new(&ledger, 1 << 30),
     );
-    let (listed, long) = (Arc::new(entry("a", "front", 5)), "x".repeat(5000));
+    let listed = Arc::new(entry("a", "front", 5));
+    let long = "x".repeat(5000);
     for _ in 0..2 {
         let mut objects = Objects::default();
         objects.insert(Arc::clone(&listed));

@@ -73,7 +73,8 @@ async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_connection_from_before_the_stop_gets_its_first_response() {
-    let (env, stop) = (Env::production(), CancellationToken::new());
+    let env = Env::production();
+    let stop = CancellationToken::new();
     let (address, serving) = start(Faulty, &env, stop.clone()).await;
     let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
     let get = || request(&address, "/");

@@ -165,7 +165,8 @@ impl Endpoints {
                     let (chosen, channel) = self.channel();
                     let rewinds = *self.rewinds.borrow();
                     let reached = self.newest_revision();
-                    let (sent_at, sent) = (Instant::now(), call(channel, Arc::clone(&identity)));
+                    let sent_at = Instant::now();
+                    let sent = call(channel, Arc::clone(&identity));
                     let time_limit = |time| doubled(self.connectivity.scaled_timeout(time), timeouts);
                     let reply = timeout_at(deadline.max(sent_at + time_limit(ATTEMPT_TIMEOUT)), async {
                         match repeat {
@@ -327,7 +328,8 @@ mod tests {
             net: Arc::new(BlackholeNetwork),
             ..Env::production()
         };
-        let (began, member) = (Instant::now(), endpoint(&env, "store:2379", None));
+        let began = Instant::now();
+        let member = endpoint(&env, "store:2379", None);
         let reply = await_reply(
             std::future::pending::<Result<tonic::Response<()>, _>>(),
             &member,

@@ -48,7 +48,8 @@ impl Target {
         )
         .await;
         let config: Value = serde_json::from_str(&text).expect("a kubeconfig");
-        let (cluster, user) = (&config["clusters"][0]["cluster"], &config["users"][0]["user"]);
+        let cluster = &config["clusters"][0]["cluster"];
+        let user = &config["users"][0]["user"];
         let pem = |data: &Value| {
             let bytes = STANDARD.decode(data.as_str().expect("certificates and a key"));
             String::from_utf8(bytes.expect("base64")).expect("PEM")

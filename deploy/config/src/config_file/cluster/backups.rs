@@ -188,7 +188,8 @@ mod tests {
                 ca_file: Some("/a".into()),
             }),
         };
-        let (all, schema) = (serde_json::to_value(&policy).expect("JSON"), schema());
+        let all = serde_json::to_value(&policy).expect("JSON");
+        let schema = schema();
         assert_eq!(parse(&all.to_string()).expect("valid"), Some(policy));
         let keys = |map: &Value| {
             std::collections::BTreeSet::from_iter(map.as_object().expect("a map").keys().cloned())

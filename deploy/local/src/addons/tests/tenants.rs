@@ -71,7 +71,8 @@ fn only_the_ports_for_ingresses_and_dns_are_open_to_all_pods() {
 #[test]
 fn the_metrics_of_pods_are_limited_and_fire_no_alert() {
     let read = |name| -> Value { yaml::from_slice(file(name).as_bytes()).unwrap() };
-    let (settings, alerts) = (read("prometheus.yaml"), read("alerts.yaml"));
+    let settings = read("prometheus.yaml");
+    let alerts = read("alerts.yaml");
     let pods = items(&settings["scrape_configs"])
         .find(|job| job["job_name"] == "pods")
         .unwrap();

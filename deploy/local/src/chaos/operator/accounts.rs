@@ -41,7 +41,8 @@ fn user(namespace: &str, name: &str) -> String {
 
 impl Accounts {
     pub fn new(options: &Operator, selection: &Selection, client: &kube::Client) -> Self {
-        let (namespace, access) = (namespaces::new_name(), &selection.access);
+        let namespace = namespaces::new_name();
+        let access = &selection.access;
         let account = options
             .service_account
             .clone()

@@ -31,16 +31,15 @@ pub fn written(trace: &Trace) -> Vec<Written> {
         .iter()
         .filter(|entry| entry.step > 0 && entry.is_stored_write())
     {
-        let (request, created) = (
-            &entry.request,
-            entry
-                .created
-                .as_ref()
-                .filter(|_| entry.request.subresource.is_empty()),
-        );
+        let request = &entry.request;
+        let created = entry
+            .created
+            .as_ref()
+            .filter(|_| entry.request.subresource.is_empty());
         let name = created.map_or(&request.name, |created| &created.name);
         if !name.is_empty() {
-            let (resource, path) = (resource_of(request), path(request, name));
+            let resource = resource_of(request);
+            let path = path(request, name);
             // An object may be written in several versions.
             let key = (resource.clone(), namespace(request).to_owned(), name.clone());
             let object = objects.entry(key).or_insert(Written {

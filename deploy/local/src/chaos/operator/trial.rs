@@ -64,12 +64,14 @@ impl<'a> Bench<'a> {
     /// Runs a trial without faults. Returns the state after each step, once that hasn't changed for `times` the time of
     /// `--settle`.
     pub async fn reference(&self, times: u32) -> anyhow::Result<(Vec<State>, Trace)> {
-        let (namespace, mut states) = (self.begin(&[]).await?, Vec::new());
+        let namespace = self.begin(&[]).await?;
+        let mut states = Vec::new();
         for (number, command) in (1..).zip(&self.options.steps) {
             let ran = self.step(command, &namespace).await?;
             ran.map_err(|error| anyhow!("step {number} fails without any fault: {error}"))?;
-            let (mut state, mut since, began) =
-                (self.state(&namespace).await?, Instant::now(), Instant::now());
+            let mut state = self.state(&namespace).await?;
+            let mut since = Instant::now();
+            let began = Instant::now();
             while since.elapsed() < self.options.settle * times
                 || (began.elapsed() < STEP_TIMEOUT && self.has_garbage().await?)
             {
@@ -102,7 +104,8 @@ impl<'a> Bench<'a> {
         faults: &[ApiFault],
         expectations: &[Expectation],
     ) -> anyhow::Result<(Option<Failure>, Trace)> {
-        let (namespace, mut failure) = (self.begin(faults).await?, None);
+        let namespace = self.begin(faults).await?;
+        let mut failure = None;
         for (index, (command, expectation)) in self.options.steps.iter().zip(expectations).enumerate() {
             let watches = self.session.director.borrow().open_watches();
             let error = self.step(command, &namespace).await?.err();
@@ -136,7 +139,8 @@ impl<'a> Bench<'a> {
         watches: usize,
         is_last: bool,
     ) -> anyhow::Result<Vec<Difference>> {
-        let (mut disturbed, mut unsettled) = (Instant::now(), Instant::now());
+        let mut disturbed = Instant::now();
+        let mut unsettled = Instant::now();
         let mut hits = 0;
         loop {
             let differences = expectation.differences(&self.state(namespace).await?);
@@ -199,7 +203,9 @@ impl<'a> Bench<'a> {
     }
 
     async fn await_start(&self) -> anyhow::Result<()> {
-        let (began, mut since, mut seen) = (Instant::now(), Instant::now(), (0, false));
+        let began = Instant::now();
+        let mut since = Instant::now();
+        let mut seen = (0, false);
         loop {
             sleep(POLL_INTERVAL).await;
             let trace = self.trace();
@@ -229,10 +235,8 @@ impl<'a> Bench<'a> {
 
     /// Runs a step's command. The inner error is that of the command.
     async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), check::CommandError>> {
-        let (namespaces, one) = (
-            Api::<Namespace>::all(self.client.clone()),
-            ListParams::default().limit(1),
-        );
+        let namespaces = Api::<Namespace>::all(self.client.clone());
+        let one = ListParams::default().limit(1);
         let listed = api::with_retries(|| namespaces.list_metadata(&one)).await?;
         let revision = listed
             .metadata

@@ -146,7 +146,8 @@ impl History {
 }
 
 fn reduced(key: &str, mut object: Value) -> Value {
-    let (metadata, spec) = (json!({"uid": object["metadata"]["uid"]}), &object["spec"]);
+    let metadata = json!({"uid": object["metadata"]["uid"]});
+    let spec = &object["spec"];
     if key.starts_with(PODS) {
         let each = |pointer, field: &str| {
             Vec::from_iter(

@@ -23,10 +23,8 @@ impl Observations {
                 .remove(key)
                 .map(|(subject, _)| format!("{subject} is gone"));
         };
-        let (namespace, name) = (
-            text(object, "/metadata/namespace"),
-            text(object, "/metadata/name"),
-        );
+        let namespace = text(object, "/metadata/namespace");
+        let name = text(object, "/metadata/name");
         let now = match key {
             _ if namespace.starts_with(OWN) => return None,
             _ if key.starts_with(PODS) => (format!("pod {namespace}/{name}"), of_pod(object)?),
@@ -67,7 +65,8 @@ fn of_pod(pod: &Value) -> Option<String> {
     let troubles = items(pod, "/status/containerStatuses")
         .iter()
         .filter_map(|container| {
-            let (name, waiting) = (text(container, "/name"), text(container, "/state/waiting/reason"));
+            let name = text(container, "/name");
+            let waiting = text(container, "/state/waiting/reason");
             if container["state"]["terminated"].is_object() {
                 return Some(format!(
                     "; container {name} has exited with {}",

@@ -61,11 +61,9 @@ impl Recorder {
             recorder.load(prefix, revision).await?;
         }
         for (machine, endpoint) in machines.iter().zip(recorder.endpoints.clone()) {
-            let (members, history, journal) = (
-                Arc::clone(&recorder.members),
-                Arc::clone(&recorder.history),
-                journal.clone(),
-            );
+            let members = Arc::clone(&recorder.members);
+            let history = Arc::clone(&recorder.history);
+            let journal = journal.clone();
             let name = machine.name.clone();
             recorder.watches.spawn(async move {
                 let mut next = revision + 1;

@@ -91,7 +91,8 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
             cluster.recover().await?;
         }
         Fault::Heal(which) => {
-            let (machines, mut links) = (resolve(&cluster, &which.machines)?, load(profile)?);
+            let machines = resolve(&cluster, &which.machines)?;
+            let mut links = load(profile)?;
             links.heal(&machines);
             set_links_and_rates(&cluster, &links).await?;
             for machine in machines {
@@ -108,7 +109,8 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
 
 /// Adds a fault to the selected links, and keeps the existing faults.
 async fn add(cluster: &Cluster, which: &cli::Links, spoil: impl Fn(&mut Links, Link)) -> anyhow::Result<()> {
-    let (mut all, mut new) = (load(&cluster.profile)?, Links::default());
+    let mut all = load(&cluster.profile)?;
+    let mut new = Links::default();
     for link in between(cluster, which)? {
         spoil(&mut all, link.clone());
         spoil(&mut new, link);

@@ -186,7 +186,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_fault_adds_to_the_delay_between_regions_which_stays() {
-        let (profile, mut links) = (profile(), Links::default());
+        let profile = profile();
+        let mut links = Links::default();
         let delays = |links: &Links| {
             let delays = links.delays(&profile);
             ["blue-2", "blue-3", "host"].map(|to| delays.get(&("blue-1", to)).map(|delay| delay.as_millis()))

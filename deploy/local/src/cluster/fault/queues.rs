@@ -25,7 +25,8 @@ pub fn apply(profile: &Profile, links: &Links) -> anyhow::Result<()> {
         }
     }
     for (device, queues) in by_device {
-        let (name, classes) = (&device.name, (WELL + 1..).zip(&queues));
+        let name = &device.name;
+        let classes = (WELL + 1..).zip(&queues);
         let for_all = classes.clone().find(|(_, (to, _))| to.is_none());
         let default = for_all.map_or(WELL, |(class, _)| class);
         tc(

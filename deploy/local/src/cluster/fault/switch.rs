@@ -122,7 +122,8 @@ fn delay_rules<'a>(
             CONTROL_PLANE => ("egress", "br0".to_owned()),
             machine => ("ingress", port(profile, machine)?),
         };
-        let (chain, receivers) = (format!("netdev {TABLE} from_{device}"), receivers.join(", "));
+        let chain = format!("netdev {TABLE} from_{device}");
+        let receivers = receivers.join(", ");
         writeln!(
             rules,
             "add chain {chain} {{ type filter hook {hook} device \"{device}\" priority 0; }}"

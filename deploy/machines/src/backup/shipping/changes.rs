@@ -74,7 +74,8 @@ async fn collect(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>, mut has_gap: boo
     loop {
         sleep(RETRY_DELAY).await;
         {
-            let (mut buffer, snapshot) = (buffer.lock(), shipper.snapshot.load(SeqCst));
+            let mut buffer = buffer.lock();
+            let snapshot = shipper.snapshot.load(SeqCst);
             if has_gap && snapshot <= buffer.to {
                 shipper.needs_full.store(true, SeqCst);
             } else if has_gap && buffer.batches.is_empty() {
@@ -153,7 +154,8 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
     let passphrase = shipper.settings.key.clone();
     let mut series =
         tokio::task::spawn_blocking(move || Series::new(&passphrase, &Random::from_os())).await??;
-    let (mut taken_at, mut recorded) = (Instant::now(), None::<Instant>);
+    let mut taken_at = Instant::now();
+    let mut recorded = None::<Instant>;
     loop {
         sleep(RETRY_DELAY).await;
         let Buffer {
@@ -177,14 +179,12 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
             return Ok(());
         }
         let time = |batch: Option<&Batch>| layout::second_of(batch.map_or(0, |batch| batch.millisecond));
-        let (segment, reached) = (
-            Segment {
-                from,
-                to,
-                time: time(batches.first()),
-            },
-            time(batches.last()),
-        );
+        let segment = Segment {
+            from,
+            to,
+            time: time(batches.first()),
+        };
+        let reached = time(batches.last());
         let name = layout::changes_of(shipper.cluster, shipper.keys) + &segment.name();
         let sealed = seal(
             &mut series,

@@ -167,7 +167,8 @@ fn a_member_restarts_updates_and_deletes_on_a_disk_that_another_program_has_fill
 
 #[test]
 fn a_member_without_room_falls_behind_and_catches_up() {
-    let (dir, disk) = (tempfile::tempdir().expect("a directory"), Disk::new(160));
+    let dir = tempfile::tempdir().expect("a directory");
+    let disk = Disk::new(160);
     let mut seats = Seat::cluster(dir.path());
     seats[2].dir.clone_from(&disk.path);
     // The member on the small disk must not lead at first, because a write fails if it meets a handover.

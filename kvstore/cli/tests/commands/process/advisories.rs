@@ -27,7 +27,8 @@ fn a_listener_for_grpc_alone_refuses_weak_ciphers_and_revoked_certificates() {
         openssl("crl -in list.pem -outform DER -out list.crl");
     };
     publish();
-    let (client, peer) = (url("https", free_port()), url("http", free_port()));
+    let client = url("https", free_port());
+    let peer = url("http", free_port());
     let mut command = member(dir, "m1", &client, &peer, &format!("m1={peer}"));
     command
         .current_dir(dir)
@@ -72,9 +73,11 @@ fn a_listener_for_grpc_alone_refuses_weak_ciphers_and_revoked_certificates() {
 
 #[test]
 fn a_password_reaches_neither_the_disk_nor_the_log() {
-    let (password, value) = ("Zq7wXk2vRb9n", "Lm4tYc8pHd3s");
+    let password = "Zq7wXk2vRb9n";
+    let value = "Lm4tYc8pHd3s";
     let dir = tempfile::tempdir().expect("a directory");
-    let (client, peer) = (url("http", free_port()), url("http", free_port()));
+    let client = url("http", free_port());
+    let peer = url("http", free_port());
     let mut command = member(dir.path(), "m1", &client, &peer, &format!("m1={peer}"));
     command.args(["--log-level=debug", "--bcrypt-cost=4"]);
     let member = Member::start(command);
@@ -108,7 +111,8 @@ fn a_gateway_refuses_to_be_its_own_endpoint_and_to_vouch_for_others() {
             "is not supported",
         ),
     ] {
-        let (port, mut command) = (free_port(), kvstore());
+        let port = free_port();
+        let mut command = kvstore();
         command
             .args([
                 "gateway",

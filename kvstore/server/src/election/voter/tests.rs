@@ -41,8 +41,10 @@ fn the_old_leader_is_refused_during_a_vote_and_gets_no_promise_after_it() {
 #[test]
 fn of_two_members_that_campaign_at_once_one_gives_way() {
     let now = Instant::now();
-    let (first, second) = (member(1, 5), member(2, 5));
-    let (mut one, mut two) = (Voter::new(1, ms(0), now), Voter::new(1, ms(0), now));
+    let first = member(1, 5);
+    let second = member(2, 5);
+    let mut one = Voter::new(1, ms(0), now);
+    let mut two = Voter::new(1, ms(0), now);
     assert!(one.pre_vote(first, first, ROUND, now));
     assert!(two.pre_vote(second, second, ROUND, now));
     assert!(!one.pre_vote(second, first, ROUND, now));
@@ -56,7 +58,9 @@ fn of_two_members_that_campaign_at_once_one_gives_way() {
 #[test]
 fn a_candidate_that_cannot_win_holds_back_others_for_one_round() {
     let now = Instant::now();
-    let (best, other, myself) = (member(1, 9), member(2, 5), member(3, 5));
+    let best = member(1, 9);
+    let other = member(2, 5);
+    let myself = member(3, 5);
     let mut voter = Voter::new(1, ms(0), now);
     for at in [0, 999, 1000] {
         assert!(voter.pre_vote(best, myself, ROUND, now + ms(at)));

@@ -158,7 +158,8 @@ impl World {
 
     fn interest(&self) -> Interest {
         let key = |number: u64| bytes::Bytes::from(vec![b'a' + number as u8, b'/']);
-        let (from, to) = (self.below(4), self.below(5));
+        let from = self.below(4);
+        let to = self.below(5);
         let range = match self.below(4) {
             0 => KeyRange::new(vec![b'a' + from as u8, b'/', b'0'].into(), bytes::Bytes::new()),
             1 => KeyRange::new(key(from), key(to.max(from + 1))),

@@ -32,7 +32,8 @@ fn published(revision: i64, key: &str) -> Published {
 
 /// Takes everything out of a stream's queue: the revisions of events, and progress notifications.
 fn drain(subscription: &mut Subscription) -> (Vec<i64>, Vec<i64>) {
-    let (mut events, mut progress) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut progress = Vec::new();
     while let Ok(message) = subscription.queue.try_recv() {
         match message {
             Message::Events(delivery) => {
@@ -130,7 +131,8 @@ fn a_snapshot_sends_synced_watchers_to_the_disk() {
 fn progress_that_is_requested_during_a_catch_up_never_speaks_for_the_watcher_that_is_behind() {
     let hub = WatchHub::new(Revision(20));
     let mut stream = hub.subscribe();
-    let (synced, behind) = (0, 1);
+    let synced = 0;
+    let behind = 1;
     hub.watch(stream.id, synced, interest(), Revision::NONE);
     hub.watch(stream.id, behind, interest(), Revision(2));
     // The second page ends at revision 20, but revision 21 is published while it is read.

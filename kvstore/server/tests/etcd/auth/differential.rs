@@ -49,8 +49,10 @@ impl Generator {
     }
 
     fn step(&self) -> Step {
-        let (user, role) = (self.of(USERS), self.of(ROLES));
-        let (key, end) = (self.of(KEYS), self.of(ENDS));
+        let user = self.of(USERS);
+        let role = self.of(ROLES);
+        let key = self.of(KEYS);
+        let end = self.of(ENDS);
         let password = self.of(["pw", "pw", "pw2"]);
         // An empty range is rejected only since 3.5.
         let end = if end.is_empty() || end == "\0" || end > key {
@@ -205,7 +207,8 @@ fn users_and_roles_fare_as_with_etcd() {
             client: Client::nobody(address),
             root: Client::nobody(address),
         };
-        let (mut theirs, mut ours) = (side(&etcd.address), side(&node.address));
+        let mut theirs = side(&etcd.address);
+        let mut ours = side(&node.address);
         for store in [&theirs, &ours] {
             let deadline = Instant::now() + PATIENCE;
             while store.client.put("ready", "").await.is_err() {

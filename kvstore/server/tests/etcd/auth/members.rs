@@ -75,7 +75,8 @@ fn a_token_of_one_member_is_good_at_the_others() {
         root.change_password("alice", "new").await.unwrap();
         let last = at[1].log_in_soon("alice", "new").await.token.unwrap();
         for client in &at {
-            let (there, stale) = (client.with_token(&last), client.with_token(&token));
+            let there = client.with_token(&last);
+            let stale = client.with_token(&token);
             answer(|| there.get("foo", "")).await.unwrap();
             refused(answer(|| stale.get("foo", "")).await, BAD_TOKEN);
         }

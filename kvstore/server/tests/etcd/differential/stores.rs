@@ -106,7 +106,8 @@ impl Store {
     /// Lists a range as a client does: the first response determines the revision, and each page begins after the
     /// last key.
     async fn pages(&mut self, mut request: RangeRequest, writes: &[PutRequest]) -> Answer {
-        let (mut out, mut newest) = (String::new(), 0);
+        let mut out = String::new();
+        let mut newest = 0;
         for put in writes {
             let answer = self.kv.range(request.clone()).await;
             let next = answer.as_ref().ok().and_then(|answer| {
@@ -213,8 +214,10 @@ impl Etcd {
         let dir = tempfile::tempdir_in("/dev/shm")
             .or_else(|_| tempfile::tempdir())
             .unwrap();
-        let (address, peer) = (free_address(), free_address());
-        let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peer}"));
+        let address = free_address();
+        let peer = free_address();
+        let client_url = format!("http://{address}");
+        let peer_url = format!("http://{peer}");
         let child = Command::new("etcd")
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
             .args(["--data-dir", dir.path().to_str().unwrap()])

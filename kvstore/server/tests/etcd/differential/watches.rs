@@ -311,7 +311,8 @@ fn watchers_are_told_what_etcds_are_told() {
         let mut ours = Store::at(&node.address);
         theirs.ready().await;
         ours.ready().await;
-        let (mut revision, mut compacted) = (1, -1);
+        let mut revision = 1;
+        let mut compacted = -1;
         for seed in SEEDS {
             let mut generator = Generator {
                 random: Random::seeded(seed),

@@ -202,16 +202,19 @@ pub struct Writer {
 impl Writer {
     pub fn start(prefix: &str, endpoints: Vec<String>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, prefix) = (Arc::clone(&stop), prefix.to_owned());
+        let stopped = Arc::clone(&stop);
+        let prefix = prefix.to_owned();
         let writes = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&writes);
         let task = tokio::spawn(async move {
             let mut clients: Vec<_> = endpoints.iter().map(|endpoint| kv(endpoint)).collect();
             let mut acknowledged = BTreeMap::new();
-            let (mut number, mut at) = (0, 0);
+            let mut number = 0;
+            let mut at = 0;
             while !stopped.load(Ordering::Relaxed) {
                 number += 1;
-                let (key, value) = (format!("{prefix}/{:04}", number % 500), format!("{number:08}"));
+                let key = format!("{prefix}/{:04}", number % 500);
+                let value = format!("{number:08}");
                 let since = Instant::now();
                 loop {
                     let request = PutRequest {

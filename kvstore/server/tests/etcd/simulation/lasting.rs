@@ -124,7 +124,8 @@ async fn client(env: Env, hosts: &[&'static str], story: &RefCell<Story>) -> Res
 }
 
 pub fn run_world(condition: Condition, injected_bug: InjectedBug) -> Result<(), String> {
-    let (trace, hosts) = (Trace::default(), &NAMES[..condition.members]);
+    let trace = Trace::default();
+    let hosts = &NAMES[..condition.members];
     let mut sim = turmoil::Builder::new()
         .rng_seed(1)
         .simulation_duration(PATIENCE * 5)
@@ -162,7 +163,8 @@ pub fn run_world(condition: Condition, injected_bug: InjectedBug) -> Result<(), 
         }
     }
     let story: Rc<RefCell<Story>> = Rc::default();
-    let (env, told) = (sim_env(0, &trace), Rc::clone(&story));
+    let env = sim_env(0, &trace);
+    let told = Rc::clone(&story);
     sim.client("client", async move {
         let outcome = client(env, hosts, &told).await;
         told.borrow_mut().outcome = Some(outcome);

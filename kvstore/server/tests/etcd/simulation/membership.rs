@@ -354,7 +354,8 @@ pub fn run_world(seed: u64) -> String {
             state: InitialState::New,
         };
         plans.lock().unwrap().insert(seat, plan);
-        let (plans, trace) = (Arc::clone(&plans), trace.clone());
+        let plans = Arc::clone(&plans);
+        let trace = trace.clone();
         let boots = Arc::new(Mutex::new(0_u64));
         let node_seed = random.u64();
         sim.host(seat, move || {

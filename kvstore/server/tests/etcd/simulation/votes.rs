@@ -37,7 +37,8 @@ async fn client(env: Env, story: Arc<Mutex<Story>>) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     story.lock().unwrap().leader = Some(found.clone());
-    let (mut number, mut written) = (0_u64, 0);
+    let mut number = 0_u64;
+    let mut written = 0;
     let end = turmoil::sim_elapsed().unwrap() + TROUBLE;
     while turmoil::sim_elapsed().unwrap() < end {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -77,7 +78,8 @@ async fn client(env: Env, story: Arc<Mutex<Story>>) {
 
 /// Returns the stale read, if there was one.
 pub fn run_world(seed: u64, injected_bug: InjectedBug) -> Option<String> {
-    let (trace, random) = (Trace::default(), Random::seeded(seed));
+    let trace = Trace::default();
+    let random = Random::seeded(seed);
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(TROUBLE * 3)
@@ -88,7 +90,9 @@ pub fn run_world(seed: u64, injected_bug: InjectedBug) -> Option<String> {
         .build();
     let disks: BTreeMap<&str, MemoryDisk> = NAMES.iter().map(|name| (*name, MemoryDisk::new())).collect();
     for name in NAMES {
-        let (disk, trace, boots) = (disks[name].clone(), trace.clone(), Mutex::new(random.u64()));
+        let disk = disks[name].clone();
+        let trace = trace.clone();
+        let boots = Mutex::new(random.u64());
         sim.host(name, move || {
             let boot = {
                 let mut boots = boots.lock().unwrap();
@@ -112,14 +116,16 @@ pub fn run_world(seed: u64, injected_bug: InjectedBug) -> Option<String> {
     }
     let story: Arc<Mutex<Story>> = Arc::default();
     {
-        let (env, story) = (sim_env(random.u64(), &trace), Arc::clone(&story));
+        let env = sim_env(random.u64(), &trace);
+        let story = Arc::clone(&story);
         sim.client("client", async move {
             client(env, story).await;
             Ok(())
         });
     }
     let mut restarted = None;
-    let (mut next, mut back) = (Duration::MAX, Duration::MAX);
+    let mut next = Duration::MAX;
+    let mut back = Duration::MAX;
     while !sim.step().unwrap() {
         let now = sim.elapsed();
         let found = story.lock().unwrap().leader.take();

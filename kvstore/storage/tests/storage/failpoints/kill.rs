@@ -98,7 +98,9 @@ fn a_disk_that_takes_no_more_stops_the_store_and_loses_nothing() {
     let dir = tempfile::tempdir().expect("temp dir");
     let mut child = start(dir.path());
     let output = BufReader::new(child.stdout.take().expect("piped"));
-    let (mut last, mut failed, mut said) = (0, None, Vec::new());
+    let mut last = 0;
+    let mut failed = None;
+    let mut said = Vec::new();
     for line in output.lines() {
         let line = line.expect("text");
         if let Some(index) = acknowledged(&line) {

@@ -27,7 +27,8 @@ async fn next(asks: &mut mpsc::Receiver<Reply>) -> Option<Reply> {
 /// Returns a connection through a pipe whose first request for a shortcut has timed out, and its further requests.
 #[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
 async fn timed_out(shortcuts: Arc<Shortcuts>) -> (Connection, mpsc::Receiver<Reply>) {
-    let ((near, far), (replies, mut asks)) = (tokio::io::duplex(1 << 16), mpsc::channel::<Reply>(8));
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let (replies, mut asks) = mpsc::channel::<Reply>(8);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         assert!(request.headers().contains_key(HEADER));
         let (reply, response) = oneshot::channel();

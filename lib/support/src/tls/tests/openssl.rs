@@ -149,10 +149,8 @@ fn a_version_1_certificate_is_valid_only_in_its_time() {
 async fn a_version_1_certificate_is_useless_without_its_key() {
     let directory = TempDir::new("version-1-key");
     directory.ca("ca", "/CN=ca", "");
-    let (ann, eve) = (
-        directory.version_1("ann", "ca", ""),
-        directory.version_1("eve", "ca", ""),
-    );
+    let ann = directory.version_1("ann", "ca", "");
+    let eve = directory.version_1("eve", "ca", "");
     for (holder, accepted) in [(&ann, true), (&eve, false)] {
         let (_, key) = crate::tls::pem_text::parse(holder).expect("PEM");
         let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a key");
@@ -161,7 +159,8 @@ async fn a_version_1_certificate_is_useless_without_its_key() {
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(presented));
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
-            let (server, (near, far)) = (directory.server(version), tokio::io::duplex(64 << 10));
+            let server = directory.server(version);
+            let (near, far) = tokio::io::duplex(64 << 10);
             let name = "a".try_into().expect("a name");
             let (_, outcome) = tokio::join!(connector.connect(name, near), server.accept(Box::new(far)));
             assert_eq!(outcome.is_ok(), accepted);
@@ -217,7 +216,8 @@ fn a_ca_with_repeated_attributes_issues_certificates_that_openssl_verifies() {
 
 #[test]
 fn every_kind_of_certificate_passes_strict_verification() {
-    let (directory, now) = (TempDir::new("strict"), jiff::Timestamp::now());
+    let directory = TempDir::new("strict");
+    let now = jiff::Timestamp::now();
     let foreign = directory.ca("foreign", "/CN=foreign", "-addext keyUsage=critical,keyCertSign");
     let foreign = CertificateAuthority::from_pem(&foreign.cert_pem, &foreign.key_pem).expect("a CA");
     directory.openssl(&format!(

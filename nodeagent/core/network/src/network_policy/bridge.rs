@@ -77,7 +77,8 @@ pub fn bridge_rules_removal() -> String {
 
 pub(super) fn table(selection: &Selection<'_>) -> String {
     let mut chains = String::new();
-    let (mut senders, mut receivers) = (BTreeMap::new(), BTreeMap::new());
+    let mut senders = BTreeMap::new();
+    let mut receivers = BTreeMap::new();
     for (index, pod) in selection.local.iter().enumerate() {
         let Some(port) = &pod.port else { continue };
         let name = format!("\"{}\"", port.name);
@@ -99,7 +100,8 @@ pub(super) fn table(selection: &Selection<'_>) -> String {
     if senders.is_empty() {
         return String::new();
     }
-    let (senders, receivers) = (dispatch("iifname", &senders), dispatch("oifname", &receivers));
+    let senders = dispatch("iifname", &senders);
+    let receivers = dispatch("oifname", &receivers);
     // Both chains run before `br_netfilter` passes the packet to connection tracking and the other tables.
     let _ = writeln!(
         chains,

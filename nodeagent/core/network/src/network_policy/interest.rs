@@ -139,7 +139,8 @@ fn names_ports_of_any_pod(policy: &NetworkPolicy) -> bool {
 }
 
 fn watch_of(peer: &NetworkPolicyPeer, own: &str) -> Option<(Option<LabelSelector>, PeerWatch)> {
-    let (among, pods) = (peer.namespace_selector.as_ref(), peer.pod_selector.as_ref());
+    let among = peer.namespace_selector.as_ref();
+    let pods = peer.pod_selector.as_ref();
     if among.is_none() && pods.is_none() {
         return None;
     }

@@ -90,7 +90,8 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
             );
         }
     }
-    let (chains, hooks) = (chains.text, hooks(input, family));
+    let chains = chains.text;
+    let hooks = hooks(input, family);
     let all = format!("{chains}chain egress {{\n{from_pods}}}\nchain ingress {{\n{to_pods}}}\n{hooks}");
     plan.text.push_str(&replacement(ip, &all));
 }

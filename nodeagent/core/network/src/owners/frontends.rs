@@ -46,7 +46,8 @@ impl FrontendOwners {
     /// those that claim its address.
     pub fn reserve(&mut self, reserved: Reservations) -> BTreeSet<ServiceKey> {
         let mut old = std::mem::replace(&mut self.reserved, reserved);
-        let (before, now) = (old.nodes.take(), self.reserved.nodes.take());
+        let before = old.nodes.take();
+        let now = self.reserved.nodes.take();
         let moved = before.as_ref().zip(now.as_ref()).filter(|_| old == self.reserved);
         let moved = moved.map(|(before, now)| before ^ now);
         self.reserved.nodes = now;

@@ -83,7 +83,8 @@ fn any_external_address_may_be_a_node_while_the_nodes_are_unknown() {
 #[test]
 fn a_host_port_is_refused_only_where_the_machine_needs_it() {
     let is_refused = |reserved: &Reservations, address: &str, host_port| {
-        let (protocol, host_ip) = ("TCP".to_owned(), address.to_owned());
+        let protocol = "TCP".to_owned();
+        let host_ip = address.to_owned();
         reserved
             .host_port_owner(&PortMapping {
                 protocol,

@@ -125,7 +125,8 @@ fn configure(name: &str, link: Option<&Link>, mtu: Option<u32>, addresses: &[IpN
 pub fn neighbour_changes(plan: &PodRoutes, present: &[Neighbour]) -> Vec<Change> {
     let mut wanted = BTreeSet::new();
     for route in plan.others.values().filter(|route| route.uses_overlay()) {
-        let (machine, mac) = (route.node_address, hardware_address(route.node_address));
+        let machine = route.node_address;
+        let mac = hardware_address(route.node_address);
         let entry = |table, address: IpAddr| Neighbour { table, address, mac };
         wanted.insert(entry(NeighbourTable::Forwarding, machine.into()));
         wanted.insert(entry(NeighbourTable::Resolution, machine.into()));
@@ -175,7 +176,8 @@ mod tests {
     fn the_overlay_follows_the_machines_address_and_mtu() {
         let mut overlay = link("trireme-pods", 1450, &["10.244.1.0/32", "fe80::74/64"]);
         overlay.mac = Some(Mac([2, 0x74, 10, 0, 0, 1]));
-        let (links, mut origin) = (links([overlay]), origin(Some("a")));
+        let links = links([overlay]);
+        let mut origin = origin(Some("a"));
         assert!(device_changes(&origin, &far_node(), &links).is_empty());
         origin.uplink.mtu = 1400;
         assert_eq!(

@@ -43,7 +43,8 @@ pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &[netlink::Route], l
             .range_owner(*range, &origin.uplink.subnets)
             .is_some()
     };
-    let (mut changes, mut freed) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut freed = Vec::new();
     for route in routes.iter().filter_map(Route::of_kernel) {
         if route.table == Table::Main && route.target != Target::Unreachable && is_harmful(&route.range) {
             changes.push(route.change(Verb::Delete));

@@ -109,7 +109,8 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
     let is_local = origin.uplink.device.is_some();
     let source = (plan.own.is_none() && is_local).then_some(origin.address);
     for (range, route) in &plan.others {
-        let (node, address) = (Some(route.node.as_str()), route.node_address);
+        let node = Some(route.node.as_str());
+        let address = route.node_address;
         let overlay_v6 = Target::Overlay(gateway_v6(address).into());
         let (four, six, source) = match route.carrier {
             Carrier::Link => (Target::Gateway(address.into()), overlay_v6, None),

@@ -253,7 +253,8 @@ mod tests {
             let owner = || keyed("owner", "10.244.3.0/24", "10.0.0.3", 3);
             let other = || keyed("other", "10.244.2.0/24", address, byte);
             for (nodes, dump) in [([owner(), other()], ""), ([other(), owner()], present.as_str())] {
-                let (nodes, mut origin) = (by_age(nodes), origin(Some("a")));
+                let nodes = by_age(nodes);
+                let mut origin = origin(Some("a"));
                 origin.held = held(&[], &TunnelState::parse(dump), &Links::default());
                 let plan = encrypt(plan(&nodes, &origin), &nodes, &BTreeMap::new(), &origin.held);
                 assert_eq!(Vec::from_iter(plan.problems().into_keys()), ["other"]);

@@ -25,7 +25,8 @@ pub(super) fn shortages(
     others: &[Arc<Pod>],
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Vec<Shortage> {
-    let (own, allocatable) = (requests(pod), resources::parse(Some(allocatable)));
+    let own = requests(pod);
+    let allocatable = resources::parse(Some(allocatable));
     let others: Vec<Amounts> = others.iter().map(|other| requests(other)).collect();
     let further = own
         .keys()
@@ -34,7 +35,8 @@ pub(super) fn shortages(
     let mut shortages = Vec::new();
     for name in FIRST.into_iter().chain(further) {
         let is_counted = allocatable.contains_key(name) || resources::is_huge_page(name);
-        let (wanted, capacity) = (amount(&own, name), amount(&allocatable, name));
+        let wanted = amount(&own, name);
+        let capacity = amount(&allocatable, name);
         let used = saturating_sum(others.iter().map(|other| amount(other, name)));
         if is_counted && wanted > 0 && used.saturating_add(wanted) > capacity {
             shortages.push(Shortage {

@@ -395,7 +395,8 @@ mod tests {
             recursive_read_only: can_recurse,
             ..VolumePaths::default()
         };
-        let (sources, facts) = (EnvironmentSources::default(), NodeInfo::default());
+        let sources = EnvironmentSources::default();
+        let facts = NodeInfo::default();
         container_config(&model, &model.containers[0], 0, &sources, &paths, &facts)
     }
 

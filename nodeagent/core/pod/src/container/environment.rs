@@ -105,7 +105,8 @@ fn from_source(
             return missing("configmap", &reference.name, reference.optional).map(|()| None);
         };
         let value = map.data.as_ref().and_then(|d| d.get(&reference.key)).cloned();
-        let (name, key) = (&reference.name, &reference.key);
+        let name = &reference.name;
+        let key = &reference.key;
         return keyed(model, "ConfigMap", name, key, reference.optional, value);
     }
     if let Some(reference) = &from.secret_key_ref {
@@ -114,7 +115,8 @@ fn from_source(
         };
         let value = secret.data.as_ref().and_then(|d| d.get(&reference.key));
         let value = value.map(|v| String::from_utf8_lossy(&v.0).into_owned());
-        let (name, key) = (&reference.name, &reference.key);
+        let name = &reference.name;
+        let key = &reference.key;
         return keyed(model, "Secret", name, key, reference.optional, value);
     }
     if let Some(reference) = &from.file_key_ref {

@@ -47,7 +47,8 @@ pub fn environment_files(container: &PodContainer) -> BTreeSet<(String, String)>
 }
 
 pub fn references(model: &PodModel) -> References {
-    let (mut maps, mut secrets) = (BTreeSet::new(), BTreeSet::new());
+    let mut maps = BTreeSet::new();
+    let mut secrets = BTreeSet::new();
     for container in &model.containers {
         for from in container.spec.env_from.iter().flatten() {
             maps.extend(from.config_map_ref.iter().map(|r| r.name.clone()));

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 pub(super) fn follow_resize(model: &PodModel, observed: &PodObservation, state: &mut PodState) {
     let generation = model.pod.metadata.generation.unwrap_or(0);
     let progress = resizing(model, observed, state);
-    let (report, events) = (&mut state.resize_report, &mut state.events);
+    let report = &mut state.resize_report;
+    let events = &mut state.events;
     if let Some(pending) = &state.resize_pending {
         if report.deferred.replace(generation) != Some(generation) {
             let text = summary(&pending.reason, &model.pod, generation, Some(&pending.message));

@@ -178,7 +178,8 @@ impl Step<'_> {
     /// others. A first start waits for no restart, because that container may be failing for lack of this one.
     fn start_others(&mut self, initialized: bool) {
         let model = self.model;
-        let (mut may_start, mut may_restart) = (initialized, initialized);
+        let mut may_start = initialized;
+        let mut may_restart = initialized;
         for container in &model.containers {
             let has_exited = self
                 .observed
@@ -254,7 +255,8 @@ impl Step<'_> {
         }
         if tracked.backed_off != ended.id {
             tracked.backed_off.clone_from(&ended.id);
-            let (name, pod) = (&ended.name, self.model.full_name());
+            let name = &ended.name;
+            let pod = self.model.full_name();
             let text = format!("Back-off restarting failed container {name} in pod {pod}");
             self.state.events.push(PodEvent {
                 container: Some(name.clone()),

@@ -24,7 +24,8 @@ fn sources() -> EnvironmentSources {
 }
 
 fn config(container: Value) -> Result<ContainerConfig, ConfigError> {
-    let (model, paths) = (model(container), VolumePaths::default());
+    let model = model(container);
+    let paths = VolumePaths::default();
     container_config(
         &model,
         &model.containers[0],

@@ -34,7 +34,8 @@ fn a_containers_annotations_have_its_ports_and_its_hook() {
     let spec = json!({"containers": [{"ports": [{"containerPort": 80, "name": "web"}],
         "lifecycle": {"preStop": {"httpGet": {"host": "h", "path": "/?a&b", "port": 80}}}}]});
     let model = Story::new(spec).model();
-    let (sources, paths) = (EnvironmentSources::default(), VolumePaths::default());
+    let sources = EnvironmentSources::default();
+    let paths = VolumePaths::default();
     let config = container_config(
         &model,
         &model.containers[0],

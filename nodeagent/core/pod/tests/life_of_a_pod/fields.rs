@@ -139,7 +139,8 @@ fn try_fields(spec: &Value, whole: &str, pointer: &str, owner: &'static str, idl
                 .into_iter()
                 .filter(|((_, name), _)| object.contains_key(*name))
             {
-                let (mut without, pointer) = (spec.clone(), format!("{pointer}/{}", field.1));
+                let mut without = spec.clone();
+                let pointer = format!("{pointer}/{}", field.1);
                 without.pointer_mut(&pointer).map(Value::take);
                 if idle.contains(&field) && effects(&without) != whole {
                     idle.remove(&field);
@@ -160,7 +161,8 @@ fn every_field_of_a_spec_has_an_effect() {
         let (owner, names) = list.trim().split_once(':').expect("a type");
         elsewhere.extend(names.split_whitespace().map(|name| (owner, name)));
     }
-    let (mut all, mut types) = (BTreeSet::new(), vec!["PodSpec"]);
+    let mut all = BTreeSet::new();
+    let mut types = vec!["PodSpec"];
     while let Some(owner) = types.pop() {
         for (field, inner) in fields(owner) {
             if all.insert(field) && !elsewhere.contains(&field) {

@@ -242,7 +242,8 @@ fn a_container_can_make_the_whole_pod_start_over() {
     for attempt in 1..5 {
         story.exit(&format!("main-{attempt}"), 42);
         let said = story.settle();
-        let (first, next) = (format!("remove i-{attempt}"), format!("start i {}", attempt + 1));
+        let first = format!("remove i-{attempt}");
+        let next = format!("start i {}", attempt + 1);
         assert_eq!((said.first(), said.last()), (Some(&first), Some(&next)));
         story.exit(&format!("i-{}", attempt + 1), 0);
         story.settle();

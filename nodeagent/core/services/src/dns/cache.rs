@@ -103,7 +103,8 @@ fn cacheable(query: &[u8], response: &[u8]) -> Option<(Vec<u8>, Vec<RecordTtl>, 
         return None;
     }
     let key = key(query)?;
-    let (flags, code) = (*response.get(2)?, response.get(3)? & CODE);
+    let flags = *response.get(2)?;
+    let code = response.get(3)? & CODE;
     if flags & TRUNCATED != 0 || !matches!(code, NO_ERROR | NXDOMAIN) {
         return None;
     }

@@ -45,7 +45,8 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
         }
     };
     let text = question.name().to_ascii().to_ascii_lowercase();
-    let (labels, kind) = (labels(&text), question.query_type());
+    let labels = labels(&text);
+    let kind = question.query_type();
     let found = match kind {
         RecordType::PTR => zone.find_pointer(&labels),
         // The other records of a custom name, such as those for mail or ACME, stay with its real name servers.
@@ -97,7 +98,8 @@ fn labels(name: &str) -> Vec<&str> {
 /// Adds the chain of CNAME records that begins with `target`, and the addresses at its end. If the chain leaves the
 /// cluster, returns the question for the upstream resolvers. A chain that ends without addresses adds nothing.
 fn follow(zone: &DnsZone, reply: &mut Message, question: &Query, target: &str) -> Option<Query> {
-    let (mut question, mut target) = (question.clone(), target.to_ascii_lowercase());
+    let mut question = question.clone();
+    let mut target = target.to_ascii_lowercase();
     for length in 1..=MAX_ALIASES {
         let Some(name) = full_name(&target) else { break };
         reply.add_answer(record(question.name(), alias(name.clone())));
@@ -134,7 +136,8 @@ fn chase(mut reply: Message, question: Query) -> DnsOutcome {
 /// `None` if the resolver has failed.
 pub fn finish_chase(query: &[u8], reply: &[u8], answer: &[u8], over_udp: bool) -> Option<Vec<u8>> {
     let [request, reply, answer] = [query, reply, answer].map(|bytes| Message::from_vec(bytes).ok());
-    let (mut reply, answer) = (reply?, answer?);
+    let mut reply = reply?;
+    let answer = answer?;
     // The Service exists even if its target doesn't. After NXDOMAIN, clients would try their next search domain.
     if !matches!(
         answer.metadata.response_code,

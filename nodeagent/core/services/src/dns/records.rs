@@ -56,7 +56,8 @@ fn locations(found: &Hosts<'_>, additionals: &mut Vec<Record>) -> Vec<RData> {
         .hosts
         .iter()
         .flat_map(|host| host.ports.iter().map(move |port| (host, port.port)));
-    let (mut ports, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut ports = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     let mut data = Vec::new();
     for (host, port) in pairs.take(MAX_LOCATIONS) {
         let Some(target) = name(host) else { continue };

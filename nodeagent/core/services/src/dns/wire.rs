@@ -47,10 +47,9 @@ pub(super) fn number(message: &[u8], at: usize) -> Option<u16> {
 
 /// Returns the TTLs of all records except EDNS ones, which have none. `None` if the message is malformed.
 pub(super) fn records(message: &[u8]) -> Option<Vec<RecordTtl>> {
-    let (questions, count) = (
-        number(message, 4)?,
-        u32::from(number(message, 6)?) + u32::from(number(message, 8)?) + u32::from(number(message, 10)?),
-    );
+    let questions = number(message, 4)?;
+    let count =
+        u32::from(number(message, 6)?) + u32::from(number(message, 8)?) + u32::from(number(message, 10)?);
     let mut at = HEADER;
     for _ in 0..questions {
         at = skip_name(message, at)? + 4;

@@ -35,7 +35,8 @@ impl Backends {
     ) -> Self {
         let wanted = port.name.as_deref().unwrap_or_default();
         let mut found = Self::default();
-        let (mut for_node, mut for_zone) = (HintedBackends::new(), HintedBackends::new());
+        let mut for_node = HintedBackends::new();
+        let mut for_zone = HintedBackends::new();
         for slice in slices {
             let number = slice
                 .ports

@@ -85,8 +85,10 @@ impl UdpEndpoints {
 
     /// Whether the conntrack entry should be deleted.
     fn is_stale(&self, flow: &Flow) -> bool {
-        let (frontend, backend) = (flow.destination, flow.reply_source);
-        let (address, port) = (frontend.ip(), frontend.port());
+        let frontend = flow.destination;
+        let backend = flow.reply_source;
+        let address = frontend.ip();
+        let port = frontend.port();
         let behind = self.0.get(&(Some(address), port));
         let Some(shares) = behind.or_else(|| self.0.get(&(None, port))) else {
             return false;
@@ -169,7 +171,8 @@ mod tests {
 
     #[test]
     fn flows_to_an_endpoint_that_is_gone_are_found_and_others_left_alone() {
-        let (old, new) = (slice("10.244.1.8"), slice("10.244.1.9"));
+        let old = slice("10.244.1.8");
+        let new = slice("10.244.1.9");
         let mut rules = syslog(&old);
         rules.set_slice("ns/syslog-1", Some(&old), Some(new));
         let expected = [

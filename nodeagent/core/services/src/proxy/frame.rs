@@ -21,7 +21,8 @@ const SNAT_PRIORITY: i32 = 100;
 /// The chain `to_loopback` is the kubelet's rule for CVE-2020-8558 (`pkg/kubelet/kubelet_network_linux.go`). Host ports
 /// need `route_localnet`, with which pods could otherwise reach programs that listen only on the node's loopback.
 pub(super) fn frame(settings: &ProxySettings) -> String {
-    let (ip, address) = (settings.family.header(), settings.family.address_type());
+    let ip = settings.family.header();
+    let address = settings.family.address_type();
     let loopback = settings.family.loopback();
     let masquerade_outside = settings.cluster_cidr.map_or_else(String::new, |pods| {
         format!("{ip} saddr {pods} {ip} daddr != {pods} fib daddr type != local masquerade fully-random")
@@ -43,7 +44,8 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
              {ip} daddr . th dport . {ip} saddr != @{set} drop\n"
         )
     });
-    let (allowed, not_allowed) = (allowed.concat(), not_allowed.concat());
+    let allowed = allowed.concat();
+    let not_allowed = not_allowed.concat();
     let nat_hooks = [
         nat_hook("prerouting", DNAT_PRIORITY, "dispatch"),
         nat_hook("output", DNAT_PRIORITY, "dispatch"),
@@ -106,7 +108,8 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
         .filter(|server| !reserved.is_unreserved(Some(server.ip()), server.port()))
         .map(|server| format!("{} . {}", server.ip(), server.port()))
         .collect();
-    let (ip, servers) = (family.header(), Vec::from_iter(servers).join(", "));
+    let ip = family.header();
+    let servers = Vec::from_iter(servers).join(", ");
     let rule =
         |chain| format!("insert rule {ip} {TABLE} {chain} {ip} daddr . tcp dport {{ {servers} }} return\n");
     (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())

@@ -62,7 +62,8 @@ pub(super) fn claims(service: &Service, family: Family) -> Claims {
     let confirmed: BTreeSet<_> = confirmed
         .map(|port| (protocol_keyword(Some(&port.protocol)), port.port))
         .collect();
-    let (own, balanced) = (cluster_addresses(spec), balancer_addresses(service));
+    let own = cluster_addresses(spec);
+    let balanced = balancer_addresses(service);
     let external = external_addresses(service, spec);
     let mut frontends = BTreeMap::new();
     for port in spec.ports.iter().flatten() {
@@ -145,7 +146,8 @@ fn add_port(
     let Some(number) = port_number(port.port) else {
         return;
     };
-    let (protocol, transport) = (protocol(port), protocol_field(port));
+    let protocol = protocol(port);
+    let transport = protocol_field(port);
     let stays = spec.session_affinity.as_deref() == Some("ClientIP");
     let remembered = || {
         let config = spec

@@ -53,7 +53,8 @@ impl ServiceSizes {
     pub fn rejected(&self) -> BTreeMap<Arc<str>, ServiceLimitError> {
         let mut sizes = Vec::from_iter(&self.0);
         sizes.sort_by_key(|(_, size)| size.ok());
-        let (mut cluster, mut namespaces) = (0, BTreeMap::new());
+        let mut cluster = 0;
+        let mut namespaces = BTreeMap::new();
         let rejections = sizes.into_iter().filter_map(|(key, size)| {
             let namespace = namespaces.entry(key.split('/').next()).or_insert(0);
             let error = match *size {

@@ -158,7 +158,8 @@ impl Ruleset {
     pub fn change(&mut self) -> Option<RulesetChange> {
         let known = self.structures.clone();
         let (touched, changes_udp_endpoints) = self.merge();
-        let (ip, mut out) = (self.settings.family.header(), String::new());
+        let ip = self.settings.family.header();
+        let mut out = String::new();
         let mut messages = Some(match self.settings.family {
             Family::V4 => Batch::ipv4(TABLE),
             Family::V6 => Batch::ipv6(TABLE),

@@ -76,7 +76,8 @@ impl Structure {
 
     /// The map from a frontend and an index to an endpoint.
     pub(super) fn endpoint_map(self) -> String {
-        let (protocol, endpoints) = (self.protocol, self.endpoints);
+        let protocol = self.protocol;
+        let endpoints = self.endpoints;
         let by = match self.by {
             Match::Address => "ep",
             Match::NodePort => "npep",
@@ -120,12 +121,10 @@ impl Structure {
     pub(super) fn definition(self, table: &str, family: Family) -> String {
         let ip = family.header();
         let mut out = String::new();
-        let (chain, map, destination, count) = (
-            self.chain(),
-            self.endpoint_map(),
-            self.destination(ip),
-            self.endpoints,
-        );
+        let chain = self.chain();
+        let map = self.endpoint_map();
+        let destination = self.destination(ip);
+        let count = self.endpoints;
         // nft requires a protocol match here, although the dispatch has already matched it. It must be the protocol
         // of the maps, or nft rejects further rules that use them.
         let protocol = self.protocol;

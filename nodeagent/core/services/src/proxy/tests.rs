@@ -178,9 +178,11 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
     };
     let mut followed = Ruleset::new(settings());
     let mut kernel = BTreeSet::new();
-    let (mut services, mut slices) = (BTreeMap::new(), BTreeMap::new());
+    let mut services = BTreeMap::new();
+    let mut slices = BTreeMap::new();
     for _ in 0..400 {
-        let (namespace, name) = (format!("ns{}", pick(2)), format!("s{}", pick(2)));
+        let namespace = format!("ns{}", pick(2));
+        let name = format!("s{}", pick(2));
         let key = format!("{namespace}/{name}");
         if pick(2) == 0 {
             let new = (pick(4) > 0).then(|| {
@@ -311,7 +313,8 @@ fn endpoints_that_are_meant_for_this_node_or_zone_are_preferred_while_there_are_
         endpoints.collect::<Vec<_>>()
     };
     let zones = |one: &str, two: &str| [one, two].map(|zone| json!({"forZones": [{"name": zone}]}));
-    let (first, second) = ("10.244.1.2 . 8080", "10.244.2.2 . 8080");
+    let first = "10.244.1.2 . 8080";
+    let second = "10.244.2.2 . 8080";
     assert_eq!(chosen(zones("b", "a")), [second]);
     assert_eq!(chosen(zones("b", "c")), [first, second], "none is for this zone");
     let nodes = ["n1", "n2"].map(|node| json!({"forNodes": [{"name": node}], "forZones": [{"name": "a"}]}));
@@ -335,7 +338,8 @@ fn each_family_has_its_own_addresses_and_endpoints() {
         let settings = ProxySettings { family, ..settings() };
         ruleset_of(settings, &service, &slices)
     };
-    let (four, six) = (planned(Family::V4), planned(Family::V6));
+    let four = planned(Family::V4);
+    let six = planned(Family::V6);
     let endpoint = element(&four, "tcp_ep1", "10.96.0.5 . 80 . 0");
     assert_eq!(endpoint.as_deref(), Some("10.244.1.2 . 8080"));
     let endpoint = element(&six, "tcp_ep1", "fd00:96::5 . 80 . 0");
@@ -409,14 +413,16 @@ fn many_endpoints(count: u32) -> Arc<EndpointSlice> {
 
 #[test]
 fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
-    let (mut wide, mut sticky) = (plain(), plain());
+    let mut wide = plain();
+    let mut sticky = plain();
     wide["externalIPs"] = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
     sticky["sessionAffinity"] = json!("ClientIP");
     for (spec, endpoints, rejection) in [
         (wide, 1000, ServiceLimitError::TooLarge),
         (sticky, 16_384, ServiceLimitError::TooManyEndpoints),
     ] {
-        let (few, many) = (many_endpoints(1), many_endpoints(endpoints));
+        let few = many_endpoints(1);
+        let many = many_endpoints(endpoints);
         let mut rules = ruleset(&service(spec), &few);
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));

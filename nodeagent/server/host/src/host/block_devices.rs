@@ -145,7 +145,8 @@ mod tests {
         fs::write(image.path(), partitioned()).unwrap();
         let attached = output("losetup", &["-fP", "--show"], image.path()).unwrap();
         let name = str::from_utf8(&attached.stdout).unwrap().trim();
-        let (disk, partition) = (Path::new(name), format!("{name}p1"));
+        let disk = Path::new(name);
+        let partition = format!("{name}p1");
         // The kernel may not read partition tables by itself.
         let scanned = run("partx", &["-u"], disk);
         // The device is freed when its last user is gone, even if the test fails.
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_device_with_partitions_or_for_a_reader_is_never_formatted() {
-        let (blank, partitioned) = (vec![0; 2 << 20], partitioned());
+        let blank = vec![0; 2 << 20];
+        let partitioned = partitioned();
         for (content, fs_type, read_only, refusal) in [
             (&partitioned, "ext4", false, "mount failed"),
             (&blank, "ext4", true, "unformatted"),

@@ -52,7 +52,8 @@ pub(super) fn of_volume(path: &Path) -> io::Result<Option<DiskLoad>> {
 
 /// The disk usage of everything below `root`, as far as it can be read.
 pub(super) fn usage(root: &Path) -> DiskUsage {
-    let (mut blocks, mut inodes) = (0_i128, 0);
+    let mut blocks = 0_i128;
+    let mut inodes = 0;
     let walked = disk::walk(root, |directory, name| {
         blocks += i128::from(statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?.st_blocks);
         inodes += 1;

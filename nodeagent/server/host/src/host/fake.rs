@@ -221,10 +221,8 @@ impl NodeHost for FakeHost {
     }
 
     async fn load(&self) -> HostLoad {
-        let (files, pods) = (
-            self.directory_usage(Path::new("")).await,
-            self.group_usage("").await,
-        );
+        let files = self.directory_usage(Path::new("")).await;
+        let pods = self.group_usage("").await;
         let left = |capacity: i64, used: i64| Headroom {
             available: capacity - used,
             capacity,

@@ -190,7 +190,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
-        let (path, data) = (path.to_owned(), data.to_owned());
+        let path = path.to_owned();
+        let data = data.to_owned();
         blocking(move || {
             directories::create_parent(&path)?;
             // Write in place, because a container may have mounted this file.
@@ -201,7 +202,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()> {
-        let (path, data) = (path.to_owned(), data.to_owned());
+        let path = path.to_owned();
+        let data = data.to_owned();
         let guard = self.replacing.lock(&path.to_string_lossy()).await;
         blocking(move || {
             let _guard = guard;
@@ -263,7 +265,8 @@ impl NodeHost for LinuxHost {
         if tokio::fs::metadata(log).await?.len() < max_bytes {
             return Ok(None);
         }
-        let (older, log) = (self.rotated_logs(log).await?, log.to_owned());
+        let older = self.rotated_logs(log).await?;
+        let log = log.to_owned();
         let time = self
             .env
             .clock
@@ -274,7 +277,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn restore_log(&self, rotated: &Path, log: &Path) -> io::Result<()> {
-        let (rotated, log) = (rotated.to_owned(), log.to_owned());
+        let rotated = rotated.to_owned();
+        let log = log.to_owned();
         blocking(move || rotated_logs::rename_new(&rotated, &log)).await
     }
 
@@ -311,7 +315,9 @@ impl NodeHost for LinuxHost {
         group: Option<i64>,
         version: &str,
     ) -> io::Result<()> {
-        let (directory, files, version) = (directory.to_owned(), files.clone(), version.to_owned());
+        let directory = directory.to_owned();
+        let files = files.clone();
+        let version = version.to_owned();
         let mount_points = mount_points.clone();
         blocking(move || atomic_files::swap(&directory, &files, &mount_points, group, &version)).await
     }
@@ -334,7 +340,9 @@ impl NodeHost for LinuxHost {
     }
 
     async fn bind(&self, source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
-        let (source, target, options) = (source.to_owned(), target.to_owned(), options.to_vec());
+        let source = source.to_owned();
+        let target = target.to_owned();
+        let options = options.to_vec();
         blocking(move || mounts::bind(&source, &target, &options)).await
     }
 
@@ -348,12 +356,14 @@ impl NodeHost for LinuxHost {
     }
 
     async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()> {
-        let (volume, path) = (volume.clone(), path.to_owned());
+        let volume = volume.clone();
+        let path = path.to_owned();
         blocking(move || block_devices::mount(&volume, &path)).await
     }
 
     async fn grow_file_system(&self, volume: &LocalVolume, path: &Path) -> io::Result<()> {
-        let (volume, path) = (volume.clone(), path.to_owned());
+        let volume = volume.clone();
+        let path = path.to_owned();
         blocking(move || block_devices::grow(&volume, &path)).await
     }
 
@@ -363,7 +373,9 @@ impl NodeHost for LinuxHost {
     }
 
     async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()> {
-        let (device, link, map) = (device.to_owned(), link.to_owned(), map.to_owned());
+        let device = device.to_owned();
+        let link = link.to_owned();
+        let map = map.to_owned();
         blocking(move || mounts::map_device(&device, &link, &map)).await
     }
 
@@ -517,12 +529,15 @@ impl NodeHost for LinuxHost {
     }
 
     async fn bind_sub_path(&self, volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf> {
-        let (volume, path, target) = (volume.to_owned(), sub_path.to_owned(), target.to_owned());
+        let volume = volume.to_owned();
+        let path = sub_path.to_owned();
+        let target = target.to_owned();
         blocking(move || sub_path::bind(&volume, &path, &target)).await
     }
 
     async fn read_in_volume(&self, volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>> {
-        let (volume, path) = (volume.to_owned(), path.to_owned());
+        let volume = volume.to_owned();
+        let path = path.to_owned();
         blocking(move || sub_path::read(&volume, &path, max)).await
     }
 
@@ -547,18 +562,22 @@ impl NodeHost for LinuxHost {
     }
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
-        let (all, cgroups) = (self.cgroups, cgroups.clone());
-        let (resources, pids) = (resources.clone().within(self.size.cpus), self.pod_max_pids);
+        let all = self.cgroups;
+        let cgroups = cgroups.clone();
+        let resources = resources.clone().within(self.size.cpus);
+        let pids = self.pod_max_pids;
         blocking(move || all.create(&cgroups, &resources, pids)).await
     }
 
     async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
-        let (all, root) = (self.cgroups, cgroup_root.to_owned());
+        let all = self.cgroups;
+        let root = cgroup_root.to_owned();
         blocking(move || all.set_cpu_shares(&root, shares)).await
     }
 
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
-        let (all, root) = (self.cgroups, cgroup_root.to_owned());
+        let all = self.cgroups;
+        let root = cgroup_root.to_owned();
         let cpu_limit = self.size.cpus;
         blocking(move || {
             if let Some(cpus) = cpu_limit {
@@ -580,14 +599,16 @@ impl NodeHost for LinuxHost {
     }
 
     async fn cgroup_statistics(&self, group: &str, ids: Vec<String>) -> BTreeMap<String, CgroupStatistics> {
-        let (all, group) = (self.cgroups, group.to_owned());
+        let all = self.cgroups;
+        let group = group.to_owned();
         blocking(move || Ok(all.statistics(&group, ids)))
             .await
             .unwrap_or_default()
     }
 
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()> {
-        let (all, group) = (self.cgroups, cgroups.pod.clone());
+        let all = self.cgroups;
+        let group = cgroups.pod.clone();
         blocking(move || all.remove(&group)).await
     }
 

@@ -188,7 +188,8 @@ mod tests {
         )
         .unwrap();
         let flags = rustix::fs::statvfs(&target).unwrap().f_flag;
-        let (points, is_shared) = (disk::mounts::below(&pods), disk::mounts::is_shared(&pods));
+        let points = disk::mounts::below(&pods);
+        let is_shared = disk::mounts::is_shared(&pods);
         let open = std::fs::File::open(top).unwrap();
         assert!(unmount_idle(top).is_err());
         drop(open);

@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn the_group_gets_all_that_is_there_and_no_link_leads_out() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (volume, outside) = (directory.path().join("volume"), directory.path().join("outside"));
+        let volume = directory.path().join("volume");
+        let outside = directory.path().join("outside");
         fs::create_dir_all(volume.join("a")).expect("a directory");
         fs::write(volume.join("a/file"), "x").expect("a file");
         fs::write(&outside, "x").expect("a file");

@@ -60,7 +60,8 @@ pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn compress(path: &Path) -> io::Result<()> {
-    let (mut plain, unfinished) = (File::open(path)?, suffixed(path, UNFINISHED));
+    let mut plain = File::open(path)?;
+    let unfinished = suffixed(path, UNFINISHED);
     let file = File::create(&unfinished)?;
     file.set_permissions(plain.metadata()?.permissions())?;
     let mut encoder = GzEncoder::new(file, Compression::fast());

@@ -42,7 +42,8 @@ struct World {
 
 async fn world(upstreams: Vec<SocketAddr>) -> World {
     let env = Env::production();
-    let (services, slices) = (Writer::default(), Writer::default());
+    let services = Writer::default();
+    let slices = Writer::default();
     let shared = Arc::new(Shared {
         zone: RwLock::new(DnsZone::new("cluster.local")),
         is_complete: false.into(),
@@ -152,10 +153,8 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
 /// Starts a resolver that returns `address` for every name. Also returns its query counter.
 async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    let (local, asked) = (
-        socket.local_addr().expect("an address"),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let local = socket.local_addr().expect("an address");
+    let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
     tokio::spawn(async move {
         let mut buffer = vec![0; 512];

@@ -30,7 +30,8 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
             continue;
         };
         let query = buffer[..length].to_vec();
-        let (socket, shared) = (Arc::clone(&socket), Arc::clone(&shared));
+        let socket = Arc::clone(&socket);
+        let shared = Arc::clone(&shared);
         support::panics::spawn("DNS query", async move {
             if let Some(response) = shared.handle(&query, Transport::Udp).await {
                 // The client retries if the response is lost.

@@ -115,7 +115,8 @@ impl Peers {
         if !interest.reads_namespaces {
             self.namespaces = None;
         } else if self.namespaces.is_none() {
-            let (api, all) = (Api::all(context.client.clone()), watcher::Config::default());
+            let api = Api::all(context.client.clone());
+            let all = watcher::Config::default();
             let informer = Informer::converting(api, all, &context.env, trim_namespace);
             self.namespaces = Some(Watch::new(informer));
         }

@@ -68,7 +68,8 @@ impl RulesetSink for Nft {
             .lines()
             .take(2)
             .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
-        let (status, lines) = (output.status, String::from_iter(lines));
+        let status = output.status;
+        let lines = String::from_iter(lines);
         Err(io::Error::other(format!("nft failed with {status}{lines}")))
     }
 

@@ -90,7 +90,8 @@ impl HealthServers {
                 }
                 None => {
                     let (sender, pages) = watch::channel(page);
-                    let (env, syncs) = (self.env.clone(), self.syncs.subscribe());
+                    let env = self.env.clone();
+                    let syncs = self.syncs.subscribe();
                     let serve = move || serve(env.clone(), port, pages.clone(), syncs.clone());
                     let serving = support::spawn(panics::supervise("health check server", serve));
                     self.running

@@ -52,7 +52,8 @@ pub(super) struct PodDirectory {
 
 impl PodDirectory {
     pub async fn find(context: &Context, uid: &str) -> io::Result<Self> {
-        let (own, mut public) = (context.pod_dir(uid), kubelet_pods(context).join(uid));
+        let own = context.pod_dir(uid);
+        let mut public = kubelet_pods(context).join(uid);
         if !context.config.owns_kubelet_dir
             || context.host.status(&public.join(OF_A_KUBELET)).await?.is_some()
         {
@@ -105,7 +106,8 @@ impl PodDirectory {
     /// Returns the place of something that containers can fill. It is on the disk of the agent's data, which the
     /// operator has chosen and eviction watches.
     pub async fn writable(&self, context: &Context, inside: &Path) -> io::Result<PathBuf> {
-        let (own, public) = (self.own.join(inside), self.public.join(inside));
+        let own = self.own.join(inside);
+        let public = self.public.join(inside);
         let host = &context.host;
         let is_own = host.status(&own).await?.is_some()
             || (host.status(&public).await?.is_none() && has_two_disks(context).await?);

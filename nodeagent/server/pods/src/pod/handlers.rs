@@ -86,7 +86,9 @@ pub(super) async fn run_hook(
         HandlerTarget::Exec(command) => {
             let ran = timeout(limit, context.runtime.exec(id, command, Duration::ZERO)).await?;
             let output = ran.map_err(|error| anyhow!("{}, message: \"\"", error.with_code()))?;
-            let (command, code, errors) = (command.join(" "), output.exit_code, excerpt(&output.stderr));
+            let command = command.join(" ");
+            let code = output.exit_code;
+            let errors = excerpt(&output.stderr);
             let all = quote(&(excerpt(&output.stdout) + &errors));
             anyhow::ensure!(
                 code == 0,
@@ -288,7 +290,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_is_judged_once_its_body_is_read() {
-        let (url, servers) = (Url::of_action(false, "pod", 80, "/"), Mutex::default());
+        let url = Url::of_action(false, "pod", 80, "/");
+        let servers = Mutex::default();
         for (rest, expected) in [
             ("200 OK\r\nContent-Length: 2\r\n\r\nok", "Success"),
             ("200 OK\r\nContent-Length: 3\r\n\r\nok", "Unknown"),
@@ -312,7 +315,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_hook_that_falls_back_to_plain_http_sends_no_credentials() {
-        let (url, servers) = (Url::of_action(true, "pod", 80, "/"), Mutex::default());
+        let url = Url::of_action(true, "pod", 80, "/");
+        let servers = Mutex::default();
         let dial = |_| connect("HTTP/1.1 400 No\r\nContent-Length: 0\r\n\r\n", &servers).boxed();
         let headers = [("authorization".to_owned(), "secret".to_owned())];
         assert_eq!(

@@ -72,7 +72,8 @@ async fn fetch(
     wanted: ImageRequest<'_>,
     pulls: &Pulls,
 ) -> Result<ImageInfo, ActionError> {
-    let (image, container) = (wanted.reference, wanted.container);
+    let image = wanted.reference;
+    let container = wanted.container;
     let tagged = with_default_tag(image).map_err(|error| {
         let text = format!(
             "Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {error}"
@@ -193,7 +194,8 @@ async fn pull(
     wanted: ImageRequest<'_>,
     tagged: &str,
 ) -> Result<ImageInfo, RuntimeError> {
-    let (image, container) = (wanted.reference, wanted.container);
+    let image = wanted.reference;
+    let container = wanted.container;
     let text = format!("Pulling image \"{image}\"");
     context.event(model, container, EventKind::Normal, "Pulling", text);
     let requested_at = Instant::now();

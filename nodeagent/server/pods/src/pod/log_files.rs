@@ -16,7 +16,8 @@ fn legacy_dir(context: &Context) -> PathBuf {
 
 /// Links the logs of pods that an older agent started into the current log directory.
 pub async fn adopt(context: &Context) {
-    let (legacy_dir, dir) = (legacy_dir(context), context.config.logs_dir.join("pods"));
+    let legacy_dir = legacy_dir(context);
+    let dir = context.config.logs_dir.join("pods");
     if legacy_dir == dir {
         return;
     }
@@ -48,10 +49,8 @@ fn link(context: &Context, model: &PodModel, name: &str, id: &str) -> PathBuf {
 
 /// Creates the link in `containers` to a new container's log.
 pub(super) async fn create_link(context: &Context, model: &PodModel, name: &str, attempt: u32, id: &str) {
-    let (file, link) = (
-        file(context, model, name, attempt),
-        link(context, model, name, id),
-    );
+    let file = file(context, model, name, attempt);
+    let link = link(context, model, name, id);
     if let Err(error) = context.host.link(&file, &link).await {
         tracing::debug!(link = %link.display(), %error, "failed to create the link to a container's log");
     }

@@ -19,7 +19,8 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let (mut ids, mut paths) = (Vec::new(), Vec::new());
+            let mut ids = Vec::new();
+            let mut paths = Vec::new();
             for view in pods.views() {
                 let containers = view.observed.containers.iter();
                 for container in containers.filter(|c| c.state == ContainerState::Running) {
@@ -46,7 +47,8 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
 }
 
 async fn rotate(context: &Context, id: &str, log: &Path) -> anyhow::Result<()> {
-    let (host, config) = (&context.host, &context.config);
+    let host = &context.host;
+    let config = &context.config;
     let rotated = match host
         .rotate_log(log, config.log_max_bytes, config.log_max_files)
         .await

@@ -430,7 +430,8 @@ impl PodManager {
     /// Treats the directories and cgroups of unknown pods as orphans. After a crash, they may exist without any
     /// container in the runtime.
     async fn sweep(&self, tasks: &mut JoinSet<String>) {
-        let (host, config) = (&self.context.host, &self.context.config);
+        let host = &self.context.host;
+        let config = &self.context.config;
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
         uids.remove(TRIAL_UID);
         for name in host.list_directory(&config.pods_dir()).await.unwrap_or_default() {

@@ -319,7 +319,8 @@ spec:
             let manifest = pod(&bytes, Path::new("/m/p"), "n", &BTreeSet::new()).expect("a pod");
             assert_eq!(manifest.ignored, []);
             let spec = serde_json::json!(manifest.value.spec);
-            let (first, second) = (&spec["containers"][0], &spec["containers"][1]);
+            let first = &spec["containers"][0];
+            let second = &spec["containers"][1];
             assert_eq!(spec["hostNetwork"], true);
             assert_eq!(spec["volumes"][0]["downwardAPI"]["defaultMode"], 0o644);
             assert_eq!(first["args"], serde_json::json!(["no", "0123"]));

@@ -64,7 +64,8 @@ pub(super) async fn of_environment(
     pod_ips: &[String],
 ) -> Result<EnvironmentSources, SourceError> {
     let named = references(model);
-    let (maps, secrets) = (named.environment_config_maps, named.environment_secrets);
+    let maps = named.environment_config_maps;
+    let secrets = named.environment_secrets;
     let mut sources = fetch(context, model, maps, secrets)
         .await?
         .into_sources(context, pod_ips);

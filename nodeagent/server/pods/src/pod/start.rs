@@ -85,7 +85,8 @@ pub(super) async fn start(
         "FailedPostStartHook",
         "PostStartHook failed",
     );
-    let (grace, cause) = (model.grace_period_seconds(), StopCause::PostStartFailed);
+    let grace = model.grace_period_seconds();
+    let cause = StopCause::PostStartFailed;
     let stop = steps::stop_container(context, model, observed, shared, &id, &target.name, grace, &cause);
     shared.pulls.ending.run_until_cancelled(stop).await;
     Err(failure)

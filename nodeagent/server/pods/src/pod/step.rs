@@ -28,7 +28,8 @@ impl Step {
         let span = Span::root(span_name(&action));
         span.set("k8s.pod.name", self.model.name.clone());
         span.set("k8s.pod.uid", self.model.uid.clone());
-        let (operation, began) = (operation_type(&action), Instant::now());
+        let operation = operation_type(&action);
+        let began = Instant::now();
         let result = span.run(self.execute(action)).await;
         observe_since(&METRICS.pod_worker, &[operation], began);
         result

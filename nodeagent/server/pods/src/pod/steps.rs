@@ -405,7 +405,8 @@ pub(super) async fn stop_container(
 ) -> bool {
     let started = Instant::now();
     if shared.is_first_stop(id) {
-        let (kind, text) = (EventKind::Normal, cause.message(model, name));
+        let kind = EventKind::Normal;
+        let text = cause.message(model, name);
         context.event(model, Some(name), kind, "Killing", text);
         run_pre_stop(context, model, observed, id, name, grace_seconds).await;
     }

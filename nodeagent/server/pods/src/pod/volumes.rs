@@ -205,7 +205,8 @@ impl PodVolumes {
 
     fn note_failure(&self, context: &Context, model: &PodModel, name: &str, error: MountError) {
         let error = error.during(Step::SetUp, name, false);
-        let (text, mut table) = (error.to_string(), self.table.lock());
+        let text = error.to_string();
+        let mut table = self.table.lock();
         if error.is_unattached() {
             table.reset_back_off(name);
         }
@@ -235,10 +236,8 @@ impl PodVolumes {
 
     async fn record(&self, context: &Context, model: &PodModel) {
         let _recording = self.recording.lock().await;
-        let (file, mounted) = (
-            record_in(&context.pod_dir(&model.uid)),
-            self.table.lock().mounted(),
-        );
+        let file = record_in(&context.pod_dir(&model.uid));
+        let mounted = self.table.lock().mounted();
         if let Err(error) = context.host.sync_state(&file, &mounted).await {
             tracing::warn!( %error, "failed to write the record of a pod's volumes");
             self.freshness.doubt();
@@ -309,7 +308,8 @@ async fn set_up(
         None
     };
     let sources = sources::of_volume(context, model, volume).await?;
-    let (name, group) = (&volume.name, model.fs_group());
+    let name = &volume.name;
+    let group = model.fs_group();
     let inputs = freshness::inputs(model, &sources);
     if all.freshness.has(name, inputs)
         && !tokens.are_due()
@@ -346,7 +346,8 @@ async fn set_up(
             let path = match known {
                 Some(path) => path,
                 None => {
-                    let (dir, plugin) = (dir().await?, plugin_name(volume, None));
+                    let dir = dir().await?;
+                    let plugin = plugin_name(volume, None);
                     let earlier = dir.earlier_volume(context, "projected", name).await?;
                     earlier.unwrap_or_else(|| dir.volume(plugin.trim_start_matches("kubernetes.io/"), name))
                 }

@@ -312,7 +312,8 @@ impl Worker {
     }
 
     fn reject(&mut self, failure: &ActionError) {
-        let (reason, message) = (failure.reason.clone(), failure.message.clone());
+        let reason = failure.reason.clone();
+        let message = failure.message.clone();
         self.context.warn(&self.model, None, &reason, &message);
         self.handle_command(Command::reject(reason, message));
     }
@@ -467,7 +468,9 @@ impl Worker {
             return;
         }
         self.writing = true;
-        let (context, model, status) = (Arc::clone(&self.context), Arc::clone(&self.model), status.clone());
+        let context = Arc::clone(&self.context);
+        let model = Arc::clone(&self.model);
+        let status = status.clone();
         self.spawn(async move {
             // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
             let has_ended = is_terminal(&status);
@@ -617,11 +620,9 @@ impl Worker {
             return;
         }
         self.refreshing = true;
-        let (context, model, shared) = (
-            Arc::clone(&self.context),
-            Arc::clone(&self.model),
-            Arc::clone(&self.shared),
-        );
+        let context = Arc::clone(&self.context);
+        let model = Arc::clone(&self.model);
+        let shared = Arc::clone(&self.shared);
         let ips = self
             .observed
             .latest_sandbox()

@@ -61,7 +61,9 @@ fn is_whole(program: &[u8]) -> bool {
         Some(digits.fold(0_usize, |number, byte| number << 8 | usize::from(*byte)))
     };
     let sections = || {
-        let (start, size, count) = (number(0x28, 8)?, number(0x3a, 2)?, number(0x3c, 2)?);
+        let start = number(0x28, 8)?;
+        let size = number(0x3a, 2)?;
+        let count = number(0x3c, 2)?;
         program.get(start..start.checked_add(size * count)?)
     };
     program.starts_with(ELF) && sections().is_some_and(|table| table.iter().any(|byte| *byte != 0))

@@ -184,7 +184,8 @@ pub(super) fn has_private_namespaces(content: &[u8]) -> bool {
 
 fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> String {
     let runtimes = format!(r#"plugins."{plugin}".containerd.runtimes"#);
-    let (name, program) = (&handler.name, quoted(handler.program()));
+    let name = &handler.name;
+    let program = quoted(handler.program());
     if let Some(kind) = handler.shim_type() {
         let mut text = format!("\n[{runtimes}.{name}]\n  runtime_type = {}\n", toml_string(&kind));
         if handler.program().is_absolute() {

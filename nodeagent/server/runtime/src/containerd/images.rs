@@ -159,7 +159,8 @@ mod tests {
     #[test]
     fn compressed_archives_are_unpacked_and_others_taken_as_they_are() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (plain, packed) = (dir.path().join("a.tar"), dir.path().join("b.tgz"));
+        let plain = dir.path().join("a.tar");
+        let packed = dir.path().join("b.tgz");
         std::fs::write(&plain, "an archive").expect("a file");
         let file = std::fs::File::create(&packed).expect("a file");
         let mut gzip = flate2::write::GzEncoder::new(file, flate2::Compression::fast());

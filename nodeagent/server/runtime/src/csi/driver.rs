@@ -161,7 +161,8 @@ impl Driver {
             .await?
             .into_inner()
             .usage;
-        let (mut disk, mut used) = (DiskLoad::default(), DiskUsage::default());
+        let mut disk = DiskLoad::default();
+        let mut used = DiskUsage::default();
         for usage in &all {
             let room = Headroom {
                 available: usage.available,

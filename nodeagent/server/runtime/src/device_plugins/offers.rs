@@ -171,7 +171,9 @@ impl State {
         offer.number = from.number;
         offer.source = Source::Plugin(from.plugin.clone());
         offer.devices = devices;
-        let (resource, devices, healthy) = (&from.resource, offer.devices.len(), offer.healthy().len());
+        let resource = &from.resource;
+        let devices = offer.devices.len();
+        let healthy = offer.healthy().len();
         tracing::info!(devices, healthy, "a device plugin listed its devices");
         self.affected.extend(self.table.users(resource));
         self.table.serve(&from.resource)

@@ -137,7 +137,8 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
             for (name, socket_id) in sockets {
                 let is_settled = plugins.get(&name).is_some_and(|it| it.is_settled(socket_id));
                 if !is_settled && pending.len() < MAX_ATTEMPTS && pending.insert(name.clone()) {
-                    let (context, socket) = (Arc::clone(&context), dir.join(&name));
+                    let context = Arc::clone(&context);
+                    let socket = dir.join(&name);
                     attempts.spawn(async move { (name, attempt(&context, &socket, socket_id).await) });
                 }
             }

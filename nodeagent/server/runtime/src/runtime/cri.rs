@@ -161,10 +161,8 @@ impl CriRuntime {
             .ready()
             .await
             .map_err(|error| tonic::Status::from_error(error.into()))?;
-        let (path, codec) = (
-            http::uri::PathAndQuery::from_static(path),
-            tonic_prost::ProstCodec::default(),
-        );
+        let path = http::uri::PathAndQuery::from_static(path);
+        let codec = tonic_prost::ProstCodec::default();
         Ok(client
             .unary(with_timeout(message), path, codec)
             .await?

@@ -22,7 +22,8 @@ impl Service<Request<Body>> for MeasuredChannel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (operation, began) = (operation(request.uri().path()), Instant::now());
+        let operation = operation(request.uri().path());
+        let began = Instant::now();
         let call = self.0.call(request);
         Box::pin(async move {
             let result = call.await;

@@ -13,7 +13,8 @@ use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
 
 pub(in crate::endpoints) async fn metrics(endpoints: &Endpoints) -> Response {
-    let (context, views) = (&endpoints.context, endpoints.pods.views());
+    let context = &endpoints.context;
+    let views = endpoints.pods.views();
     let mut all = Exposition::default();
     write_node(&mut all, context);
     write_pods(&mut all, &views);

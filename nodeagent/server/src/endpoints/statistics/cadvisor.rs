@@ -21,7 +21,8 @@ pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Re
         &Labels::default(),
         context.host_facts.memory_bytes,
     );
-    let (node, now) = (context.node_info(), context.now().as_second());
+    let node = context.node_info();
+    let now = context.now().as_second();
     for pod in &pods {
         let cgroups = pod.cgroups(context).await;
         for (container, usage) in &pod.containers {
@@ -40,7 +41,8 @@ pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Re
             }
         }
         // The containers share the network, so it is reported once, for the sandbox.
-        let (id, image) = (pod.sandbox_id(), &context.config.containerd.pause_image);
+        let id = pod.sandbox_id();
+        let image = &context.config.containerd.pause_image;
         let sandbox = labels(pod, "", id, image, cgroups.0.get(id));
         for (name, (received, transmitted)) in cgroups.of_network(id).iter().flat_map(|c| &c.interfaces) {
             let labels = sandbox.with("interface", name);

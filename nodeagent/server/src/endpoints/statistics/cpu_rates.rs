@@ -20,7 +20,8 @@ struct Reading {
 impl CpuRates {
     /// Takes the CPU time of everything that runs, by ID. Returns the rate of all that the last call had too.
     pub fn update<'a>(&self, times: impl Iterator<Item = (&'a str, u64)>) -> BTreeMap<String, u64> {
-        let (mut readings, at) = (self.0.lock(), Instant::now());
+        let mut readings = self.0.lock();
+        let at = Instant::now();
         let mut before = std::mem::take(&mut *readings);
         for (id, nanoseconds) in times {
             let reading = match before.remove(id) {

@@ -53,7 +53,8 @@ impl Disks {
         let model = &view.model;
         let mounted = &mounted_volumes(context, &context.pod_dir(&model.uid)).await;
         let volumes = model.volumes().map(|volume| async move {
-            let (mounted, claim) = (mounted.get(&volume.name)?, claim_name(model, volume));
+            let mounted = mounted.get(&volume.name)?;
+            let claim = claim_name(model, volume);
             if (only_claims && claim.is_none()) || volume.host_path.is_some() || volume.image.is_some() {
                 return None;
             }

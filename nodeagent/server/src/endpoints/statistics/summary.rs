@@ -60,7 +60,9 @@ pub(in crate::endpoints) async fn summary(endpoints: &Endpoints) -> Response {
 
 impl Summary<'_> {
     fn node(&self, system: &System) -> Value {
-        let (context, load, now) = (&self.endpoints.context, &self.load, &self.now);
+        let context = &self.endpoints.context;
+        let load = &self.load;
+        let now = &self.now;
         let used = context.host_facts.memory_bytes - load.memory_available_bytes;
         let containers = system.containers.iter().map(|one| {
             json!({"name": one.name, "startTime": one.started_at.map(|at| at.to_string()),
@@ -84,8 +86,10 @@ impl Summary<'_> {
     }
 
     async fn pod(&self, pod: &RunningPod) -> Value {
-        let (context, disks) = (&self.endpoints.context, &self.endpoints.statistics.disks);
-        let (model, now) = (&pod.view.model, &self.now);
+        let context = &self.endpoints.context;
+        let disks = &self.endpoints.statistics.disks;
+        let model = &pod.view.model;
+        let now = &self.now;
         let (cgroups, volumes, logs) = tokio::join!(
             pod.cgroups(context),
             disks.volumes(context, &pod.view, false),

@@ -108,10 +108,8 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
     let file = Purpose::Serving.file(dir.path());
     // No file can replace a directory.
     std::fs::create_dir(&file).expect("a directory");
-    let (certificates, client) = (
-        Certificates::new(&config, &env, Purpose::Serving),
-        signing_client("issued\n"),
-    );
+    let certificates = Certificates::new(&config, &env, Purpose::Serving);
+    let client = signing_client("issued\n");
     let (used, mut in_use) = tokio::sync::mpsc::unbounded_channel();
     let rotation = certificates.rotate(&client, None, |identity| {
         used.send(identity.key_pem.clone()).expect("a receiver");
@@ -135,10 +133,8 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
 /// Makes a CA for the node, and returns a certificate of it.
 fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> support::tls::Identity {
     let [ca_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
-    let (ca, mut own) = (
-        rcgen::CertificateParams::default(),
-        rcgen::CertificateParams::default(),
-    );
+    let ca = rcgen::CertificateParams::default();
+    let mut own = rcgen::CertificateParams::default();
     config.ca_pem = Some(ca.self_signed(&ca_key).expect("a CA").pem());
     own.distinguished_name
         .push(rcgen::DnType::CommonName, "system:node:n");
@@ -158,7 +154,8 @@ async fn an_outdated_certificate_is_renewed_once_even_if_the_signer_is_old() {
         let dir = tempfile::tempdir().expect("a directory");
         let (mut config, env, _) = node(&dir, Purpose::Client);
         let identity = issue(&mut config, has_key_identifier);
-        let (client, mut renewals) = (signing_client(&identity.cert_pem), 0);
+        let client = signing_client(&identity.cert_pem);
+        let mut renewals = 0;
         let certificates = Certificates::new(&config, &env, Purpose::Client);
         let rotation = certificates.rotate(&client, Some(identity), |_| renewals += 1);
         let _elapsed = tokio::time::timeout(Duration::from_secs(3600), rotation).await;

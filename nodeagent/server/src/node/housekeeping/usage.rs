@@ -88,7 +88,8 @@ pub(super) async fn of_containers(
 
 impl PodFiles {
     pub async fn measure(context: &Context, view: &PodView, containers: &[ContainerUsage]) -> Self {
-        let (host, model) = (&context.host, &view.model);
+        let host = &context.host;
+        let model = &view.model;
         let on_disk = model.volumes().filter(|volume| {
             let empty = volume.empty_dir.as_ref();
             empty.is_some_and(|empty| {
@@ -138,7 +139,8 @@ impl PodFiles {
 }
 
 async fn mounted_files(context: &Context, uid: &str) -> DiskUsage {
-    let (host, locate) = (&context.host, |name| locate_pod_file(context, uid, name));
+    let host = &context.host;
+    let locate = |name| locate_pod_file(context, uid, name);
     let messages = host.directory_usage(&locate("containers").await).await;
     let hosts = host.read_part(&locate("etc-hosts").await, 0, 0).await;
     let hosts = hosts.map(|part| DiskUsage {

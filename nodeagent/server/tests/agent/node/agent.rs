@@ -20,7 +20,8 @@ pub struct Node {
 impl Node {
     pub fn start(address: &str, dir: &Path, host: Arc<FakeHost>, runtime: Arc<FakeRuntime>) -> Self {
         let node_ip = "127.0.0.1".parse().expect("an address");
-        let (data, run) = (dir.join("data"), dir.join("run"));
+        let data = dir.join("data");
+        let run = dir.join("run");
         let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
         config.api_servers = vec![address.to_owned()];
         config.listen = "127.0.0.1:0".to_owned();

@@ -27,7 +27,8 @@ pub async fn serve(archive: &Path) -> (String, String) {
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (server, service) = (auto::Builder::new(TokioExecutor::new()), service.clone());
+            let server = auto::Builder::new(TokioExecutor::new());
+            let service = service.clone();
             tokio::spawn(async move { server.serve_connection(TokioIo::new(stream), service).await });
         }
     });
@@ -42,7 +43,8 @@ pub async fn behind_tls(url: &str, dir: &Path) -> String {
     params.distinguished_name.push(rcgen::DnType::CommonName, "CA");
     let key = || rcgen::KeyPair::generate().expect("a key");
     let ca = rcgen::CertifiedIssuer::self_signed(params, key()).expect("a CA");
-    let (params, key) = (rcgen::CertificateParams::new(["127.0.0.1".to_owned()]), key());
+    let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]);
+    let key = key();
     let identity = support::tls::Identity {
         cert_pem: params
             .expect("a name")

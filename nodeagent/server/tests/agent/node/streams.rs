@@ -92,7 +92,8 @@ pub async fn port_forward(address: &str, path: &str, port: u16, request: &[u8]) 
             let _ = near.write_all(&data).await;
         }
     });
-    let (mut response, mut error) = (Vec::new(), Vec::new());
+    let mut response = Vec::new();
+    let mut error = Vec::new();
     let mut open = 2;
     while open > 0 {
         let mut head = [0; 8];

@@ -12,7 +12,8 @@ const LAYERS: usize = 50;
 
 /// The output of `docker save`. Each layer has one file, which is named by the layer's number.
 fn saved(layers: usize, content: &str, diff_id: fn(&[u8]) -> String) -> Archive {
-    let (mut tar, mut diff_ids) = (tar::Builder::new(Vec::new()), Vec::new());
+    let mut tar = tar::Builder::new(Vec::new());
+    let mut diff_ids = Vec::new();
     let paths = Vec::from_iter((1..=layers).map(|number| number.to_string()));
     for path in &paths {
         let mut layer = tar::Builder::new(Vec::new());
@@ -38,7 +39,8 @@ async fn an_image_survives_a_failed_import_garbage_collection_and_an_export() {
     let agent = world.start();
     world.node_is_ready().await;
     let socket = world.config.runtime_socket();
-    let (client, cri) = (Client::new(&socket), CriRuntime::new(&socket));
+    let client = Client::new(&socket);
+    let cri = CriRuntime::new(&socket);
     let id = async || cri.image(NAME).await.expect("a runtime").expect("the image").id;
 
     let names = client

@@ -22,7 +22,8 @@ enum Layout {
 
 impl Layout {
     fn make(self, root: &Path, name: &str) -> PathBuf {
-        let (path, real) = (root.join(name), root.join("disk").join(name));
+        let path = root.join(name);
+        let real = root.join("disk").join(name);
         fs::create_dir_all(&real).expect("a directory");
         let mount = |words: &[&str]| {
             fs::create_dir(&path).expect("a directory");
@@ -61,7 +62,8 @@ pub fn assert_marked(files: &[PathBuf]) {
 
 /// Runs a pod with each kind of volume that outlives it. Returns its CSI driver, and a marker file in each volume.
 pub async fn run_pod_with_volumes(world: &World) -> (StorageDriver, Vec<PathBuf>) {
-    let (config, driver) = (&world.config, StorageDriver::default());
+    let config = &world.config;
+    let driver = StorageDriver::default();
     driver.serve(&config.kubelet_dir.join("plugins_registry/d.sock"));
     let spec = json!({"metadata": {"name": "example.com"}, "spec": {"volumeLifecycleModes": ["Ephemeral"]}});
     world.api.put("csidrivers", "", "example.com", spec);
@@ -159,7 +161,8 @@ async fn check(layout: Layout) {
             .map(|name| pods.join(OF_A_KUBELET).join(name)),
     );
     // An orphan has one NFS volume that isn't mounted. A bind mount stands for another that is.
-    let (orphan, export) = (pods.join(ORPHAN), root.join("export"));
+    let orphan = pods.join(ORPHAN);
+    let export = root.join("export");
     let shares = orphan.join("volumes/kubernetes.io~nfs");
     markers.extend([shares.join("unmounted/file"), export.join("file")]);
     markers.iter().for_each(|file| mark(file));

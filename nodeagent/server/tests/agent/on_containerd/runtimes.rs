@@ -76,7 +76,8 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
     }
     let mut world = World::new().await;
     let dir = world.config.data_dir.with_file_name("host");
-    let (socket, networks) = (dir.join("containerd.sock"), dir.join("net.d"));
+    let socket = dir.join("containerd.sock");
+    let networks = dir.join("net.d");
     let other_network = networks.join("05-other.conflist");
     std::fs::create_dir_all(&networks).expect("a directory");
     let loopback = json!({"cniVersion": "0.4.0", "name": "other", "plugins": [{"type": "loopback"}]});
@@ -154,7 +155,8 @@ async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
     }
     let mut world = World::new().await;
     let directory = tempfile::tempdir().expect("a directory");
-    let (program, calls) = (directory.path().join("noted"), directory.path().join("calls"));
+    let program = directory.path().join("noted");
+    let calls = directory.path().join("calls");
     let script = format!(
         "#!/bin/sh\necho \"$@\" >> {}\nexec runc \"$@\"\n",
         calls.display()

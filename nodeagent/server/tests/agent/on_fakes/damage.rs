@@ -216,7 +216,8 @@ impl Node {
 /// Without a `damage`, reads of the file fail.
 async fn check(file: &Path, damage: Option<Damage>) {
     let mut node = Node::new().await;
-    let (host, path) = (Arc::clone(&node.world.host), node.root.join(file));
+    let host = Arc::clone(&node.world.host);
+    let path = node.root.join(file);
     let whole = host.read_file(&path).await.expect("a file");
     match damage.map(|damage| damage.apply(&whole, node.older.get(file))) {
         Some(Some(bytes)) => node.write(file, &bytes).await,
@@ -310,7 +311,8 @@ async fn a_new_container_gets_the_users_of_a_sandbox_from_any_release() {
         world.start_rigged();
         world.pod(json!({"hostUsers": false, "containers": [{"name": "c", "image": "busybox:1"}]}));
         world.ready("True").await;
-        let (host, before) = (&world.host, world.runtime.configuration("c"));
+        let host = &world.host;
+        let before = world.runtime.configuration("c");
         let file = host
             .paths()
             .into_iter()

@@ -300,7 +300,8 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
         for name in names {
             let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
                 "spec": one_container()});
-            let (path, text) = (Path::new("/manifests").join(name), pod.to_string());
+            let path = Path::new("/manifests").join(name);
+            let text = pod.to_string();
             world
                 .host
                 .write_file(&path, text.as_bytes(), 0o600)
@@ -441,7 +442,8 @@ async fn the_rules_of_each_part_go_and_return_with_the_list() {
                 rules.contains(ISOLATES) == (off != "network-policy")
             })
             .await;
-        let (proxies, answers) = (off != "service-proxy", off != "dns");
+        let proxies = off != "service-proxy";
+        let answers = off != "dns";
         let parts = [
             "10.96.0.77",
             &world.config.service_cidr,

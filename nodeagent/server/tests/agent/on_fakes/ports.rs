@@ -8,10 +8,8 @@ use std::time::Duration;
 
 impl World {
     async fn listen(&self, table: &str, address: &str) {
-        let (path, line) = (
-            Path::new("/proc/7/net").join(table),
-            format!("0: {address} 0:0 0A"),
-        );
+        let path = Path::new("/proc/7/net").join(table);
+        let line = format!("0: {address} 0:0 0A");
         self.host
             .replace_file(&path, line.as_bytes())
             .await

@@ -281,7 +281,8 @@ async fn in_a_large_cluster_a_slower_stop_has_only_its_end_written() {
 async fn stops_with_one_write(world: &World, delay: Duration) {
     world.run_pod(json!([])).await;
     world.ready("True").await;
-    let (before, began) = (world.requests("PATCH pods/status"), Instant::now());
+    let before = world.requests("PATCH pods/status");
+    let began = Instant::now();
     let deleted = json!({"metadata": {"generation": 2,
         "deletionTimestamp": "2100-01-01T00:00:00Z", "deletionGracePeriodSeconds": 30}});
     world.api.change("pods", "default", "p", deleted);

@@ -51,7 +51,8 @@ async fn write(world: &World, file: &Path) {
 
 /// Returns a node that isn't started yet, its driver, and an attached volume.
 async fn with_driver() -> (World, StorageDriver, [Value; 1]) {
-    let (mut world, driver) = (World::new().await, StorageDriver::default());
+    let mut world = World::new().await;
+    let driver = StorageDriver::default();
     world.config.kubelet_dir = world.config.data_dir.with_file_name("k");
     let registry = world.config.kubelet_dir.join("plugins_registry");
     std::fs::create_dir_all(&registry).expect("a directory");
@@ -86,7 +87,8 @@ fn node_status(world: &World) -> Value {
 #[tokio::test]
 async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_stay() {
     let mut world = World::new().await;
-    let (own, public) = (world.config.pods_dir(), world.config.kubelet_dir.join("pods"));
+    let own = world.config.pods_dir();
+    let public = world.config.kubelet_dir.join("pods");
     let [share] = claim(&world, json!({"nfs": {"server": "nas", "path": "/"}}));
     let volumes = [
         json!({"name": "e", "emptyDir": {}}),

@@ -83,13 +83,12 @@ fn no_service_or_slice_makes_nft_reject_the_table() {
         world.apply(&rules.full());
         // All Services claim the same addresses and ports.
         for (index, cidr) in CIDRS.iter().enumerate() {
-            let (name, number) = (format!("s{index:02}"), NUMBERS[index % NUMBERS.len()]);
+            let name = format!("s{index:02}");
+            let number = NUMBERS[index % NUMBERS.len()];
             let ports =
                 NUMBERS.map(|port| json!({"port": port, "nodePort": port, "protocol": PROTOCOLS[index / 4]}));
-            let (affinity, policy) = (
-                ["ClientIP", "ClientIP", "None"][index % 3],
-                ["Local", "Cluster"][index % 2],
-            );
+            let affinity = ["ClientIP", "ClientIP", "None"][index % 3];
+            let policy = ["Local", "Cluster"][index % 2];
             let service = json!({"metadata": {}, "spec": {"ports": ports, "externalIPs": addresses(),
                 "sessionAffinity": affinity, "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": number}},
                 "externalTrafficPolicy": policy, "loadBalancerSourceRanges": [cidr, cidr, "10.244.0.0/16", "fd00::/16"]},

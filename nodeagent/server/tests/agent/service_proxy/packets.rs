@@ -100,7 +100,8 @@ fn a_policy_allows_only_its_peers_and_ports_with_any_network_plugin() {
             ..input(json!({"policyTypes": ["Ingress", "Egress"], "ingress": [rule]}))
         });
         for [p1, p2, _] in FAMILIES {
-            let (client, server) = (world.socket(p1, 0), world.socket(p2, 81));
+            let client = world.socket(p1, 0);
+            let server = world.socket(p2, 81);
             send(&client, &server, true);
             send(&server, &client, true);
             world.check(p1, p2, false);
@@ -114,7 +115,8 @@ fn link_local_and_broadcast_addresses_do_not_reach_an_isolated_pod() {
     let world = World::new();
     world.ip(P1.0, "addr add fe80::2/64 dev eth0 nodad");
     world.ip(P2.0, "addr add fe80::3/64 dev eth0 nodad");
-    let (one, two) = ((P1.0, "fe80::2%eth0"), (P2.0, "fe80::3%eth0"));
+    let one = (P1.0, "fe80::2%eth0");
+    let two = (P2.0, "fe80::3%eth0");
     let paths = [(one, two), (two, one), (P1, (P2.0, "10.244.1.255"))];
     let check = |arrives| paths.map(|(from, to)| world.check(from, to, arrives));
     check(true);
@@ -135,7 +137,8 @@ fn an_isolated_pod_reaches_only_dns_on_its_node_and_answers_probes() {
     world.check(P2, NODE, true);
     world.enforce(&deny_all());
     for [p1, p2, node] in FAMILIES {
-        let (prober, server) = (world.socket(node, 0), world.socket(p2, 0));
+        let prober = world.socket(node, 0);
+        let server = world.socket(p2, 0);
         send(&prober, &server, true);
         send(&server, &prober, true);
         world.check(p2, node, false);
@@ -229,8 +232,10 @@ fn a_reused_address_inherits_no_connections() {
 
 #[test]
 fn a_policy_does_not_isolate_a_machine_whose_address_a_pods_status_claims() {
-    let (world, mut input) = (World::new(), deny_all());
-    let (server, node) = ((1, "10.200.77.99"), (0, "10.200.77.11"));
+    let world = World::new();
+    let mut input = deny_all();
+    let server = (1, "10.200.77.99");
+    let node = (0, "10.200.77.11");
     let mut pod = json!(input.local[1].pod);
     pod["spec"]["nodeName"] = json!("n1");
     pod["status"] = json!({"podIP": server.1, "podIPs": [{"ip": server.1}]});

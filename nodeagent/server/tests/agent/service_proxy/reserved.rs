@@ -56,15 +56,18 @@ fn a_pod_does_not_reach_the_loopback_addresses_of_its_node() {
         world.inside(index, set).expect("a setting");
     }
     world.ip(POD, "address flush dev lo");
-    let (pod, loopback) = ((POD, "10.244.1.2"), (NODE, "127.0.0.1"));
+    let pod = (POD, "10.244.1.2");
+    let loopback = (NODE, "127.0.0.1");
     // The sockets stay open, so that no later check gets their ports, and with them their connection.
-    let (client, server) = (world.socket(pod, 0), world.socket(loopback, 0));
+    let client = world.socket(pod, 0);
+    let server = world.socket(loopback, 0);
     send(&client, &server, true);
     world.apply(&Ruleset::new(ProxySettings::default()).full());
     world.check(pod, loopback, false);
     world.check((NODE, "10.244.1.1"), loopback, true);
     // A host port at 127.0.0.1 needs the pod's replies.
-    let (client, server) = (world.socket(loopback, 0), world.socket(pod, 0));
+    let client = world.socket(loopback, 0);
+    let server = world.socket(pod, 0);
     send(&client, &server, true);
     send(&server, &client, true);
 }

@@ -76,10 +76,8 @@ async fn release(world: World) {
     loop {
         sleep(Duration::from_millis(world.random.below(20..400))).await;
         for claim in world.api.list("resourceclaims") {
-            let (name, pod) = (
-                text(&claim["metadata"]["name"]),
-                text(&claim["metadata"]["labels"]["pod"]),
-            );
+            let name = text(&claim["metadata"]["name"]);
+            let pod = text(&claim["metadata"]["labels"]["pod"]);
             let pod = world.api.get("pods", "default", pod);
             let uses = |pod: Arc<Value>| pod["spec"]["resourceClaims"][0]["resourceClaimName"] == name;
             if !pod.is_some_and(uses) {

@@ -70,7 +70,8 @@ pub(super) fn remove((group, plural): Resource<'_>, new: &mut Value, old: Option
 }
 
 fn template(mut pod: Edit<'_, PodTemplateSpec<'static>>, old: PodTemplateSpec<'_>) {
-    let (annotations, stored) = (pod.view().metadata().annotations(), old.metadata().annotations());
+    let annotations = pod.view().metadata().annotations();
+    let stored = old.metadata().annotations();
     let is_added = |key: &&str| annotations.contains_key(key) && !stored.contains_key(key);
     for key in Vec::from_iter(INIT_CONTAINER_ANNOTATIONS.into_iter().filter(is_added)) {
         pod.metadata().map_mut(ObjectMeta::ANNOTATIONS).remove(key);

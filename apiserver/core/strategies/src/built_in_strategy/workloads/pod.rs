@@ -93,7 +93,9 @@ pub(super) fn update_subresource(subresource: &str, new: &mut Value, old: &Value
         }
         "resize" => {
             let wanted = reset(new, old);
-            let (mut pod, wanted, stored) = (Pod::edit(new), Pod::new(&wanted).spec(), Pod::new(old).spec());
+            let mut pod = Pod::edit(new);
+            let wanted = Pod::new(&wanted).spec();
+            let stored = Pod::new(old).spec();
             let mut spec = pod.spec();
             spec.copy_from(wanted, PodSpec::RESOURCES);
             if names(wanted.containers()).eq(names(stored.containers()))

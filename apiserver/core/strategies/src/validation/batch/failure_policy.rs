@@ -20,7 +20,8 @@ const MAX_PATTERNS: usize = 20;
 const MAX_INDEXES: usize = 64 * 1024;
 
 pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
-    let (rules, path) = (spec.pod_failure_policy().rules(), path.child("rules"));
+    let rules = spec.pod_failure_policy().rules();
+    let path = path.child("rules");
     let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
     for (rule, path) in items(rules, &path) {
         let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
@@ -29,7 +30,8 @@ pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
             let why = "requires the backoffLimitPerIndex to be set";
             errors.push(FieldError::invalid(&path.child("action"), "FailIndex", why));
         }
-        let (codes, patterns) = (rule.on_exit_codes(), rule.on_pod_conditions());
+        let codes = rule.on_exit_codes();
+        let patterns = rule.on_pod_conditions();
         if codes.is_set() && !patterns.is_empty() {
             let why = "specifying both OnExitCodes and OnPodConditions is not supported";
             errors.push(FieldError::invalid_without_value(&path, why));
@@ -61,7 +63,8 @@ fn exit_codes(codes: ExitCodes<'_>, spec: JobSpec<'_>, path: &FieldPath) -> Erro
         let why = "must be one of the container or initContainer names in the pod template";
         errors.push(FieldError::invalid(&path.child("containerName"), name, why));
     }
-    let (values, path) = (codes.values(), path.child("values"));
+    let values = codes.values();
+    let path = path.child("values");
     if values.is_empty() {
         let why = "at least one value is required";
         errors.push(FieldError::invalid(&path, values.to_vec(), why));

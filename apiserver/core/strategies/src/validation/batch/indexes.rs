@@ -41,7 +41,8 @@ fn interval<'a>(text: &'a str, completions: i64) -> Result<(i64, i64), IndexErro
 
 /// Counts the indexes, which must be ascending.
 pub(super) fn count(text: &str, completions: i64) -> Result<i64, IndexError<'_>> {
-    let (mut total, mut previous) = (0, -1);
+    let mut total = 0;
+    let mut previous = -1;
     for interval in intervals(text, completions) {
         let (first, last) = interval?;
         if first <= previous {
@@ -56,7 +57,8 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, IndexError<'_>>
 /// Returns the lowest index that is in both ascending lists. Malformed intervals are skipped.
 pub(super) fn first_common(a: &str, b: &str, completions: i64) -> Option<i64> {
     let [mut a, mut b] = [a, b].map(|text| intervals(text, completions).flatten());
-    let (mut x, mut y) = (a.next()?, b.next()?);
+    let mut x = a.next()?;
+    let mut y = b.next()?;
     loop {
         if x.1 < y.0 {
             x = a.next()?;

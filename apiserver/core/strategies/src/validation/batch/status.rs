@@ -22,7 +22,8 @@ const SUSPENDED: &str = "Suspended";
 pub(in super::super) fn job_status(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("status");
     let mut errors = check::ratchet(new, old, |job| {
-        let (spec, status) = (Job::new(job).spec(), Job::new(job).status());
+        let spec = Job::new(job).spec();
+        let status = Job::new(job).status();
         let mut errors = counters(status, &path);
         errors.extend(conditions(status, &path));
         errors.extend(times(spec, status, &path));
@@ -46,10 +47,8 @@ fn counters(status: JobStatus<'_>, path: &FieldPath) -> ErrorList {
         JobStatus::TERMINATING,
     ];
     let mut errors = check::not_negative(status, &numbers, path);
-    let (uncounted, uncounted_path) = (
-        status.uncounted_terminated_pods(),
-        path.child("uncountedTerminatedPods"),
-    );
+    let uncounted = status.uncounted_terminated_pods();
+    let uncounted_path = path.child("uncountedTerminatedPods");
     let mut seen = BTreeSet::new();
     for list in [
         UncountedTerminatedPods::SUCCEEDED,
@@ -111,7 +110,8 @@ fn conditions(status: JobStatus<'_>, path: &FieldPath) -> ErrorList {
 }
 
 fn times(spec: JobSpec<'_>, status: JobStatus<'_>, path: &FieldPath) -> ErrorList {
-    let (mut errors, at) = (ErrorList::new(), path.child("completionTime"));
+    let mut errors = ErrorList::new();
+    let at = path.child("completionTime");
     match (status.completion_time(), is_true(status, COMPLETE)) {
         (Some(time), false) => {
             let why = "cannot set completionTime when there is no Complete=True condition";
@@ -190,7 +190,9 @@ fn index_lists(spec: JobSpec<'_>, status: JobStatus<'_>, path: &FieldPath) -> Er
 }
 
 fn changes(job: Job<'_>, before: JobStatus<'_>, path: &FieldPath) -> ErrorList {
-    let (spec, now, mut errors) = (job.spec(), job.status(), ErrorList::new());
+    let spec = job.spec();
+    let now = job.status();
+    let mut errors = ErrorList::new();
     let mut reject =
         |why: String| errors.push(FieldError::invalid_without_value(&path.child("conditions"), why));
     for kind in [FAILED, COMPLETE, FAILURE_TARGET] {

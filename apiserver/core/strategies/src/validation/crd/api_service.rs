@@ -9,8 +9,10 @@ use super::{check, extension};
 
 /// Validates an APIService, whose name must be `version.group`.
 pub(in super::super) fn validate(object: &Value) -> ErrorList {
-    let (spec, path) = (APIService::new(object).spec(), FieldPath::new("spec"));
-    let (group, version) = (spec.group(), spec.version());
+    let spec = APIService::new(object).spec();
+    let path = FieldPath::new("spec");
+    let group = spec.group();
+    let version = spec.version();
     let mut errors = ErrorList::new();
     let wanted = format!("{version}.{group}");
     let why = format!("must be `spec.version+\".\"+spec.group`: \"{wanted}\"");
@@ -32,7 +34,8 @@ pub(in super::super) fn validate(object: &Value) -> ErrorList {
             errors.push(FieldError::invalid(&path.child(field), number, why));
         }
     }
-    let (bundle, insecure) = (spec.ca_bundle(), path.child("insecureSkipTLSVerify"));
+    let bundle = spec.ca_bundle();
+    let insecure = path.child("insecureSkipTLSVerify");
     if let Some(service) = spec.service().present() {
         let fields = [ServiceReference::NAMESPACE, ServiceReference::NAME];
         errors.extend(check::all_required(service, &fields, &path.child("service")));

@@ -26,14 +26,10 @@ pub(super) fn validate(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         let why = "must be None if spec.preserveUnknownFields is true";
         errors.push(FieldError::invalid(&path.child("strategy"), strategy, why));
     }
-    let (client, client_path) = (
-        conversion.webhook().client_config(),
-        path.child("webhookClientConfig"),
-    );
-    let (versions, versions_path) = (
-        conversion.webhook().conversion_review_versions(),
-        path.child("conversionReviewVersions"),
-    );
+    let client = conversion.webhook().client_config();
+    let client_path = path.child("webhookClientConfig");
+    let versions = conversion.webhook().conversion_review_versions();
+    let versions_path = path.child("conversionReviewVersions");
     if strategy != "Webhook" {
         let why = "should not be set when strategy is not set to Webhook";
         errors.extend(client.is_set().then(|| FieldError::forbidden(&client_path, why)));

@@ -216,10 +216,8 @@ impl Walk {
         }
         let list_type = schema.x_kubernetes_list_type();
         if list_type != Some("map") && !schema.x_kubernetes_list_map_keys().is_empty() {
-            let (path, why) = (
-                path.child(Schema::X_KUBERNETES_LIST_TYPE),
-                "must be map if x-kubernetes-list-map-keys is non-empty",
-            );
+            let path = path.child(Schema::X_KUBERNETES_LIST_TYPE);
+            let why = "must be map if x-kubernetes-list-map-keys is non-empty";
             errors.push(match list_type {
                 Some(other) => FieldError::invalid(&path, other, why),
                 None => FieldError::required(&path, why),
@@ -264,10 +262,8 @@ fn map_list(schema: Schema<'_>, items: Schema<'_>, path: &FieldPath, errors: &mu
     const IF_MAP: &str = "if x-kubernetes-list-type is map";
     const IF_IN_MAP: &str = "if parent array's x-kubernetes-list-type is map";
     const IS_KEY: &str = "this property is in x-kubernetes-list-map-keys, so it";
-    let (keys, keys_path) = (
-        schema.x_kubernetes_list_map_keys(),
-        path.child(Schema::X_KUBERNETES_LIST_MAP_KEYS),
-    );
+    let keys = schema.x_kubernetes_list_map_keys();
+    let keys_path = path.child(Schema::X_KUBERNETES_LIST_MAP_KEYS);
     let path = path.child("items");
     if keys.is_empty() {
         errors.push(FieldError::required(

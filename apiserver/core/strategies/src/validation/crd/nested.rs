@@ -109,7 +109,8 @@ fn described(
         described(alternative, schema, path, &from, errors);
     }
     if let Some(items) = restriction.items() {
-        let (path, from) = (path.child("items"), from.child("items"));
+        let path = path.child("items");
+        let from = from.child("items");
         described(
             Schema::new(items),
             schema.get_as(Schema::ITEMS),

@@ -34,7 +34,9 @@ pub(super) fn fields(schema: Schema<'_>, path: &FieldPath) -> ErrorList {
             let invalid =
                 |field, why| FieldError::invalid(&path.child(field), rule.get_as::<&str>(field), why);
             let mut errors = ErrorList::new();
-            let (text, message, field) = (rule.rule().trim(), rule.message(), rule.field_path());
+            let text = rule.rule().trim();
+            let message = rule.message();
+            let field = rule.field_path();
             if text.is_empty() {
                 errors.push(required("rule", "rule is not specified"));
             } else if is_blank(message) {

@@ -86,7 +86,8 @@ fn node(schema: Schema<'_>, level: Level, path: &FieldPath, errors: &mut ErrorLi
     }
     nested::restrictions(schema, path, errors);
     errors.extend(pattern(schema, path));
-    let (kind, embedded) = (schema.type_(), schema.x_kubernetes_embedded_resource());
+    let kind = schema.type_();
+    let embedded = schema.x_kubernetes_embedded_resource();
     let preserves = schema.x_kubernetes_preserve_unknown_fields() == Some(true);
     if schema.x_kubernetes_int_or_string() {
         let others = [

@@ -20,7 +20,8 @@ const MAX_WARNING_BYTES: usize = 256;
 
 /// Validates `spec.versions`. `path` is that of the spec.
 pub(super) fn validate(spec: Spec<'_>, options: Options<'_>, path: &FieldPath) -> ErrorList {
-    let (versions, list_path) = (spec.versions(), path.child("versions"));
+    let versions = spec.versions();
+    let list_path = path.child("versions");
     // Upstream moves a field that all versions have alike to the spec, and reports its errors once.
     let [same_schema, same_subresources, same_columns, same_fields] = [
         Version::SCHEMA,
@@ -100,7 +101,8 @@ fn names(spec: Spec<'_>) -> Value {
 
 /// Checks that `status.storedVersions` has the storage version, and only versions that exist.
 pub(super) fn stored(crd: Crd<'_>) -> ErrorList {
-    let (versions, stored) = (crd.spec().versions(), crd.status().stored_versions());
+    let versions = crd.spec().versions();
+    let stored = crd.status().stored_versions();
     let path = FieldPath::new("status.storedVersions");
     if stored.is_empty() {
         return vec![FieldError::invalid(
@@ -165,7 +167,8 @@ fn scale(scale: Scale<'_>, path: &FieldPath) -> ErrorList {
         ),
     ];
     let errors = fields.into_iter().filter_map(|(field, prefixes, parents)| {
-        let (text, path): (&str, _) = (scale.get_as(field), path.child(field));
+        let text: &str = scale.get_as(field);
+        let path: _ = path.child(field);
         if prefixes.iter().any(|prefix| text.starts_with(prefix))
             || (text.is_empty() && field == Scale::LABEL_SELECTOR_PATH)
         {
@@ -208,7 +211,8 @@ fn column(column: Column<'_>, path: &FieldPath) -> ErrorList {
 }
 
 fn selectable_fields(version: Version<'_>, path: &FieldPath) -> ErrorList {
-    let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
+    let mut errors = ErrorList::new();
+    let mut seen = BTreeSet::new();
     let root = version.schema().open_apiv3_schema();
     if !root.is_set() && !version.selectable_fields().is_empty() {
         return vec![FieldError::invalid(
@@ -218,7 +222,8 @@ fn selectable_fields(version: Version<'_>, path: &FieldPath) -> ErrorList {
         )];
     }
     for (field, path) in check::items(version.selectable_fields(), path) {
-        let (text, path) = (field.json_path(), path.child("jsonPath"));
+        let text = field.json_path();
+        let path = path.child("jsonPath");
         let invalid = |why: &str| FieldError::invalid(&path, text, why);
         match field_path::resolve(text, root, false) {
             _ if text.is_empty() => errors.push(FieldError::required(&path, "")),

@@ -23,9 +23,11 @@ const MAX_COUNTERS: usize = 32;
 const ONE_VALUE: &str = "exactly one value must be specified";
 
 pub(in crate::validation) fn slice(object: &Value) -> ErrorList {
-    let (spec, path) = (ResourceSlice::new(object).spec(), FieldPath::new("spec"));
+    let spec = ResourceSlice::new(object).spec();
+    let path = FieldPath::new("spec");
     let mut errors = storage::driver_name(spec.driver(), &path.child("driver"));
-    let (pool, at) = (spec.pool(), path.child("pool"));
+    let pool = spec.pool();
+    let at = path.child("pool");
     errors.extend(check::non_empty(pool.name(), &at.child("name"), pool_name));
     if let count @ ..=0 = pool.resource_slice_count() {
         let why = "must be greater than zero";
@@ -68,7 +70,8 @@ pub(in crate::validation) fn slice(object: &Value) -> ErrorList {
         Device::name,
         |item, path| device(item, path, by_device),
     ));
-    let (sets, path) = (spec.shared_counters(), path.child("sharedCounters"));
+    let sets = spec.shared_counters();
+    let path = path.child("sharedCounters");
     errors.extend(bounded_set(
         sets,
         MAX_COUNTER_SETS,
@@ -153,7 +156,8 @@ fn device(device: Device<'_>, path: &FieldPath, selects_nodes: bool) -> ErrorLis
         ));
     }
     errors.extend(bounded(device.taints(), MAX_TAINTS, &path.child("taints"), taint));
-    let (list, at) = (device.consumes_counters(), path.child("consumesCounters"));
+    let list = device.consumes_counters();
+    let at = path.child("consumesCounters");
     errors.extend(bounded_set(
         list,
         MAX_CONSUMPTIONS,

@@ -35,7 +35,8 @@ pub(crate) fn device_id(device: AllocatedDeviceStatus<'_>) -> [&str; 4] {
 
 pub(in crate::validation) fn claim_status(object: &Value) -> ErrorList {
     let claim = ResourceClaim::new(object);
-    let (status, path) = (claim.status(), FieldPath::new("status.reservedFor"));
+    let status = claim.status();
+    let path = FieldPath::new("status.reservedFor");
     let mut errors = bounded_set(
         status.reserved_for(),
         MAX_USERS,
@@ -75,7 +76,8 @@ pub(in crate::validation) fn claim_status_update(new: &Value, old: &Value) -> Er
     let claim = ResourceClaim::new(new);
     let is_deleted = claim.metadata().deletion_timestamp().is_some();
     let [new, old] = [new, old].map(|claim| ResourceClaim::new(claim).status());
-    let (mut errors, path) = (ErrorList::new(), FieldPath::new("status"));
+    let mut errors = ErrorList::new();
+    let path = FieldPath::new("status");
     if !new.allocation().is_set() {
         return errors;
     }
@@ -165,7 +167,8 @@ fn allocation_errors(
     names: &BTreeSet<String>,
     path: &FieldPath,
 ) -> ErrorList {
-    let (devices, at) = (allocation.devices(), path.child("devices.results"));
+    let devices = allocation.devices();
+    let at = path.child("devices.results");
     let mut errors = bounded(devices.results(), MAX_RESULTS, &at, |result, path| {
         let mut errors = Vec::from_iter(reference(result.request(), &path.child("request"), names));
         errors.extend(identity(result.cast(), path));
@@ -176,7 +179,8 @@ fn allocation_errors(
         ));
         errors
     });
-    let (max, at) = (2 * MAX_CONFIGURATIONS, path.child("devices.config"));
+    let max = 2 * MAX_CONFIGURATIONS;
+    let at = path.child("devices.config");
     errors.extend(bounded(devices.config(), max, &at, |config, path| {
         let mut errors = references(config.requests(), path, names);
         let field = DeviceAllocationConfiguration::SOURCE;

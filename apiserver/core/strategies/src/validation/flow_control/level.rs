@@ -15,7 +15,8 @@ const HASH_BITS: f64 = 60.0;
 
 pub(in crate::validation) fn level(object: &Value) -> ErrorList {
     let level = PriorityLevelConfiguration::new(object);
-    let (spec, path) = (level.spec(), FieldPath::new("spec"));
+    let spec = level.spec();
+    let path = FieldPath::new("spec");
     let kind = spec.type_();
     let mut errors = ErrorList::new();
     if (level.metadata().name() == EXEMPT) != (kind == "Exempt") {
@@ -97,10 +98,12 @@ fn limit_response(response: LimitResponse<'_>, path: &FieldPath) -> ErrorList {
 }
 
 fn queuing(settings: Queuing<'_>, path: &FieldPath) -> ErrorList {
-    let (queues, hand) = (settings.queues(), settings.hand_size());
+    let queues = settings.queues();
+    let hand = settings.hand_size();
     let mut errors = ErrorList::new();
     for field in [Queuing::QUEUE_LENGTH_LIMIT, Queuing::QUEUES, Queuing::HAND_SIZE] {
-        let (number, is_hand): (i64, _) = (settings.get_as(field), field == Queuing::HAND_SIZE);
+        let number: i64 = settings.get_as(field);
+        let is_hand: _ = field == Queuing::HAND_SIZE;
         let why = if number <= 0 {
             "must be positive".to_owned()
         } else if field == Queuing::QUEUES && queues > MAX_QUEUES {

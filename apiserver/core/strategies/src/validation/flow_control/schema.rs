@@ -30,7 +30,8 @@ const SUBJECTS: [(&str, Field<Subject<'static>>); 3] = [
 
 pub(in crate::validation) fn schema(object: &Value) -> ErrorList {
     let schema = FlowSchema::new(object);
-    let (spec, path) = (schema.spec(), FieldPath::new("spec"));
+    let spec = schema.spec();
+    let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
     let precedence = spec.matching_precedence();
     let why = match precedence {
@@ -141,7 +142,8 @@ fn resource_rule(rule: ResourcePolicyRule<'_>, path: &FieldPath) -> ErrorList {
         }
         errors.extend(wildcard(list, &path.child(field), noun).unwrap_or_default());
     }
-    let (list, path) = (rule.namespaces(), path.child("namespaces"));
+    let list = rule.namespaces();
+    let path = path.child("namespaces");
     if !rule.cluster_scope() && list.is_empty() {
         let why = "resource rules that are not cluster scoped must supply at least one namespace";
         errors.push(FieldError::required(&path, why));
@@ -159,7 +161,8 @@ fn namespace(name: &str, path: &FieldPath) -> ErrorList {
 
 fn url_rule(rule: NonResourcePolicyRule<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = verbs(rule.verbs(), path);
-    let (urls, path) = (rule.non_resource_urls(), path.child("nonResourceURLs"));
+    let urls = rule.non_resource_urls();
+    let path = path.child("nonResourceURLs");
     if urls.is_empty() {
         let why = "nonResourceURLs must contain at least one value";
         errors.push(FieldError::required(&path, why));

@@ -21,7 +21,8 @@ const NO_SELECTOR: &str = "must not be specified when labelSelector is not set";
 
 pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (node, node_path) = (affinity.node_affinity(), path.child("nodeAffinity"));
+    let node = affinity.node_affinity();
+    let node_path = path.child("nodeAffinity");
     if let Some(selector) = node.required_during_scheduling_ignored_during_execution().raw() {
         errors.extend(node_selector(selector, &node_path.child(REQUIRED)));
     }
@@ -32,7 +33,8 @@ pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
         errors.extend(node_term(term.preference(), false, &path.child("preference")));
     }
     for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
-        let (affinity, path) = (affinity.get_as::<PodAffinity>(kind), path.child(kind));
+        let affinity = affinity.get_as::<PodAffinity>(kind);
+        let path = path.child(kind);
         let required = affinity.required_during_scheduling_ignored_during_execution();
         errors.extend(check::each(required, &path.child(REQUIRED), pod_term));
         let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
@@ -92,7 +94,8 @@ fn unknown_operator(operator: &str, path: &FieldPath) -> FieldError {
 
 fn node_requirement(requirement: NodeSelectorRequirement, check_values: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (values, values_path) = (requirement.values(), path.child("values"));
+    let values = requirement.values();
+    let values_path = path.child("values");
     match requirement.operator() {
         "In" | "NotIn" if values.is_empty() => {
             let why = "must be specified when `operator` is 'In' or 'NotIn'";
@@ -140,8 +143,11 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
 pub(in super::super) fn tolerations<'a>(list: List<'a, Toleration<'a>>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (toleration, path) in items(list, path) {
-        let (operator, operator_path) = (toleration.operator(), path.child("operator"));
-        let (key, value, effect) = (toleration.key(), toleration.value(), toleration.effect());
+        let operator = toleration.operator();
+        let operator_path = path.child("operator");
+        let key = toleration.key();
+        let value = toleration.value();
+        let effect = toleration.effect();
         if !key.is_empty() {
             errors.extend(check::qualified_name(key, &path.child("key")));
         } else if operator != "Exists" {
@@ -224,9 +230,11 @@ pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
 /// Validates the label keys of an affinity term or a spread constraint (`ValidateMatchLabelKeysAndMismatchLabelKeys`).
 fn label_keys(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     use PodAffinityTerm as Term;
-    let (mut errors, selector) = (ErrorList::new(), term.label_selector());
+    let mut errors = ErrorList::new();
+    let selector = term.label_selector();
     for field in [Term::MATCH_LABEL_KEYS, Term::MISMATCH_LABEL_KEYS] {
-        let (keys, path) = (term.get_as::<List<&str>>(field), path.child(field));
+        let keys = term.get_as::<List<&str>>(field);
+        let path = path.child(field);
         if keys.is_empty() || selector.is_set() {
             errors.extend(check::each(keys, &path, check::qualified_name));
         } else {

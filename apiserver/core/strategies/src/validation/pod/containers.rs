@@ -34,8 +34,10 @@ fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     if context.spec.containers().is_empty() {
         return vec![FieldError::required(path, "")];
     }
-    let (mut errors, mut conflicts) = (ErrorList::new(), ErrorList::new());
-    let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
+    let mut errors = ErrorList::new();
+    let mut conflicts = ErrorList::new();
+    let mut names = BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for (container, path) in items(context.spec.containers(), path) {
         errors.extend(common(container, context, &path));
         errors.extend(check::unique(&mut names, container.name(), &path.child("name")));
@@ -214,7 +216,8 @@ fn resize_policy(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) 
     let mut seen = BTreeSet::new();
     let list_path = path.child("resizePolicy");
     for (policy, path) in items(container.resize_policy(), &list_path) {
-        let (resource, restart) = (policy.resource_name(), policy.restart_policy());
+        let resource = policy.resource_name();
+        let restart = policy.restart_policy();
         errors.extend(check::unique(&mut seen, resource, &path));
         for (text, values) in [
             (resource, ["cpu", "memory"]),
@@ -241,7 +244,8 @@ const MAX_EXIT_CODES: usize = 255;
 /// Validates a container's `restartPolicy` and `restartPolicyRules` (`ContainerRestartRules`).
 fn restart_policy(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (rules, policy_path) = (container.restart_policy_rules(), path.child("restartPolicy"));
+    let rules = container.restart_policy_rules();
+    let policy_path = path.child("restartPolicy");
     if let Some(policy) = container.restart_policy() {
         errors.extend(supported(policy, &policy_path, &["Always", "Never", "OnFailure"]));
     } else if !rules.is_empty() {
@@ -253,7 +257,8 @@ fn restart_policy(container: Container<'_>, path: &FieldPath) -> ErrorList {
     for (rule, path) in items(rules, &path) {
         let actions = ["Restart", "RestartAllContainers"];
         errors.extend(supported(rule.action(), &path.child("action"), &actions));
-        let (codes, path) = (rule.exit_codes(), path.child("exitCodes"));
+        let codes = rule.exit_codes();
+        let path = path.child("exitCodes");
         if !codes.is_set() {
             errors.push(FieldError::required(&path, "must be specified"));
             continue;

@@ -42,14 +42,10 @@ const FIELDS: [&str; 9] = [
 
 fn value_source(variable: EnvVar<'_>, path: &FieldPath) -> ErrorList {
     let source = variable.value_from();
-    let (field, resource) = (
-        source.field_ref().present(),
-        source.resource_field_ref().present(),
-    );
-    let (config_map, secret) = (
-        source.config_map_key_ref().present(),
-        source.secret_key_ref().present(),
-    );
+    let field = source.field_ref().present();
+    let resource = source.resource_field_ref().present();
+    let config_map = source.config_map_key_ref().present();
+    let secret = source.secret_key_ref().present();
     let file = source.file_key_ref().present();
     let sources = [
         field.map(|field| field_reference(field, &FIELDS, &path.child("fieldRef"))),
@@ -104,7 +100,8 @@ pub(super) fn file_volumes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
             let Some(file) = variable.value_from().file_key_ref().present() else {
                 continue;
             };
-            let (name, path) = (file.volume_name(), path.child("valueFrom.fileKeyRef.volumeName"));
+            let name = file.volume_name();
+            let path = path.child("valueFrom.fileKeyRef.volumeName");
             match volumes.get(name) {
                 None => errors.push(FieldError::not_found(&path, name)),
                 Some(volume) if volume.empty_dir().is_set() => {}

@@ -71,8 +71,11 @@ fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -
             errors.extend(validate(&path.child(name)));
         }
     };
-    let (exec, http, tcp) = (handler.exec(), handler.http_get(), handler.tcp_socket());
-    let (grpc, sleep) = (handler.cast::<Probe>().grpc(), handler.sleep());
+    let exec = handler.exec();
+    let http = handler.http_get();
+    let tcp = handler.tcp_socket();
+    let grpc = handler.cast::<Probe>().grpc();
+    let sleep = handler.sleep();
     visit("exec", exec.is_set(), &|path| {
         let missing = || FieldError::required(&path.child("command"), "");
         Vec::from_iter(exec.command().is_empty().then(missing))

@@ -18,8 +18,10 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
     let devices = container.volume_devices();
     let mut mount_points = BTreeSet::new();
     for (mount, path) in items(container.volume_mounts(), &list_path) {
-        let (name, point) = (mount.name(), mount.mount_path());
-        let (name_path, point_path) = (path.child("name"), path.child("mountPath"));
+        let name = mount.name();
+        let point = mount.mount_path();
+        let name_path = path.child("name");
+        let point_path = path.child("mountPath");
         errors.extend(check::required(mount, VolumeMount::NAME, &path));
         if !volumes.contains_key(name) {
             errors.push(FieldError::not_found(&name_path, name));
@@ -46,7 +48,8 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
 /// Validates `subPath` and `subPathExpr`. As in upstream, some errors are reported at `list_path`, the mount list.
 fn sub_path(mount: VolumeMount<'_>, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (plain, expanded) = (mount.sub_path(), mount.sub_path_expr());
+    let plain = mount.sub_path();
+    let expanded = mount.sub_path_expr();
     if !expanded.is_empty() && !plain.is_empty() {
         let why = "subPathExpr and subPath are mutually exclusive";
         errors.push(FieldError::invalid(&path.child("subPathExpr"), expanded, why));
@@ -58,7 +61,8 @@ fn sub_path(mount: VolumeMount<'_>, path: &FieldPath, list_path: &FieldPath) -> 
 }
 
 fn propagation(mount: VolumeMount<'_>, container: Container<'_>, path: &FieldPath) -> Option<FieldError> {
-    let (mode, path) = (mount.mount_propagation()?, path.child("mountPropagation"));
+    let mode = mount.mount_propagation()?;
+    let path = path.child("mountPropagation");
     if mode == "Bidirectional" && container.security_context().privileged() != Some(true) {
         let why = "Bidirectional mount propagation is available only to privileged containers";
         return Some(FieldError::forbidden(&path, why));
@@ -88,10 +92,13 @@ fn recursive_read_only(mount: VolumeMount<'_>, path: &FieldPath) -> ErrorList {
 pub(super) fn devices(container: Container<'_>, volumes: &Volumes<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mounts = container.volume_mounts();
-    let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut paths = BTreeSet::new();
     for (device, path) in items(container.volume_devices(), &path.child("volumeDevices")) {
-        let (name, file) = (device.name(), device.device_path());
-        let (name_path, file_path) = (path.child("name"), path.child("devicePath"));
+        let name = device.name();
+        let file = device.device_path();
+        let name_path = path.child("name");
+        let file_path = path.child("devicePath");
         errors.extend(check::required(device, VolumeDevice::NAME, &path));
         if !names.insert(name) {
             errors.push(FieldError::invalid(&name_path, name, "must be unique"));

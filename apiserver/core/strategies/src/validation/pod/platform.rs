@@ -80,10 +80,12 @@ fn forbidden_settings(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let switched_on = forbidden.switches.iter().filter(|&&field| spec.get_as(field));
     let mut found: Vec<FieldPath> = switched_on.map(|field| path.child(field)).collect();
     found.extend(set_fields(spec, forbidden.spec, path));
-    let (context, at) = (spec.security_context(), path.child("securityContext"));
+    let context = spec.security_context();
+    let at = path.child("securityContext");
     found.extend(set_fields(context, forbidden.pod_context, &at));
     for (container, path) in all_containers(spec, path) {
-        let (context, at) = (container.security_context(), path.child("securityContext"));
+        let context = container.security_context();
+        let at = path.child("securityContext");
         found.extend(set_fields(context, forbidden.container_context, &at));
     }
     let forbid = |path| FieldError::forbidden(path, forbidden.why);

@@ -118,7 +118,8 @@ pub(super) fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorLi
 
 /// Checks that an annotation and a field of the spec at `path` don't name different profiles.
 pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
-    let (spec, annotations) = (pod.spec(), pod.metadata().annotations());
+    let spec = pod.spec();
+    let annotations = pod.metadata().annotations();
     let mut errors = ErrorList::new();
     if annotations.is_empty() {
         return errors;
@@ -138,10 +139,12 @@ pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> E
         let why = format!("{kind} {what} in annotation and field must match");
         errors.push(FieldError::forbidden(&path.child(field), why));
     };
-    let (of_pod, seccomp) = (spec.security_context(), "securityContext.seccompProfile");
+    let of_pod = spec.security_context();
+    let seccomp = "securityContext.seccompProfile";
     compare("seccomp", SECCOMP, of_pod.seccomp_profile(), path.child(seccomp));
     for (container, path) in all_containers(spec, path) {
-        let (name, context) = (container.name(), container.security_context());
+        let name = container.name();
+        let context = container.security_context();
         let key = [CONTAINER_SECCOMP, name].concat();
         compare("seccomp", &key, context.seccomp_profile(), path.child(seccomp));
         if spec.os().name() != "windows" {

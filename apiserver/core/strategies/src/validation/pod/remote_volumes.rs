@@ -54,7 +54,8 @@ pub(super) fn glusterfs(source: &Value, path: &FieldPath) -> ErrorList {
 pub(super) fn quobyte(source: &Value, path: &FieldPath) -> ErrorList {
     use v1::QuobyteVolumeSource as Source;
     const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
-    let (view, mut errors) = (Source::new(source), ErrorList::new());
+    let view = Source::new(source);
+    let mut errors = ErrorList::new();
     if view.registry().is_empty() {
         errors.push(FieldError::required(&path.child("registry"), PAIRS));
     } else if view.tenant().len() > 64 {
@@ -193,8 +194,10 @@ fn lun(number: i64, path: &FieldPath) -> Option<FieldError> {
 
 pub(super) fn fibre_channel(source: &Value, path: &FieldPath) -> ErrorList {
     use v1::FCVolumeSource as Source;
-    let (source, mut errors) = (Source::new(source), ErrorList::new());
-    let (targets, at) = (source.target_wwns(), path.child("targetWWNs"));
+    let source = Source::new(source);
+    let mut errors = ErrorList::new();
+    let targets = source.target_wwns();
+    let at = path.child("targetWWNs");
     match (targets.is_empty(), source.wwids().is_empty()) {
         (true, true) => errors.push(FieldError::required(
             &at,
@@ -218,7 +221,8 @@ pub(super) fn fibre_channel(source: &Value, path: &FieldPath) -> ErrorList {
 }
 
 pub(super) fn flocker(source: &Value, path: &FieldPath) -> ErrorList {
-    let (source, mut errors) = (v1::FlockerVolumeSource::new(source), ErrorList::new());
+    let source = v1::FlockerVolumeSource::new(source);
+    let mut errors = ErrorList::new();
     let name = source.dataset_name();
     match (name.is_empty(), source.dataset_uuid().is_empty()) {
         (true, true) => errors.push(FieldError::required(

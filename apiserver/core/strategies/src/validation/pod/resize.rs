@@ -34,7 +34,8 @@ pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
             "Pod running on node without support for resize",
         ));
     }
-    let (new, old) = (new.spec(), old.spec());
+    let new = new.spec();
+    let old = old.spec();
     errors.extend(pod_level(new.resources(), old.resources(), &path));
     let reordered = order(new, old, &path);
     if reordered.is_empty() {
@@ -64,10 +65,8 @@ fn pod_level<'a>(
 fn order<'a>(new: PodSpec<'a>, old: PodSpec<'a>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
-        let ([now, before], path) = (
-            [new, old].map(|spec| spec.get_as::<List<Container>>(list)),
-            path.child(list),
-        );
+        let [now, before] = [new, old].map(|spec| spec.get_as::<List<Container>>(list));
+        let path = path.child(list);
         if now.len() != before.len() {
             let why = format!("{list} may not be added or removed on resize");
             errors.push(FieldError::forbidden(&path, why));

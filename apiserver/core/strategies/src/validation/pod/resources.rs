@@ -95,7 +95,8 @@ fn requirements<'a>(
     check_name: fn(&str, &FieldPath) -> ErrorList,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (mut huge_pages, mut compute) = (false, false);
+    let mut huge_pages = false;
+    let mut compute = false;
     for (side, list) in [("limits", limits), ("requests", requests)] {
         let side_path = path.child(side);
         for (name, value) in list.iter() {
@@ -184,7 +185,8 @@ fn claim_names(resources: ResourceRequirements<'_>, known: &BTreeSet<&str>, path
     let mut seen: BTreeSet<(&str, &str)> = BTreeSet::new();
     for (i, claim) in resources.claims().iter().enumerate() {
         let path = path.index(i);
-        let (name, request) = (claim.name(), claim.request());
+        let name = claim.name();
+        let request = claim.request();
         if name.is_empty() {
             errors.push(FieldError::required(&path, ""));
             continue;

@@ -40,7 +40,8 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
 
 fn pod_context(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     use PodSecurityContext as Context;
-    let (context, mut errors) = (spec.security_context(), ErrorList::new());
+    let context = spec.security_context();
+    let mut errors = ErrorList::new();
     for field in [Context::FS_GROUP, Context::RUN_AS_USER, Context::RUN_AS_GROUP] {
         errors.extend(check::user_id(context, field, path));
     }
@@ -121,7 +122,8 @@ pub(super) fn is_word(segment: &str) -> bool {
 }
 
 pub(super) fn container(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
-    let (context, path) = (container.security_context(), path.child("securityContext"));
+    let context = container.security_context();
+    let path = path.child("securityContext");
     let mut errors = ErrorList::new();
     for field in [SecurityContext::RUN_AS_USER, SecurityContext::RUN_AS_GROUP] {
         errors.extend(check::user_id(context, field, &path));

@@ -19,7 +19,9 @@ use crate::validation::check::{items, supported};
 pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
     let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("status"));
     let mut errors = fixed_annotations(new, old);
-    let (spec, now, before) = (old.spec(), new.status(), old.status());
+    let spec = old.spec();
+    let now = new.status();
+    let before = old.status();
     let nominated = now.nominated_node_name();
     if !nominated.is_empty() && nominated != before.nominated_node_name() {
         let path = path.child("nominatedNodeName");
@@ -95,8 +97,10 @@ fn may_restart(container: Container<'_>, spec: PodSpec<'_>, code: i64) -> bool {
 
 /// Validates a pod's status by itself, and the annotations that a status update may change too.
 pub(in super::super) fn contents(pod: &Value) -> ErrorList {
-    let (pod, path) = (Pod::new(pod), FieldPath::new("status"));
-    let (spec, status) = (pod.spec(), pod.status());
+    let pod = Pod::new(pod);
+    let path = FieldPath::new("status");
+    let spec = pod.spec();
+    let status = pod.status();
     let mut errors = super::annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     for (condition, path) in items(status.conditions(), &path.child("conditions")) {
         errors.extend(generation(condition.observed_generation(), &path));
@@ -160,7 +164,8 @@ fn addresses(addresses: &[&str], path: &FieldPath) -> ErrorList {
 }
 
 fn claims(status: PodStatus<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
-    let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
+    let mut errors = ErrorList::new();
+    let mut seen = BTreeSet::new();
     let known =
         LazyCell::new(|| BTreeSet::from_iter(spec.resource_claims().iter().map(|claim| claim.name())));
     for (claim, path) in items(
@@ -184,7 +189,8 @@ fn extended_claim(
     spec: PodSpec<'_>,
     path: &FieldPath,
 ) -> ErrorList {
-    let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
+    let mut errors = ErrorList::new();
+    let mut seen = BTreeSet::new();
     let containers = spec.init_containers().iter().chain(spec.containers());
     let containers: BTreeMap<_, _> = containers
         .map(|container| (container.name(), container))
@@ -197,7 +203,8 @@ fn extended_claim(
         ));
     }
     for (mapping, at) in items(claim.request_mappings(), &list_path) {
-        let (container, resource) = (mapping.container_name(), mapping.resource_name());
+        let container = mapping.container_name();
+        let resource = mapping.resource_name();
         match containers.get(container) {
             Some(found) if found.resources().requests().contains_key(resource) => {}
             Some(_) => {
@@ -254,7 +261,8 @@ fn resource_health(
     path: &FieldPath,
 ) -> ErrorList {
     const MAX_MESSAGE: usize = 1024;
-    let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
+    let mut errors = ErrorList::new();
+    let mut seen = BTreeSet::new();
     if let Some(resources) = container.map(Container::resources) {
         let (is_known, why) = match status.name().strip_prefix("claim:") {
             Some(name) => {

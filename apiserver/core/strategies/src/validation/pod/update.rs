@@ -23,7 +23,8 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
 pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("spec"));
     let mut errors = fixed_annotations(new, old);
-    let (new, old) = (new.spec(), old.spec());
+    let new = new.spec();
+    let old = old.spec();
     for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
         if new.get_as::<List<Container>>(list).len() != old.get_as::<List<Container>>(list).len() {
             let why = "pod updates may not add or remove containers";
@@ -64,7 +65,8 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
 
 /// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
 pub(in super::super) fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
-    let (new, old) = (new.metadata().annotations(), old.metadata().annotations());
+    let new = new.metadata().annotations();
+    let old = old.metadata().annotations();
     let changed = old.iter().filter(|&(key, value)| new.get(key) != Some(value));
     let changed = changed.map(|(key, _)| (key, "remove or update"));
     let added = new.keys().filter(|key| !old.contains_key(key));
@@ -130,10 +132,8 @@ fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &
         errors.push(FieldError::invalid(&path, selector.raw().cloned(), why));
     }
     spec.copy_from(old, PodSpec::NODE_SELECTOR);
-    let (now, before) = (
-        spec.view().affinity().node_affinity(),
-        old.affinity().node_affinity(),
-    );
+    let now = spec.view().affinity().node_affinity();
+    let before = old.affinity().node_affinity();
     if apiserver_objects_core::zero_values::same_as(now, before.raw()) {
         return errors;
     }

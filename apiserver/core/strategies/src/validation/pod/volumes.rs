@@ -64,7 +64,8 @@ const SOURCES: [(Field<Volume>, Check); 30] = [
 
 /// Returns the valid volumes, and the errors of the others. `pod` is the pod's name, or `None` for a template.
 pub(super) fn all<'a>(spec: PodSpec<'a>, pod: Option<&str>, path: &FieldPath) -> (Volumes<'a>, ErrorList) {
-    let (mut volumes, mut errors) = (Volumes::new(), ErrorList::new());
+    let mut volumes = Volumes::new();
+    let mut errors = ErrorList::new();
     let created = spec
         .volumes()
         .iter()
@@ -191,10 +192,8 @@ fn csi(source: &Value, path: &FieldPath) -> ErrorList {
 }
 
 fn image(source: &Value, path: &FieldPath) -> ErrorList {
-    let (source, field) = (
-        v1::ImageVolumeSource::new(source),
-        v1::ImageVolumeSource::PULL_POLICY,
-    );
+    let source = v1::ImageVolumeSource::new(source);
+    let field = v1::ImageVolumeSource::PULL_POLICY;
     Vec::from_iter(check::one_of(source, field, path, &PULL_POLICIES))
 }
 
@@ -270,7 +269,8 @@ const FIELDS: [&str; 5] = [
 fn downward_file(file: DownwardAPIVolumeFile<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = Vec::from_iter(check::required(file, DownwardAPIVolumeFile::PATH, path));
     errors.extend(check::unreserved_path(file.path(), &path.child("path")));
-    let (field, resource) = (file.field_ref(), file.resource_field_ref());
+    let field = file.field_ref();
+    let resource = file.resource_field_ref();
     if field.is_set() {
         errors.extend(field_reference(field, &FIELDS, &path.child("fieldRef")));
         if resource.is_set() {
@@ -356,7 +356,8 @@ fn token_source(token: Token<'_>, volume_path: &FieldPath, path: &FieldPath) -> 
 
 fn trust_bundle(bundle: Bundle<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (selector, selector_path) = (bundle.label_selector(), path.child("labelSelector"));
+    let selector = bundle.label_selector();
+    let selector_path = path.child("labelSelector");
     match (bundle.name(), bundle.signer_name()) {
         (Some(_), Some(_)) => {
             let why = "only one of name and signerName may be used";

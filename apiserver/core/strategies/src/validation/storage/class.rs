@@ -14,7 +14,8 @@ const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETERS_BYTES: usize = 256 * 1024;
 
 pub(in crate::validation) fn class(object: &Value) -> ErrorList {
-    let (class, root) = (StorageClass::new(object), FieldPath::default());
+    let class = StorageClass::new(object);
+    let root = FieldPath::default();
     let provisioner = class.provisioner().to_lowercase();
     let mut errors = check::non_empty(&provisioner, &root.child("provisioner"), check::qualified_name);
     errors.extend(parameters(class.parameters(), &root.child("parameters")));
@@ -25,10 +26,8 @@ pub(in crate::validation) fn class(object: &Value) -> ErrorList {
             &["Delete", "Retain"],
         ));
     }
-    let (field, modes) = (
-        StorageClass::VOLUME_BINDING_MODE,
-        ["Immediate", "WaitForFirstConsumer"],
-    );
+    let field = StorageClass::VOLUME_BINDING_MODE;
+    let modes = ["Immediate", "WaitForFirstConsumer"];
     if !class.has(field) {
         errors.push(FieldError::required(&root.child(field), ""));
     }
@@ -66,7 +65,8 @@ fn topologies(terms: List<'_, TopologySelectorTerm<'_>>, path: &FieldPath) -> Er
         let mut labels = BTreeMap::new();
         let path = path.child("matchLabelExpressions");
         for (expression, path) in check::items(term.match_label_expressions(), &path) {
-            let (key, values) = (expression.key(), expression.values());
+            let key = expression.key();
+            let values = expression.values();
             if values.is_empty() {
                 errors.push(FieldError::required(&path.child("values"), ""));
             }

@@ -40,7 +40,8 @@ const SOURCES: [Field<VolumeSpec<'static>>; 22] = [
 
 pub(in crate::validation) fn volume(object: &Value) -> ErrorList {
     let volume = PersistentVolume::new(object);
-    let (spec, path) = (volume.spec(), FieldPath::new("spec"));
+    let spec = volume.spec();
+    let path = FieldPath::new("spec");
     let mut errors = access_and_source(spec, volume.metadata().name(), &path);
     errors.extend(capacity(spec.capacity(), &path.child("capacity")));
     let policy = VolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY;
@@ -101,7 +102,8 @@ pub(in crate::validation) fn inline_volume(spec: VolumeSpec<'_>, path: &FieldPat
             format!("has to be specified {CONTEXT}"),
         ));
     }
-    let (policy, mode) = (spec.persistent_volume_reclaim_policy(), spec.volume_mode());
+    let policy = spec.persistent_volume_reclaim_policy();
+    let mode = spec.volume_mode();
     for (field, is_wrong, why) in [
         (
             VolumeSpec::CLAIM_REF,

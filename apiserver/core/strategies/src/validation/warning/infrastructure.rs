@@ -87,7 +87,8 @@ fn volume(volume: PersistentVolume<'_>) -> Vec<String> {
     let key = "volume.beta.kubernetes.io/mount-options";
     let why = "deprecated since v1.31; use \"mountOptions\" attribute instead";
     warnings.extend(annotation(volume.cast(), key, why));
-    let (spec, path) = (volume.spec(), FieldPath::new("spec"));
+    let spec = volume.spec();
+    let path = FieldPath::new("spec");
     if spec.persistent_volume_reclaim_policy() == "Recycle" {
         warnings.push(format!(
             "{path}.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. Instead, the recommended \
@@ -147,7 +148,8 @@ fn capacity(capacity: CSIStorageCapacity<'_>) -> Vec<String> {
 }
 
 fn csi_driver<'a>(new: CSIDriver<'a>, old: CSIDriver<'a>) -> Option<String> {
-    let (new, old) = (new.spec(), old.spec());
+    let new = new.spec();
+    let old = old.spec();
     let is_unsafe = !new.token_requests().is_empty() && new.service_account_token_in_secrets().is_none();
     (is_unsafe && changed(new, old, CSIDriverSpec::TOKEN_REQUESTS)).then(|| {
         "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible \

@@ -111,10 +111,8 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     for key in spec.node_selector().keys() {
         warnings.extend(deprecated_label(key).map(|why| format!("{path}.nodeSelector[{key}]: {why}")));
     }
-    let (nodes, at) = (
-        spec.affinity().node_affinity(),
-        path.child("affinity.nodeAffinity"),
-    );
+    let nodes = spec.affinity().node_affinity();
+    let at = path.child("affinity.nodeAffinity");
     let required = nodes.required_during_scheduling_ignored_during_execution();
     let terms_path = at.child(REQUIRED).child("nodeSelectorTerms");
     for (term, path) in items(required.node_selector_terms(), &terms_path) {
@@ -177,7 +175,8 @@ fn annotations(pod: PodTemplateSpec<'_>, is_pod: bool, path: &FieldPath) -> Vec<
         warn(SECCOMP, why);
     }
     for container in pod.spec().all_containers() {
-        let (name, context) = (container.name(), container.security_context());
+        let name = container.name();
+        let context = container.security_context();
         let key = [CONTAINER_SECCOMP, name].concat();
         if has(&key) && !context.seccomp_profile().is_set() {
             warn(&key, why);
@@ -260,7 +259,8 @@ fn overlapping_paths(volume: Volume<'_>) -> Vec<String> {
             }
         }
     };
-    let (config_map, secret) = (volume.config_map(), volume.secret());
+    let config_map = volume.config_map();
+    let secret = volume.secret();
     let shown = format_args!("ConfigMap {:?}", config_map.name());
     check_overlaps(shown, files(config_map.items(), ""));
     let shown = format_args!("Secret {:?}", secret.secret_name());
@@ -302,7 +302,8 @@ fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
     for (index, variable) in container.env().iter().enumerate() {
-        let (name, value) = (variable.name(), variable.value());
+        let name = variable.name();
+        let value = variable.value();
         let builds_on = |reference: &str| value != reference && value.contains(reference);
         if !seen.insert(name) && (variable.value_from().is_set() || !builds_on(&format!("$({name})"))) {
             warnings.push(format!(

@@ -120,10 +120,8 @@ fn other_kinds_have_their_warnings() {
 
 #[test]
 fn warnings_about_pairs_do_not_grow_with_the_square_of_a_list() {
-    let (items, ports) = (
-        vec![json!({"key": "k", "path": "p"}); 300],
-        vec![json!({"containerPort": 1}); 300],
-    );
+    let items = vec![json!({"key": "k", "path": "p"}); 300];
+    let ports = vec![json!({"containerPort": 1}); 300];
     assert_eq!(
         pod(json!({"volumes": [{"name": "v", "configMap": {"items": items}}]})).len(),
         16

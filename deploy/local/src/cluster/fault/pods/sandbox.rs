@@ -45,7 +45,8 @@ impl Sandbox {
         )?;
         // A killed node leaves its files, and their pids may belong to others by now. A shim has the id of its sandbox as
         // an argument, which also tells a sandbox from a container.
-        let (shim, id) = (pause.parent()?, bundle.file_name()?.as_encoded_bytes());
+        let shim = pause.parent()?;
+        let id = bundle.file_name()?.as_encoded_bytes();
         let arguments = std::fs::read(format!("/proc/{}/cmdline", shim.pid)).ok()?;
         arguments
             .split(|byte| *byte == 0)

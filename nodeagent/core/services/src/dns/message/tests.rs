@@ -421,10 +421,8 @@ fn a_wrong_host_or_alias_is_named_and_the_others_work() {
         ("", "x.test y.test\ny.test x.test", "x.test leads into a loop"),
     ] {
         let mut zone = zone();
-        let (hosts, aliases) = (
-            format!("{hosts}\n192.0.2.1 nas"),
-            format!("{aliases}\nold.test example.org"),
-        );
+        let hosts = format!("{hosts}\n192.0.2.1 nas");
+        let aliases = format!("{aliases}\nold.test example.org");
         let error = customise(&mut zone, &hosts, &aliases).expect_err(said);
         assert_eq!(ask(&zone, "old.test.", RecordType::A), "Chase");
         assert_eq!(ask(&zone, "x.test.", RecordType::A), "Forward");

@@ -19,7 +19,8 @@ const QUOTA_STEP_US: i64 = 10_000;
 
 /// Creates the group's slice, or changes the one that exists.
 pub(super) fn set(group: &str, limits: &Limits, is_v2: bool) -> io::Result<()> {
-    let (slice, properties) = (CgroupDriver::slice(group), properties(limits, is_v2));
+    let slice = CgroupDriver::slice(group);
+    let properties = properties(limits, is_v2);
     let properties: Vec<&str> = properties.iter().map(String::as_str).collect();
     let start = ["StartTransientUnit", "ssa(sv)a(sa(sv))", &slice, "replace"];
     call(&[&start[..], &properties, &["0"]].concat()).or_else(|_exists| {

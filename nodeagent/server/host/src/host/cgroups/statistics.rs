@@ -94,7 +94,8 @@ impl Machine<'_> {
         let file = |controller: &str, name: &str| {
             fs::read_to_string(self.dir(controller, &path).join(name)).unwrap_or_default()
         };
-        let (cpu, memory) = (file("cpu", "cpu.stat"), file("memory", "memory.stat"));
+        let cpu = file("cpu", "cpu.stat");
+        let memory = file("memory", "memory.stat");
         let throttling = |quota_file: &str, throttled_nanoseconds: Option<u64>| {
             // Without a limit, the quota is `max` or -1.
             first_number(&file("cpu", quota_file))?;
@@ -191,7 +192,8 @@ fn devices_v2(text: &str) -> BTreeMap<&str, DeviceIo> {
 fn devices_v1<'a>(operations: &'a str, bytes: &str) -> BTreeMap<&'a str, DeviceIo> {
     let devices = operations.lines().filter_map(|line| {
         let (device, _) = line.split_once(" Read ")?;
-        let (read, write) = (format!("{device} Read"), format!("{device} Write"));
+        let read = format!("{device} Read");
+        let write = format!("{device} Write");
         let io = DeviceIo {
             reads: field(operations, &read)?,
             writes: field(operations, &write)?,

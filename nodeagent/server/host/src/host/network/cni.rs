@@ -242,7 +242,8 @@ mod tests {
     #[test]
     fn a_chained_plugin_stays_while_the_agents_entries_are_repaired() {
         let dir = tempfile::tempdir().unwrap();
-        let (files, path) = (files_in(dir.path()), dir.path().join(CNI_FILE));
+        let files = files_in(dir.path());
+        let path = dir.path().join(CNI_FILE);
         let written = |mtu| {
             files.write(&[], mtu).unwrap();
             fs::read_to_string(&path).unwrap()

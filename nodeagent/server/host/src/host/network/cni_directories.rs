@@ -140,7 +140,8 @@ mod tests {
     #[test]
     fn only_launchers_are_replaced_or_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let (ours, theirs) = (dir.path().join("bridge"), dir.path().join("portmap"));
+        let ours = dir.path().join("bridge");
+        let theirs = dir.path().join("portmap");
         fs::write(&theirs, "theirs").unwrap();
         for (path, installed) in [(&ours, "/old"), (&ours, "/new"), (&theirs, "/new")] {
             write_launcher(path, installed.as_ref()).unwrap();

@@ -102,7 +102,8 @@ fn move_to(table: &mut Table, kernel: &Kernel, pod: &str) {
 
 #[tokio::test]
 async fn a_slow_cleanup_delays_no_rule_and_spares_the_flows_to_newer_endpoints() {
-    let (mut table, kernel) = (table(), Kernel::new());
+    let mut table = table();
+    let kernel = Kernel::new();
     let flows = Arc::clone(&table.flows);
     let mut cleanup = pin!(flows.run(&kernel));
     let mut ended_after = |listings| {

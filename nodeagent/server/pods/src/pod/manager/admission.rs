@@ -181,7 +181,8 @@ impl PodManager {
         if self.arrivals.lock().contains(uid(&victim)) {
             return;
         }
-        let (model, cause) = (PodModel::new(victim), TerminationCause::preemption());
+        let model = PodModel::new(victim);
+        let cause = TerminationCause::preemption();
         self.context.warn(&model, None, &cause.reason, &cause.message);
         METRICS.preemptions.with_label_values(&[resource]).inc();
         self.dismiss(&model.uid, Command::Evict(cause)).await;

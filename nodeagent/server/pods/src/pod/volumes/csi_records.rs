@@ -89,10 +89,8 @@ pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
         (context.config.pods_dir(), BLOCK),
         (context.config.pods_dir(), HOLD),
     ] {
-        let (uids, plugin) = (
-            context.host.list_directory(&pods).await?,
-            directory::of_plugin(plugin),
-        );
+        let uids = context.host.list_directory(&pods).await?;
+        let plugin = directory::of_plugin(plugin);
         let parents = Vec::from_iter(uids.iter().map(|uid| pods.join(uid).join(&plugin)));
         let sizes = context.host.sizes(&parents).await;
         for (all, size) in parents.iter().zip(sizes) {
@@ -136,10 +134,8 @@ pub(super) fn staging_path(context: &Context, staged_dir: &Path) -> PathBuf {
 }
 
 pub(super) async fn staged_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
-    let (mut found, all) = (
-        staged_block_dirs(context).await?,
-        context.config.kubelet_dir.join(STAGED),
-    );
+    let mut found = staged_block_dirs(context).await?;
+    let all = context.config.kubelet_dir.join(STAGED);
     for driver in directory::entries(context, &all).await? {
         for name in directory::entries(context, &all.join(&driver)).await? {
             // Drivers and kubelets keep other things here too.
@@ -203,7 +199,8 @@ pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &Path) ->
 /// Returns the node's `volumesInUse`: the attached volumes that must not be detached. While a record can't be read, a
 /// volume leaves the list only if the agent has released it.
 pub async fn in_use(context: &Context) -> Vec<String> {
-    let (mut names, mut problem) = (BTreeSet::new(), None);
+    let mut names = BTreeSet::new();
+    let mut problem = None;
     // The pods come first, because the record of a staged volume may be written just before that of its last pod goes.
     for are_staged in [false, true] {
         let dirs = if are_staged {

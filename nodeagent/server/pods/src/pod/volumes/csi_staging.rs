@@ -66,10 +66,8 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
     if has_pods(context, record).await? {
         return Ok(());
     }
-    let (drivers, dir) = (
-        &context.csi_drivers,
-        csi_records::staged_dir(context, record, false).await?,
-    );
+    let drivers = &context.csi_drivers;
+    let dir = csi_records::staged_dir(context, record, false).await?;
     let path = csi_records::staging_path(context, &dir);
     // Forget it first. A call that fails may still have unstaged the volume, so the next pod stages it.
     drivers.staged.lock().remove(&record.unique_name());

@@ -30,11 +30,10 @@ pub(super) async fn set_up(
     volume: &ClaimedVolume,
     device: String,
 ) -> io::Result<MountedVolume> {
-    let (plugin, name) = (volume.source.plugin(), &volume.name);
-    let (link, map) = (
-        pod_dir.device(plugin, name),
-        dir(context, plugin, name).join(&model.uid),
-    );
+    let plugin = volume.source.plugin();
+    let name = &volume.name;
+    let link = pod_dir.device(plugin, name);
+    let map = dir(context, plugin, name).join(&model.uid);
     context.host.map_device(Path::new(&device), &link, &map).await?;
     for (label, path) in [
         ("globalMapPath", map.as_path()),
@@ -52,9 +51,11 @@ pub(super) async fn set_up(
 }
 
 pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io::Result<()> {
-    let (host, all) = (&context.host, pod_dir.join(DEVICES));
+    let host = &context.host;
+    let all = pod_dir.join(DEVICES);
     for entry in directory::entries(context, &all).await? {
-        let (links, plugin) = (all.join(&entry), entry.trim_start_matches("kubernetes.io~"));
+        let links = all.join(&entry);
+        let plugin = entry.trim_start_matches("kubernetes.io~");
         for name in directory::entries(context, &links).await? {
             let _guard = sharing::lock(context, &name).await;
             let maps = dir(context, plugin, &name);

@@ -51,7 +51,8 @@ impl Freshness {
 
 /// Hashes all that can change a volume's files, except for tokens.
 pub(super) fn inputs(model: &PodModel, sources: &Fetched) -> u64 {
-    let (mut hasher, pod) = (DefaultHasher::new(), &model.pod.metadata);
+    let mut hasher = DefaultHasher::new();
+    let pod = &model.pod.metadata;
     let is_granted = Arc::ptr_eq(&model.pod, &model.allocated);
     (&pod.labels, &pod.annotations, pod.generation, is_granted).hash(&mut hasher);
     let maps = sources.config_maps.iter().map(|(_, map)| &map.metadata);

@@ -20,7 +20,8 @@ pub(super) async fn set_up(
     volume: &ClaimedVolume,
     local: &LocalVolume,
 ) -> Result<MountedVolume, MountError> {
-    let (host, target) = (&context.host, dir.volume(PLUGIN, &volume.name));
+    let host = &context.host;
+    let target = dir.volume(PLUGIN, &volume.name);
     let mut source = PathBuf::from(&local.path);
     let is_device = is_device(context, local).await?;
     if is_device {
@@ -110,10 +111,12 @@ pub(super) async fn expand(context: &Context, volume: &ClaimedVolume, local: &Lo
 
 /// Unmounts the local volumes in a pod's directory, and the devices that no other pod uses.
 pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io::Result<()> {
-    let (host, all) = (&context.host, pod_dir.join(directory::of_plugin(PLUGIN)));
+    let host = &context.host;
+    let all = pod_dir.join(directory::of_plugin(PLUGIN));
     for name in directory::entries(context, &all).await? {
         let _guard = sharing::lock(context, &name).await;
-        let (target, device) = (all.join(&name), device_mount(context, &name));
+        let target = all.join(&name);
+        let device = device_mount(context, &name);
         host.unmount(&target).await?;
         if host.status(&device).await?.is_some()
             && !sharing::is_mounted_by_others(context, uid, PLUGIN, &name).await?

@@ -23,7 +23,8 @@ impl Worker {
                 return;
             }
             self = self.successor().await;
-            let (context, model) = (&self.context, &self.model);
+            let context = &self.context;
+            let model = &self.model;
             tracing::error!("failed to sync a pod; restarting its worker");
             let text = "The node agent had an internal error with this pod and will try again";
             context.warn(model, None, "FailedSync", text);
