@@ -1,6 +1,7 @@
 //! Finds the commit that is built, and passes it to the binary's crate.
 //!
-//! `git archive` writes the commit into the file `COMMIT`, so a tarball knows it too. Uncommitted changes aren't noticed.
+//! `git archive` writes the commit into the file `COMMIT`, so a tarball knows it too.
+//! Uncommitted changes aren't noticed.
 
 use std::path::Path;
 use std::process::Command;

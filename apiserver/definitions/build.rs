@@ -7,7 +7,8 @@ use std::path::Path;
 use k8s_openapi::schemars::SchemaGenerator;
 use k8s_openapi::schemars::generate::SchemaSettings;
 
-/// Lists the top-level types of requests and responses. The types that they reference are included automatically.
+/// Lists the top-level types of requests and responses.
+/// The types that they reference are included automatically.
 macro_rules! roots {
     ($($($path:ident)::+: $($name:ident),+;)+) => {
         fn add_roots(generator: &mut SchemaGenerator) {

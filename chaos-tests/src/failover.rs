@@ -1,8 +1,9 @@
 //! Measures how long it takes until others have taken over from a machine that was lost.
 //!
-//! The times are computed after the run, from the store's history and the list of faults. A fault counts if it took
-//! away exactly one machine, and if nothing else was wrong for a while before it and for longer than the goal after
-//! it. The outcome doesn't matter: if nobody takes over, the time counts until the end of the history.
+//! The times are computed after the run, from the store's history and the list of faults. A fault
+//! counts if it took away exactly one machine, and if nothing else was wrong for a while before
+//! it and for longer than the goal after it. The outcome doesn't matter: if nobody takes over,
+//! the time counts until the end of the history.
 
 mod acting;
 mod replacing;
@@ -18,7 +19,8 @@ use std::time::Duration;
 
 /// A fault that ended this long ago no longer has any effect.
 const SETTLED: Duration = Duration::from_secs(5);
-/// A fault is only measured if no other one hits the control plane for this long afterwards. The failover goal is 2 s.
+/// A fault is only measured if no other one hits the control plane for this long afterwards.
+/// The failover goal is 2 s.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a machine must be down for its fault to be measured: longer than a lease lasts, so that another
 /// leader takes over, and longer than a restart takes, so that clients notice.
@@ -92,7 +94,8 @@ pub(crate) fn measure(changes: &[Change], incidents: &[Incident], machines: &[Ma
     found
 }
 
-/// Whether none of the other relevant incidents still has an effect when this one begins, or begins soon after it.
+/// Whether none of the other relevant incidents still has an effect when this one begins, or
+/// begins soon after it.
 fn is_alone(
     incident: &Incident,
     incidents: &[Incident],

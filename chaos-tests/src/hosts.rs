@@ -26,7 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a container takes to stop. Shorter than the grace period that users specify.
 const STOP: Duration = Duration::from_millis(600);
-/// A role that can't start, because another one on the machine doesn't respond yet, is restarted after this time.
+/// A role that can't start, because another one on the machine doesn't respond yet, is restarted
+/// after this time.
 const RESTART: Duration = Duration::from_millis(500);
 /// Those of a small server. The users stay far below them.
 const BUDGETS: Budgets = Budgets {
@@ -35,8 +36,8 @@ const BUDGETS: Budgets = Budgets {
     descriptors: 1024,
 };
 
-/// All nodes together have at least this many CPUs: what three Deployments of five pods during a roll-out and two
-/// StatefulSets of three pods request at most.
+/// All nodes together have at least this many CPUs: what three Deployments of five pods during a roll-out and
+/// two StatefulSets of three pods request at most.
 const PROCESSORS: u32 = 8;
 /// Each node has at least this many CPUs: few, so that not every pod fits everywhere.
 const FEW_PROCESSORS: u32 = 4;
@@ -97,16 +98,18 @@ pub(crate) struct Hardware {
     pub(crate) disk: MemoryDisk,
     /// The simulated duration of an fsync.
     pub(crate) sync: Duration,
-    /// The cluster id of this machine's store member, if it had one at startup. The API server is pinned to it.
+    /// The cluster id of this machine's store member, if it had one at startup.
+    /// The API server is pinned to it.
     pub(crate) store_cluster: Rc<Cell<Option<u64>>>,
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,
     pub(crate) has_budgets: bool,
 }
 
-/// Runs all roles of a machine from one boot to the next power failure. A store that stops by itself is recorded in
-/// `exits` and takes the machine's process with it, as in an installation. The same happens when the last role of a
-/// machine that was asked to stop has ended, or when a controller's write is rejected as invalid.
+/// Runs all roles of a machine from one boot to the next power failure. A store that stops by
+/// itself is recorded in `exits` and takes the machine's process with it, as in an installation.
+/// The same happens when the last role of a machine that was asked to stop has ended, or when a
+/// controller's write is rejected as invalid.
 pub(crate) async fn live(hardware: Hardware, mut env: Env, exits: Exits) {
     // The tokens have their own generator, so they don't shift the random numbers of the components.
     env.shortcuts = Some(Shortcuts::new(Random::seeded(0)));

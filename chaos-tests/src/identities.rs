@@ -52,8 +52,8 @@ impl Directory {
         tokens
     }
 
-    /// How a role on `machine` reaches the API. Scheduler and controllers use the API server of their own process if
-    /// there is one, as in an installation, where both stop together.
+    /// How a role on `machine` reaches the API. Scheduler and controllers use the API server of their own
+    /// process if there is one, as in an installation, where both stop together.
     pub(crate) fn client_of(&self, machine: &str, role: Role) -> ClientConfig {
         let own = role != Role::Agent && self.apis.contains(&machine);
         let servers = if own { vec![machine] } else { self.apis.clone() };
@@ -86,7 +86,8 @@ impl Directory {
         self.apis.iter().map(|api| format!("{api}:6443")).collect()
     }
 
-    /// The store addresses for the API server on `machine`. The member in its own process, if any, comes first.
+    /// The store addresses for the API server on `machine`.
+    /// The member in its own process, if any, comes first.
     pub(crate) fn store_addresses(&self, machine: &str) -> Vec<String> {
         let mut stores = self.stores.clone();
         stores.sort_by_key(|store| *store != machine);

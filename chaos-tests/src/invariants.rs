@@ -1,5 +1,5 @@
-//! The invariants that must hold at every revision of the cluster's state. Each one has a file that names its source.
-//! Those that `trireme chaos run` also checks are in `chaos_oracles`.
+//! The invariants that must hold at every revision of the cluster's state. Each one has a file that names its
+//! source. Those that `trireme chaos run` also checks are in `chaos_oracles`.
 //!
 //! The state is read from the store's history, revision by revision.
 
@@ -166,8 +166,8 @@ pub(crate) fn check_tenants(
     namespaces::check(changes, excuses.troubled_at)
 }
 
-/// The changes until a node, or a pod under the prefix `pods`, stops being ready by itself. Limits on voluntary
-/// disruptions don't cover that.
+/// The changes until a node, or a pod under the prefix `pods`, stops being ready by itself.
+/// Limits on voluntary disruptions don't cover that.
 fn until_involuntary_disruption<'a>(
     changes: &'a [Change],
     pods: &'a str,

@@ -1,5 +1,5 @@
-//! The API client of a simulated scheduler or controller manager. It signs the pods that it creates and binds with its
-//! machine's name, so that the store's history shows who wrote them, even if the response was lost.
+//! The API client of a simulated scheduler or controller manager. It signs the pods that it creates and binds
+//! with its machine's name, so that the store's history shows who wrote them, even if the response was lost.
 
 use crate::invariants::{BOUND_BY, CREATED_BY};
 use http::{Method, Request};

@@ -8,7 +8,8 @@
 //! One seed determines everything. A simulation run (a "world") must run in its own process, because tokio's
 //! task ids are global and determine the order of drops in a crash.
 //!
-//! Simulated clusters use plain TCP and static tokens, because TLS takes randomness from the operating system.
+//! Simulated clusters use plain TCP and static tokens, because TLS takes randomness from the
+//! operating system.
 
 mod failover;
 mod final_state;

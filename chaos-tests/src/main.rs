@@ -15,8 +15,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Arguments {
     #[command(flatten)]
     common: Common,
-    /// all-in-one, single, single-external, ha-stacked-3, ha-stacked-5, ha-external-3, ha-external-5 or apart; `any`
-    /// lets the seed choose
+    /// all-in-one, single, single-external, ha-stacked-3, ha-stacked-5, ha-external-3, ha-external-5 or
+    /// apart; `any` lets the seed choose
     #[arg(long, default_value = "any")]
     topology: String,
     /// Number of nodes beside the control plane
@@ -28,10 +28,12 @@ struct Arguments {
     /// Number of users whose calls are all compared with what was stored. By default, the seed decides
     #[arg(long)]
     editors: Option<usize>,
-    /// Users of one feature each. By default, the seed draws up to three, and with `--workload` there are none
+    /// Users of one feature each. By default, the seed draws up to three, and with `--workload`
+    /// there are none
     #[arg(long, value_delimiter = ',', conflicts_with = "recovery")]
     tenants: Vec<TenantKind>,
-    /// Instead of faults and users: lose the whole store, and recover it in this way while the nodes keep running
+    /// Instead of faults and users: lose the whole store, and recover it in this way while the
+    /// nodes keep running
     #[arg(long, conflicts_with_all = ["faults", "workload", "editors", "victims", "trouble_ms", "fault_pace_ms"])]
     recovery: Option<Recovery>,
     /// A fault of the leaders of the scheduler and the controllers

@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const CALL: Duration = Duration::from_secs(5);
-/// The time within which a condition must be met. It exceeds any failover and backoff that these faults can cause.
+/// The time within which a condition must be met. It exceeds any failover and backoff that these
+/// faults can cause.
 const BOUND: Duration = Duration::from_secs(150);
 
 /// How to reach the cluster.
@@ -61,7 +62,8 @@ impl Observer {
         ));
         let mut checked = self.wait_for_convergence().await;
         if checked.is_ok() {
-            // Without this, changes that the recorders haven't received yet would be missing from the history.
+            // Without this, changes that the recorders haven't received yet would be missing from
+            // the history.
             checked = self.until_recorded().await;
         }
         self.report.with(|findings| findings.violation = checked.err());
@@ -211,8 +213,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Checks that there are exactly the desired pods, each running on a node with an address of its own, and no
-    /// ReplicaSet without its Deployment.
+    /// Checks that there are exactly the desired pods, each running on a node with an address of its own, and
+    /// no ReplicaSet without its Deployment.
     async fn no_leftovers_at(&self, api: &ClientConfig) -> anyhow::Result<()> {
         let pods: Api<Pod> = Api::default_namespaced(self.client(api)?);
         let sets: Api<ReplicaSet> = Api::default_namespaced(self.client(api)?);

@@ -149,8 +149,8 @@ impl Options {
     }
 }
 
-/// How long a healthy majority may acknowledge no write, and a watch may be silent. On a LAN, this is the time in which
-/// an API server gives up a broken connection, and then a store that it can't reach.
+/// How long a healthy majority may acknowledge no write, and a watch may be silent. On a LAN, this is the
+/// time in which an API server gives up a broken connection, and then a store that it can't reach.
 pub(crate) fn stall_limit(environment: &Environment) -> Duration {
     Duration::from_secs(18) + environment.slack() * 6
 }

@@ -1,8 +1,8 @@
-//! Worlds in which a cluster loses its whole store and is recovered from one disk, while its nodes keep running. The
-//! other servers return later, with their data.
+//! Worlds in which a cluster loses its whole store and is recovered from one disk, while its nodes keep
+//! running. The other servers return later, with their data.
 //!
-//! A recovery discards a part of the history on purpose, so the checks of other worlds don't apply. See `operator` for
-//! the sequence and its promises.
+//! A recovery discards a part of the history on purpose, so the checks of other worlds don't apply.
+//! See `operator` for the sequence and its promises.
 
 mod operator;
 

@@ -1,7 +1,8 @@
 //! Scheduler, controllers and nodes make progress during a fault that leaves them healthy.
 //!
-//! Source: promise 5 of `ARCHITECTURE.md`. The history shows how long each step of a roll-out was due. None may stay due
-//! for the limit while a machine that could take it is connected to an API server and a majority of the store.
+//! Source: promise 5 of `ARCHITECTURE.md`. The history shows how long each step of a roll-out was
+//! due. None may stay due for the limit while a machine that could take it is connected to an API
+//! server and a majority of the store.
 
 use crate::fields::{conditions, is_terminating, number, phase, text};
 use crate::invariants::{Change, DEPLOYMENTS, REPLICA_SETS};

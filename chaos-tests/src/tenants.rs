@@ -1,8 +1,8 @@
 //! Users who each exercise one feature of Kubernetes, in a namespace of their own.
 //!
-//! A tenant works in rounds. In each, it asks for something and waits until it has got it. The last round must end
-//! after the faults, which is the tenant's liveness condition. Its invariants are in the file of the same name in
-//! `invariants`.
+//! A tenant works in rounds. In each, it asks for something and waits until it has got it. The last round
+//! must end after the faults, which is the tenant's liveness condition. Its invariants are in the file of the
+//! same name in `invariants`.
 
 mod cron_jobs;
 mod daemon_sets;

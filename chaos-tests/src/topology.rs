@@ -57,7 +57,8 @@ impl Topology {
         })
     }
 
-    /// The machines and what runs on each. `nodes` is the number of node agents, unless the topology determines it.
+    /// The machines and what runs on each. `nodes` is the number of node agents, unless the
+    /// topology determines it.
     pub fn machines(self, nodes: usize) -> Vec<Machine> {
         use Role::{Agent, Api, Controllers, Scheduler, Store};
         let plane = [Api, Scheduler, Controllers];

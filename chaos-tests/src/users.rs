@@ -112,8 +112,8 @@ pub struct User {
 }
 
 impl User {
-    /// Waits between `from` and `to` milliseconds. Ends early when the faults are over, so that the last request is
-    /// made at once.
+    /// Waits between `from` and `to` milliseconds.
+    /// Ends early when the faults are over, so that the last request is made at once.
     pub(crate) async fn think(&self, from: u64, to: u64) {
         let until = Instant::now() + Duration::from_millis(self.random.below(from..to));
         while self.board.working() && Instant::now() < until {
@@ -143,7 +143,8 @@ pub(crate) fn call_limit() -> Duration {
     chaos_store::patience(Duration::from_secs(4), 3)
 }
 
-/// Accepts errors with these codes, because it only matters that the state is reached, not which call has done it.
+/// Accepts errors with these codes, because it only matters that the state is reached, not which
+/// call has done it.
 fn unless(outcome: Result<(), kube::Error>, codes: &[u16]) -> anyhow::Result<()> {
     match outcome {
         Err(kube::Error::Api(status)) if codes.contains(&status.code) => Ok(()),

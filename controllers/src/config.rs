@@ -7,11 +7,13 @@ use kubeclient::{ClientConfig, LeaderElectionConfig};
 #[derive(Debug, Clone)]
 pub struct Config {
     pub client: ClientConfig,
-    /// `--controllers`: `name` enables a controller, `-name` disables it, and `*` enables all that are on by default.
+    /// `--controllers`: `name` enables a controller, `-name` disables it, and `*` enables all
+    /// that are on by default.
     pub controllers: Vec<String>,
     /// `None` disables leader election, which is safe only with a single instance.
     pub leader_election: Option<LeaderElectionConfig>,
-    /// `--cluster-cidr`, such as `10.244.0.0/16` or `10.244.0.0/16,fd00:244::/48`; `None` if another controller assigns pod ranges.
+    /// `--cluster-cidr`, such as `10.244.0.0/16` or `10.244.0.0/16,fd00:244::/48`; `None` if another
+    /// controller assigns pod ranges.
     pub cluster_cidr: Option<String>,
     /// `--node-cidr-mask-size`: the prefix length of each node's IPv4 pod CIDR.
     pub node_cidr_mask_size: u8,
@@ -21,8 +23,8 @@ pub struct Config {
     pub root_ca_pem: Option<String>,
     /// `--cluster-signing-*`: the CA for CSRs. `None` disables the signing controller.
     pub signing: Option<SigningConfig>,
-    /// The names and addresses in the API servers' certificates. A node's CSR for one of them is approved automatically
-    /// only if the node runs on an API server's machine.
+    /// The names and addresses in the API servers' certificates. A node's CSR for one of them is approved
+    /// automatically only if the node runs on an API server's machine.
     pub api_server_names: Vec<String>,
     pub node: NodeConfig,
     /// `--terminated-pod-gc-threshold`: how many terminated pods may exist before the oldest are deleted.

@@ -9,7 +9,8 @@ use controllers_workloads::{daemonset, deployment, job, replicaset, statefulset}
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Builds a test input: a workload with this `spec` and its children. Each workload kind reads only its own fields.
+/// Builds a test input: a workload with this `spec` and its children.
+/// Each workload kind reads only its own fields.
 fn scene(spec: Value) -> Value {
     let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c"}]}});
     let base = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
@@ -24,7 +25,8 @@ fn child(name: &str) -> Value {
         "ownerReferences": [owned_by("apps/v1", "Owner", "web")]})
 }
 
-/// Runs the controller of `kind` on the test input. Returns `None` if a number doesn't fit the type of its field.
+/// Runs the controller of `kind` on the test input.
+/// Returns `None` if a number doesn't fit the type of its field.
 fn plan(kind: &str, scene: &Value) -> Option<Plan> {
     fn one<K: Object>(value: &Value) -> Option<Arc<K>> {
         serde_json::from_value(value.clone()).ok().map(Arc::new)
@@ -198,7 +200,8 @@ fn an_unlimited_surge_starts_all_replicas() {
     }
 }
 
-/// Builds a test input in the middle of a rollout. It sets every number and timestamp that the controllers use.
+/// Builds a test input in the middle of a rollout.
+/// It sets every number and timestamp that the controllers use.
 fn busy(desired: &str) -> Value {
     let update = json!({"rollingUpdate": {"maxSurge": "25%", "maxUnavailable": 1, "partition": 1}});
     let spec = json!({"replicas": 4, "minReadySeconds": 1, "revisionHistoryLimit": 1, "maxUnavailable": 1,
@@ -237,7 +240,8 @@ pod(&format!("web-{index}"), Some(owned_by("apps/v1", "Owner", owner)), over) })
     scene
 }
 
-/// Pairs the JSON pointer of each number, percentage and timestamp in `value` with each extreme value of its type.
+/// Pairs the JSON pointer of each number, percentage and timestamp in `value` with each extreme
+/// value of its type.
 fn extremes(value: &Value, at: &str) -> Vec<(String, Value)> {
     let numbers = [i64::MIN, i32::MIN.into(), -1, 0, i32::MAX.into(), i64::MAX];
     let values: Vec<Value> = match value {

@@ -1,8 +1,8 @@
 //! The controllers, which bring the cluster to its desired state.
 //!
-//! Each controller is a module with a pure plan (observed objects in, [`Action`]s out) and a few lines that define
-//! what it watches. One [`runner`](crate::ControllerManager) maintains the caches, schedules the work and executes
-//! the plans. The controllers are in the crates `controllers-*`, and this one starts them.
+//! Each controller is a module with a pure plan (observed objects in, [`Action`]s out) and a few lines that
+//! define what it watches. One [`runner`](crate::ControllerManager) maintains the caches, schedules the work
+//! and executes the plans. The controllers are in the crates `controllers-*`, and this one starts them.
 //!
 //! Invariants:
 //! - Plans are deterministic: no I/O, no clock (the time is an input), no iteration over hash maps.

@@ -71,9 +71,9 @@ impl ControllerManager {
         })
     }
 
-    /// Maintains the caches, takes part in leader election, and runs the controllers while this process is the leader.
-    /// After `cancel`, releases the lease and returns. The future is boxed so that it is compiled once, not in every
-    /// crate that runs it.
+    /// Maintains the caches, takes part in leader election, and runs the controllers while this process is
+    /// the leader. After `cancel`, releases the lease and returns. The future is boxed so that it is compiled
+    /// once, not in every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.run_until_cancelled(cancel))
     }
@@ -143,7 +143,8 @@ impl ControllerManager {
                         // Without a refresh, a plan could combine a current owner with outdated pods.
                         informers.refreshed().await;
                     }
-                    // Before the first term, no key was processed. So the keys of all objects are still waiting.
+                    // Before the first term, no key was processed.
+                    // So the keys of all objects are still waiting.
                     let replay = async {
                         if has_led {
                             supervise("controller", || informers.replay()).await;

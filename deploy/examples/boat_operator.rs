@@ -1,8 +1,9 @@
-//! An operator written with the kube crate. It runs in a pod, reconciles a custom resource and serves its webhooks.
+//! An operator written with the kube crate. It runs in a pod, reconciles a custom resource and
+//! serves its webhooks.
 //!
-//! A `Boat` has a length: `size: 12m` in `v1alpha1`, `metres: 12` in `v1`. The operator converts between the two versions,
-//! sets a default flag and refuses boats without a length. It creates a ConfigMap for each boat.
-//! `deploy/tests/e2e/operator.rs` installs it.
+//! A `Boat` has a length: `size: 12m` in `v1alpha1`, `metres: 12` in `v1`. The operator converts between the
+//! two versions, sets a default flag and refuses boats without a length. It creates a ConfigMap for each
+//! boat. `deploy/tests/e2e/operator.rs` installs it.
 
 use anyhow::Context as _;
 use bytes::Bytes;

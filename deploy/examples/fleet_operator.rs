@@ -1,8 +1,8 @@
 //! An operator written with the kube crate, with one planted bug for each fault of `trireme chaos operator`.
 //!
-//! A `Fleet` has a size, and names a ConfigMap with a course. The operator keeps that many `Boat`s on that course,
-//! launches each one, and reports their number in the Fleet's status. Its only argument is the name of a [`Bug`].
-//! Without faults, all variants do the same. `docs/chaos-operators.md` is its tutorial.
+//! A `Fleet` has a size, and names a ConfigMap with a course. The operator keeps that many `Boat`s on that
+//! course, launches each one, and reports their number in the Fleet's status. Its only argument is the name
+//! of a [`Bug`]. Without faults, all variants do the same. `docs/chaos-operators.md` is its tutorial.
 
 use anyhow::Context as _;
 use clap::{Parser, ValueEnum};
@@ -27,7 +27,8 @@ const FLEET: &str = "fleet.example.com/fleet";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Bug {
-    /// Takes a boat that isn't in its cache for one that doesn't exist, and generates names. Found by `late-watch`
+    /// Takes a boat that isn't in its cache for one that doesn't exist, and generates names.
+    /// Found by `late-watch`
     TrustsCache,
     /// Reads the course from a cache, and isn't told when that changes. Found by `stale-watch`
     MissesTrigger,

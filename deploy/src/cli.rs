@@ -58,7 +58,8 @@ pub enum Command {
     Dashboard(dashboard::Dashboard),
     #[command(flatten)]
     Bootstrap(trireme_machines::cli::Command),
-    /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if there are errors
+    /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if
+    /// there are errors
     Doctor(Box<doctor::Doctor>),
     #[command(flatten)]
     Operations(trireme_machines::cli::operations::Command),
@@ -84,8 +85,8 @@ impl Cli {
         help::complete(Self::command())
     }
 
-    /// Parses the arguments and the configuration file that they name. Exits with a message if the arguments are
-    /// invalid.
+    /// Parses the arguments and the configuration file that they name.
+    /// Exits with a message if the arguments are invalid.
     ///
     /// # Errors
     /// When the file can't be used, or a URL is given for a path.
@@ -120,7 +121,8 @@ impl Cli {
         {
             *given = GivenFlags::of(command, matches);
         }
-        // On a machine that is set up, an old copy of the cluster file must not undo what `apply` has changed since.
+        // On a machine that is set up, an old copy of the cluster file must not undo what `apply`
+        // has changed since.
         if let Command::Bootstrap(command) = &mut cli.command
             && let Some(machine) = command.machine_mut()
             && !machine.directories.parts().is_empty()

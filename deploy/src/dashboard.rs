@@ -1,8 +1,8 @@
 //! `trireme dashboard`: the web console in the user's browser, signed in as the user of the kubeconfig.
 //!
-//! The token is in the URL fragment, which browsers don't send to servers. Other users of this machine can read a
-//! process's arguments, so the browser is given a one-time URL instead. They can read that too, so this process
-//! redirects it to the console only if the kernel says that the client's socket is this user's.
+//! The token is in the URL fragment, which browsers don't send to servers. Other users of this machine can
+//! read a process's arguments, so the browser is given a one-time URL instead. They can read that too, so
+//! this process redirects it to the console only if the kernel says that the client's socket is this user's.
 
 mod socket_owner;
 
@@ -66,8 +66,8 @@ pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The console's address. A cluster has no name in its API, so the console is told that of the kubeconfig context,
-/// unless the name would have to be escaped.
+/// The console's address. A cluster has no name in its API, so the console is told that of the kubeconfig
+/// context, unless the name would have to be escaped.
 fn page(server: &str, context: Option<&str>) -> String {
     let is_plain = |name: &&str| {
         name.chars()
@@ -145,8 +145,8 @@ struct Redirect<'a> {
     users: &'a [u32],
 }
 
-/// Serves requests until one is redirected. Connections are handled concurrently, because browsers open some that
-/// they never use.
+/// Serves requests until one is redirected. Connections are handled concurrently, because browsers open some
+/// that they never use.
 async fn serve(listener: &TcpListener, redirect: Redirect<'_>) -> std::io::Result<()> {
     let mut connections = FuturesUnordered::new();
     loop {

@@ -1,7 +1,7 @@
 //! The `trireme` binary, which contains every component of a cluster and the commands that manage clusters.
 //!
-//! Components run in the foreground and are configured by flags. The commands for local clusters start them in the
-//! background, with each node in its own network namespace.
+//! Components run in the foreground and are configured by flags.
+//! The commands for local clusters start them in the background, with each node in its own network namespace.
 
 mod cli;
 mod dashboard;
@@ -27,8 +27,8 @@ use trireme_machines::commands::doctor;
 use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
 
-/// When the binary is invoked under this name, for example through a link, it runs a store member as a replacement for
-/// etcd.
+/// When the binary is invoked under this name, for example through a link, it runs a store member as a
+/// replacement for etcd.
 const ETCD: &str = "etcd";
 
 #[global_allocator]

@@ -1,4 +1,5 @@
-//! Generates completion scripts and manual pages from the command-line definition, and systemd units for packages.
+//! Generates completion scripts and manual pages from the command-line definition, and systemd
+//! units for packages.
 
 #[cfg(test)]
 mod documentation;

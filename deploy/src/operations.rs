@@ -52,7 +52,8 @@ pub fn list_servers(directories: &Directories, listing: Listing) -> anyhow::Resu
     })
 }
 
-/// Opens the named local cluster. Without a name, opens the default one if this machine has no keys of its own.
+/// Opens the named local cluster. Without a name, opens the default one if this machine has no
+/// keys of its own.
 fn local_cluster(profile: Option<&str>, pki: &Path) -> anyhow::Result<Option<Cluster>> {
     let has_no_keys =
         pki == Path::new(keys::DIRECTORY) && pki.read_dir().is_ok_and(|mut files| files.next().is_none());

@@ -40,7 +40,8 @@ const CRD_ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
                   if everything is restored, 6 if something can't be restored, and 1 if a write failed."
 )]
 pub struct Undo {
-    /// An object, as for `kubectl get`: `deploy/web`, `namespace/shop`. With --to, a kind stands for all its objects
+    /// An object, as for `kubectl get`: `deploy/web`, `namespace/shop`.
+    /// With --to, a kind stands for all its objects
     #[arg(value_name = "KIND[/NAME]", required_unless_present = "change")]
     kind: Option<String>,
     /// Name of the object, unless it follows the kind after a slash
@@ -114,7 +115,8 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(if is_complete { 0 } else { INCOMPLETE }))
 }
 
-/// Brings back the custom resources of a CRD, whose history can be read only while it is served. Returns whether all are back.
+/// Brings back the custom resources of a CRD, whose history can be read only while it is served.
+/// Returns whether all are back.
 async fn return_resources(client: &kube::Client, aim: &Aim, options: &Undo) -> anyhow::Result<bool> {
     let served = async || {
         let catalog = Catalog::of(&subject::groups(client).await?);

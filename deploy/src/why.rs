@@ -31,7 +31,8 @@ const MOST_LOGS: usize = 20;
                   exit code only if it needs pods."
 )]
 pub struct Why {
-    /// A kind or an object, as for `kubectl get`: `pods`, `deploy/web` [default: the cluster and the namespace]
+    /// A kind or an object, as for `kubectl get`: `pods`, `deploy/web` [default: the cluster and
+    /// the namespace]
     #[arg(value_name = "KIND[/NAME]")]
     kind: Option<String>,
     /// Name of the object, unless it follows the kind after a slash

@@ -183,8 +183,8 @@ impl Drop for Forward {
     }
 }
 
-/// Packs each image that the add-ons name, with its program where the manifests look for it. The programs have the
-/// versions that can be installed here, which may be older than the tags say.
+/// Packs each image that the add-ons name, with its program where the manifests look for it.
+/// The programs have the versions that can be installed here, which may be older than the tags say.
 fn load_images(world: &World) {
     let programs = std::env::var_os("TRIREME_ADDON_PROGRAMS").expect("set by `cargo xtask addons`");
     let conda = Path::new(&programs).join("conda/bin");

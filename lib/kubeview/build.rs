@@ -1,5 +1,5 @@
-//! Generates a view (a typed accessor for JSON) for each type in `kubeschema`'s table, with one module for each API
-//! group and version.
+//! Generates a view (a typed accessor for JSON) for each type in `kubeschema`'s table, with one module for
+//! each API group and version.
 
 use kubeschema::{Field, Presence, Scalar, Table, Type, TypeDef};
 use std::collections::BTreeMap;
@@ -110,7 +110,8 @@ fn rust_type(table: &Table, ty: &Type, lifetime: &str) -> String {
     }
 }
 
-/// Converts a JSON name to snake case. An acronym is one word, also in the plural: `podCIDRs` becomes `pod_cidrs`.
+/// Converts a JSON name to snake case. An acronym is one word, also in the plural: `podCIDRs`
+/// becomes `pod_cidrs`.
 fn method_name(json: &str) -> String {
     let letters: Vec<char> = json.trim_start_matches('$').replace('-', "_").chars().collect();
     let is_lower = |at: usize| letters.get(at).is_some_and(char::is_ascii_lowercase);

@@ -1,5 +1,5 @@
-//! Compiles the small static program that the `hello` and `pause` images contain, for embedding into the main binary.
-//! The program isn't a crate of the workspace, because it is built for a different target.
+//! Compiles the small static program that the `hello` and `pause` images contain, for embedding into the main
+//! binary. The program isn't a crate of the workspace, because it is built for a different target.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,6 +1,6 @@
-//! Generated code for the gRPC protocols: etcd v3 (clients and API servers), raft between members, CRI v1 (container
-//! runtimes), CSI v1 (storage drivers), DRA v1 (device drivers), device plugins v1beta1 and the kubelet's PodResources
-//! API.
+//! Generated code for the gRPC protocols: etcd v3 (clients and API servers), raft between members, CRI v1
+//! (container runtimes), CSI v1 (storage drivers), DRA v1 (device drivers), device plugins v1beta1 and the
+//! kubelet's PodResources API.
 //!
 //! `cargo xtask gen-proto` writes the `.proto` files under `etcd/` and `cri/`.
 

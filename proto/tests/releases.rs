@@ -1,5 +1,6 @@
-//! During an upgrade, store members of two releases work together. What the messages between them looked like in a release is
-//! recorded in `tests/releases`: the present ones may add to it, but must not change or drop anything.
+//! During an upgrade, store members of two releases work together. What the messages between them
+//! looked like in a release is recorded in `tests/releases`: the present ones may add to it, but
+//! must not change or drop anything.
 
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FileDescriptorProto};

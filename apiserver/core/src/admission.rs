@@ -1,9 +1,10 @@
-//! Admission: the built-in plugins, as functions over the request, the object and other objects in the cluster.
+//! Admission: the built-in plugins, as functions over the request, the object and other objects
+//! in the cluster.
 //!
-//! Mutating plugins run first, in upstream's order; validating plugins then see the final object. Plugins do no I/O:
-//! they look up other objects through [`Objects`], which the server backs with its caches. On a cache miss, the server
-//! reads the object from the store and runs the plugins again. Follows `pkg/kubeapiserver/options/plugins.go` and
-//! `plugin/pkg/admission` of Kubernetes 1.36.
+//! Mutating plugins run first, in upstream's order; validating plugins then see the final object. Plugins do
+//! no I/O: they look up other objects through [`Objects`], which the server backs with its caches. On a cache
+//! miss, the server reads the object from the store and runs the plugins again. Follows
+//! `pkg/kubeapiserver/options/plugins.go` and `plugin/pkg/admission` of Kubernetes 1.36.
 
 mod always_pull;
 mod certificates;

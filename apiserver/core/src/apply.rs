@@ -1,11 +1,11 @@
 //! Server-side apply, and the tracking of managed fields for all other writes.
 //!
 //! * [`track_update`] after a create, update or patch: writes `metadata.managedFields` of the new object.
-//! * [`apply`] for an apply patch: merges the configuration, removes fields that the manager no longer applies and that
-//!   have no other owner, and reports conflicts with other managers unless forced.
+//! * [`apply`] for an apply patch: merges the configuration, removes fields that the manager no longer
+//!   applies and that have no other owner, and reports conflicts with other managers unless forced.
 //!
-//! Both take the schema of the kind; without one it is deduced from the values (maps merge, lists are atomic).
-//! Field sets recorded for other API versions of the kind are compared without conversion.
+//! Both take the schema of the kind; without one it is deduced from the values (maps merge, lists are
+//! atomic). Field sets recorded for other API versions of the kind are compared without conversion.
 //!
 //! Follows `apimachinery/pkg/util/managedfields/internal` and `sigs.k8s.io/structured-merge-diff/v6` (1.36).
 
@@ -68,8 +68,8 @@ pub enum MergeError {
 /// Merges `configuration` into a copy of `object` as server-side apply does, but ignores field ownership.
 ///
 /// # Errors
-/// Fails if the configuration doesn't match the schema, or sets an atomic list, map or struct, which would be replaced
-/// as a whole.
+/// Fails if the configuration doesn't match the schema, or sets an atomic list, map or struct, which would be
+/// replaced as a whole.
 pub fn merged(
     schema: Option<Schema<'_>>,
     object: &Value,
@@ -109,8 +109,8 @@ fn empty_object(of: &Value) -> Value {
     })
 }
 
-/// Returns two objects as Go writes them, because upstream compares that form. A new list item therefore has an owner
-/// for its `null` fields too, and a new object has none for its empty `spec`.
+/// Returns two objects as Go writes them, because upstream compares that form. A new list item therefore has
+/// an owner for its `null` fields too, and a new object has none for its empty `spec`.
 fn filled(old: &Value, new: &Value, schema: Option<Schema<'_>>) -> [Value; 2] {
     [(old, new), (new, old)].map(|(value, other)| match schema {
         Some(schema) => zero_values::with_written_fields(value, other, schema),
@@ -142,13 +142,13 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
     })
 }
 
-/// Applies a configuration from [`decode_configuration`] to the live object, if there is one. The result is in normal
-/// form; defaulting, admission and validation come afterwards. If it equals `live`, no write is needed. Each invalid
-/// entry of the stored `managedFields` is dropped with a warning.
+/// Applies a configuration from [`decode_configuration`] to the live object, if there is one. The result is
+/// in normal form; defaulting, admission and validation come afterwards. If it equals `live`, no write is
+/// needed. Each invalid entry of the stored `managedFields` is dropped with a warning.
 ///
 /// # Errors
-/// 400 for a configuration of another kind or with managed fields, and 409 for conflicts. A configuration that doesn't
-/// fit the schema gets upstream's message, but 400 instead of 500.
+/// 400 for a configuration of another kind or with managed fields, and 409 for conflicts.
+/// A configuration that doesn't fit the schema gets upstream's message, but 400 instead of 500.
 pub fn apply(
     schema: Option<Schema<'_>>,
     live: Option<&Value>,
@@ -163,8 +163,8 @@ pub fn apply(
         canonicalize(&mut canonical, schema);
     }
     let config = &canonical;
-    // Earlier releases stored the invalid entries of a webhook. They are dropped here, because other writes don't parse
-    // whole field sets.
+    // Earlier releases stored the invalid entries of a webhook.
+    // They are dropped here, because other writes don't parse whole field sets.
     let mut managed = ManagedFields::default();
     for entry in Object::read(live).metadata().managed_fields().as_slice() {
         match ManagedFields::from_entries(std::slice::from_ref(entry)) {
@@ -222,8 +222,8 @@ pub fn apply(
     Ok(object)
 }
 
-/// Converts the apply configuration of a `Scale` to one for its workload, which has its replica count at `replicas`.
-/// The count then has the same owners through both endpoints (`managedfields/scalehandler.go`).
+/// Converts the apply configuration of a `Scale` to one for its workload, which has its replica count at
+/// `replicas`. The count then has the same owners through both endpoints (`managedfields/scalehandler.go`).
 ///
 /// # Errors
 /// 400 if the configuration isn't one of a `Scale`.
@@ -243,8 +243,8 @@ pub fn scale_configuration(config: &Value, workload: &Value, replicas: &[&str]) 
     Ok(converted)
 }
 
-/// Rewrites values to the canonical form that the live object has. Otherwise, equal values would count as a change on
-/// every apply, and as a conflict with managers that applied the same value.
+/// Rewrites values to the canonical form that the live object has. Otherwise, equal values would count as a
+/// change on every apply, and as a conflict with managers that applied the same value.
 ///
 /// For example, `0.5` becomes `500m`, and the `creationTimestamp: null` of generated manifests is removed.
 fn canonicalize(value: &mut Value, schema: Schema<'_>) {

@@ -1,7 +1,7 @@
 //! Tokens for the next page of a list.
 //!
-//! The format is upstream's (`apiserver/pkg/storage/continue.go`, 1.36): unpadded URL-safe base64 of a small JSON
-//! document with the resource version and the key to resume from, relative to the listed prefix.
+//! The format is upstream's (`apiserver/pkg/storage/continue.go`, 1.36): unpadded URL-safe base64 of a small
+//! JSON document with the resource version and the key to resume from, relative to the listed prefix.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,7 +18,8 @@ pub struct ContinueToken {
     pub start_key: String,
 }
 
-/// The reason why a token is invalid. The messages are upstream's, and include the cause because clients see them.
+/// The reason why a token is invalid. The messages are upstream's, and include the cause because
+/// clients see them.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidToken {
     #[error("continue key is not valid: {0}")]

@@ -1,7 +1,7 @@
 //! Deletion of objects: grace periods, finalizers, propagation to dependents, preconditions.
 //!
-//! A pure function determines what a delete request does to an object. The server writes the result, guarded by the
-//! object's revision. Follows `apiserver/pkg/registry/generic/registry/store.go` (`Delete`,
+//! A pure function determines what a delete request does to an object. The server writes the result, guarded
+//! by the object's revision. Follows `apiserver/pkg/registry/generic/registry/store.go` (`Delete`,
 //! `deletionFinalizersForGarbageCollection`), `rest/delete.go` and `pod/strategy.go` (1.36).
 
 use apiserver_objects_core::options::{DeleteOptions, PropagationPolicy};
@@ -28,9 +28,9 @@ const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
 pub enum DeletionOutcome {
     /// Remove the object now. The value is its final state, for the response.
     Remove(Value),
-    /// Store this pod, whose grace period is zero, and remove it at once. A kubelet learns from the first write that it
-    /// must kill the containers. Upstream also writes pods without containers twice, which would double the cost of
-    /// every pod's removal.
+    /// Store this pod, whose grace period is zero, and remove it at once. A kubelet learns from the first
+    /// write that it must kill the containers. Upstream also writes pods without containers twice, which
+    /// would double the cost of every pod's removal.
     Force(Value),
     /// Store this object, which is marked for deletion. It is removed later.
     Update(Value),
@@ -164,7 +164,8 @@ pub fn rfc3339(time: jiff::Timestamp) -> String {
     whole.to_string()
 }
 
-/// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.
+/// Returns the grace period of the request, or else the pod's own.
+/// It is zero for unscheduled and finished pods.
 fn pod_grace(pod: Pod<'_>, options: &DeleteOptions) -> i64 {
     if !may_run(pod) {
         return 0;
@@ -235,7 +236,8 @@ pub fn check_preconditions(
     Ok(())
 }
 
-/// Whether a terminating object has no finalizers or grace period left after an update, and must be removed now.
+/// Whether a terminating object has no finalizers or grace period left after an update, and must
+/// be removed now.
 pub fn is_released(object: &Value, resource: &Resource) -> bool {
     let metadata = Object::new(object).metadata();
     if metadata.deletion_timestamp().is_none() || has_finalizers(object) {

@@ -1,8 +1,8 @@
 //! Discovery documents: which groups, versions and resources are served.
 //!
-//! A [`Catalog`] is built from the [`Registry`], including custom resources, and rebuilt whenever that changes.
-//! Built-in groups come first, in upstream's order; other groups follow by name, with their most stable version first.
-//! Every function is pure; [`Document`] holds the response body and its ETag.
+//! A [`Catalog`] is built from the [`Registry`], including custom resources, and rebuilt whenever that
+//! changes. Built-in groups come first, in upstream's order; other groups follow by name, with their most
+//! stable version first. Every function is pure; [`Document`] holds the response body and its ETag.
 //!
 //! | path | document |
 //! |---|---|
@@ -96,7 +96,8 @@ impl Catalog {
         Self::with_stale(registry, [])
     }
 
-    /// Like [`Catalog::new`], but also lists the groups and versions in `stale`, even if no resource of them is known.
+    /// Like [`Catalog::new`], but also lists the groups and versions in `stale`, even if no
+    /// resource of them is known.
     pub fn with_stale<'a>(registry: &Registry, stale: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut catalog = Self::default();
         for group in &kubeschema::discovery().groups {
@@ -311,7 +312,8 @@ fn aggregated_group(group: &CatalogGroup) -> Value {
 
 fn aggregated_resource(resource: &Resource) -> Value {
     let response_kind = |kind: &GroupVersionKind| {
-        // Custom resources always list their group and version; built-in ones only if they differ from the resource's.
+        // Custom resources always list their group and version; built-in ones only if they differ
+        // from the resource's.
         let shown = resource
             .custom
             .then_some((kind.group.as_str(), kind.version.as_str()));

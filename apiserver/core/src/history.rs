@@ -1,8 +1,10 @@
-//! The history of objects beyond the store's compaction: its format, its retention, and what a change consists of.
+//! The history of objects beyond the store's compaction: its format, its retention, and what a
+//! change consists of.
 //!
-//! The history is an undo log. For each write, it holds the value that the write replaced. An object's value at an
-//! earlier revision is in the first record after that revision, or else it is the object's present value. So there are no
-//! snapshots, and the oldest records can be dropped at any time. `apiserver/README.md` has the reasons.
+//! The history is an undo log. For each write, it holds the value that the write replaced. An object's value
+//! at an earlier revision is in the first record after that revision, or else it is the object's present
+//! value. So there are no snapshots, and the oldest records can be dropped at any time. `apiserver/README.md`
+//! has the reasons.
 
 mod author;
 mod change;
@@ -26,7 +28,8 @@ const RESERVE_PERCENT: u64 = 15;
 const MIN_SPACE: u64 = 256 << 20;
 /// The history is dropped in parts of about this fraction of its size or age.
 const SEGMENTS: u32 = 16;
-/// A segment is closed at this size whatever the budget is, because a server reads its last segment when it starts.
+/// A segment is closed at this size whatever the budget is, because a server reads its last
+/// segment when it starts.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
 
 /// A revision of the store, and when an API server learned of it.
@@ -51,9 +54,9 @@ impl Retention {
         self.age.is_zero() || self.bytes == 0
     }
 
-    /// Lowers the budget to what a file system of `total` bytes can spare. `space` is what would be free without any
-    /// history. Within the reserve, the history takes a hundredth of that. It never takes more than a quarter of the
-    /// file system, which the store usually shares.
+    /// Lowers the budget to what a file system of `total` bytes can spare. `space` is what would be free
+    /// without any history. Within the reserve, the history takes a hundredth of that. It never takes more
+    /// than a quarter of the file system, which the store usually shares.
     #[must_use]
     pub fn on_disk(self, space: u64, total: u64) -> Self {
         let spare = match space {
@@ -73,8 +76,8 @@ impl Retention {
         elapsed(end, now) > self.age
     }
 
-    /// Whether a history that ends at `end` is further ahead of the clock than it may reach back. Its times never
-    /// decrease, so they would stand still until the clock has caught up, and nothing would expire.
+    /// Whether a history that ends at `end` is further ahead of the clock than it may reach back. Its times
+    /// never decrease, so they would stand still until the clock has caught up, and nothing would expire.
     pub fn is_ahead(self, end: Moment, now: i64) -> bool {
         u64::try_from(end.time.saturating_sub(now)).is_ok_and(|lead| Duration::from_millis(lead) > self.age)
     }
@@ -90,8 +93,8 @@ fn elapsed(since: Moment, now: i64) -> Duration {
     Duration::from_millis(u64::try_from(now.saturating_sub(since.time)).unwrap_or(0))
 }
 
-/// Removes the annotations that hold the manifest of a Secret with its data, as deployment tools write them. Only an
-/// object that mentions Secrets in embedded JSON is parsed.
+/// Removes the annotations that hold the manifest of a Secret with its data, as deployment tools write them.
+/// Only an object that mentions Secrets in embedded JSON is parsed.
 pub fn without_secret_copies(stored: &[u8]) -> Cow<'_, [u8]> {
     let mentions = std::str::from_utf8(stored).is_ok_and(|text| text.contains(r#"\"Secret\""#));
     let parsed = mentions.then(|| jsontree::parse(stored).ok()).flatten();

@@ -1,11 +1,11 @@
 //! The pure core of the Kubernetes API: plain functions over object trees.
 //!
 //! Objects are [`jsontree::Value`] trees with ordered maps, so that every response is the same in every run.
-//! Nothing here reads a clock, generates random numbers or accesses the network: the time, random numbers and other
-//! objects are arguments.
+//! Nothing here reads a clock, generates random numbers or accesses the network: the time, random numbers and
+//! other objects are arguments.
 //!
-//! This crate builds on [`apiserver_objects_core`] and [`apiserver_strategies_core`], and re-exports what the server
-//! needs of them.
+//! This crate builds on [`apiserver_objects_core`] and [`apiserver_strategies_core`], and re-exports what the
+//! server needs of them.
 
 pub mod admission;
 pub mod apply;

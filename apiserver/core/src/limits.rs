@@ -5,19 +5,19 @@ use apiserver_objects_core::{ApiError, Resource, tree};
 use jsontree::RESERVED_KEY;
 use jsontree::Value;
 
-/// The maximum nesting depth of an object, including `managedFields`. Clients can decode 127 levels, and wrapping the
-/// object in a list or a review adds a few levels.
+/// The maximum nesting depth of an object, including `managedFields`.
+/// Clients can decode 127 levels, and wrapping the object in a list or a review adds a few levels.
 pub(crate) const MAX_DEPTH: usize = 120;
 /// The maximum size of a request body. It also applies to the results of patches and webhooks.
 pub(crate) const MAX_BYTES: usize = 3 << 20;
-/// The maximum [`decoded_size`] of an object's metadata, of its status, and of the rest. That is about 200,000 nested
-/// objects. A CRD or an Endpoints object of `MAX_BYTES` has fewer.
+/// The maximum [`decoded_size`] of an object's metadata, of its status, and of the rest.
+/// That is about 200,000 nested objects. A CRD or an Endpoints object of `MAX_BYTES` has fewer.
 const MAX_DECODED_BYTES: usize = 128 << 20;
 /// The smallest allocation of a client's JSON map, and about the size of a struct in a list.
 const OBJECT_BYTES: usize = 640;
 
-/// Checks an object's size and depth before it is stored. An object that already exceeds a limit may be updated as long
-/// as it doesn't grow, so that its finalizers can be removed.
+/// Checks an object's size and depth before it is stored. An object that already exceeds a limit may be
+/// updated as long as it doesn't grow, so that its finalizers can be removed.
 ///
 /// # Errors
 /// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
@@ -89,7 +89,8 @@ fn decoded_size(value: &Value) -> usize {
     size_of::<Value>() + allocated
 }
 
-/// Metadata and status count separately, because they may grow while an oversized object is scaled down or deleted.
+/// Metadata and status count separately, because they may grow while an oversized object is
+/// scaled down or deleted.
 fn exceeds_decoded_size(new: &Value, old: Option<&Value>) -> bool {
     let parts = |object: &Value| {
         let mut sizes = [0; 3];

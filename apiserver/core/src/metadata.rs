@@ -1,7 +1,7 @@
 //! Validates object metadata, and sets its server-managed fields on create and update.
 //!
-//! Follows `apimachinery/pkg/api/validation/objectmeta.go`, `apiserver/pkg/registry/rest/{create,update,meta}.go`
-//! (1.36).
+//! Follows `apimachinery/pkg/api/validation/objectmeta.go`,
+//! `apiserver/pkg/registry/rest/{create,update,meta}.go` (1.36).
 
 mod validation;
 
@@ -31,8 +31,8 @@ pub struct Creation<'a> {
     pub namespace: &'a str,
 }
 
-/// Sets the server-managed metadata of a new object, and clears the fields that clients may not set. Call it before
-/// strategies and admission. The object must be a JSON object.
+/// Sets the server-managed metadata of a new object, and clears the fields that clients may not set.
+/// Call it before strategies and admission. The object must be a JSON object.
 ///
 /// # Errors
 /// Returns 400 if the object's namespace differs from the request's.
@@ -114,8 +114,8 @@ fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Result
 /// Copies the immutable metadata from the old object. Call it before the strategy's `prepare_for_update`.
 ///
 /// # Errors
-/// Returns 400 if the name or namespace differs, 409 if the UID or resource version differs, and 422 if a required
-/// resource version is missing.
+/// Returns 400 if the name or namespace differs, 409 if the UID or resource version differs, and 422 if a
+/// required resource version is missing.
 pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result<(), ApiError> {
     check_namespace(new, resource, tree::namespace(old))?;
     let name = tree::name(new).to_owned();

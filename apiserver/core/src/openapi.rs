@@ -1,11 +1,11 @@
 //! Builds the OpenAPI documents: v3 for each group version, and a single v2 document as JSON and protobuf.
 //!
-//! Built-in schemas come from `kubeschema` (merge keys, list types, kinds) and `k8s-openapi` (types and descriptions);
-//! those of custom resources come from their CRDs. [`OpenApi`] builds each document on first use, and caches only its
-//! compressed bytes, because the JSON trees are far larger.
+//! Built-in schemas come from `kubeschema` (merge keys, list types, kinds) and `k8s-openapi` (types and
+//! descriptions); those of custom resources come from their CRDs. [`OpenApi`] builds each document on first
+//! use, and caches only its compressed bytes, because the JSON trees are far larger.
 //!
-//! The hash of a v3 document is computed from its inputs, not its bytes, so the index is served without building any
-//! document.
+//! The hash of a v3 document is computed from its inputs, not its bytes, so the index is served without
+//! building any document.
 //!
 //! Follows `k8s.io/kube-openapi` (builder, builder3, handler, handler3) as clients see it (1.36).
 
@@ -34,8 +34,8 @@ use crate::discovery::{Catalog, CatalogVersion, Document};
 pub use aggregated::part;
 pub use v3::MEDIA_TYPES;
 
-/// The content type of [`OpenApi::v2_protobuf`]. Clients also request `spec.v2@v1.0`, but Go can't parse a content
-/// type with an `@` in a response (`kube-openapi/pkg/handler/handler.go`).
+/// The content type of [`OpenApi::v2_protobuf`]. Clients also request `spec.v2@v1.0`, but Go can't parse a
+/// content type with an `@` in a response (`kube-openapi/pkg/handler/handler.go`).
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// A gzip-compressed OpenAPI document with its ETag.
@@ -149,8 +149,8 @@ impl OpenApi {
         Self { parts, ..self }
     }
 
-    /// Returns the index document for `GET /openapi/v3`. A URL that `is_proxied` gets no hash, because the aggregated
-    /// server would redirect to its own.
+    /// Returns the index document for `GET /openapi/v3`.
+    /// A URL that `is_proxied` gets no hash, because the aggregated server would redirect to its own.
     pub fn v3_index(&self, is_proxied: &dyn Fn(&str) -> bool) -> Document {
         let paths: Map = self
             .entries
@@ -166,8 +166,8 @@ impl OpenApi {
         Document::new(&json!({"paths": paths}))
     }
 
-    /// Returns the current hash of a v3 document. A request with a stale hash is redirected (301), and a response for
-    /// the current hash may be cached forever (`Cache-Control: public, immutable`).
+    /// Returns the current hash of a v3 document. A request with a stale hash is redirected (301), and a
+    /// response for the current hash may be cached forever (`Cache-Control: public, immutable`).
     pub fn v3_hash(&self, path: &str) -> Option<&str> {
         self.entries.get(path).map(|entry| entry.hash.as_str())
     }

@@ -1,4 +1,5 @@
-//! Removes repeated owner references. Follows `dedupOwnerReferences` in `apiserver/pkg/endpoints/handlers/rest.go`.
+//! Removes repeated owner references. Follows `dedupOwnerReferences` in
+//! `apiserver/pkg/endpoints/handlers/rest.go`.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use jsontree::Value;
 use kubeview::meta_v1::{ObjectMeta, OwnerReference};
 use kubeview::{Object, View};
 
-/// Removes the owner references that equal an earlier one. Returns the warning for the client if there were any.
+/// Removes the owner references that equal an earlier one.
+/// Returns the warning for the client if there were any.
 pub fn deduplicate(object: &mut Value, after_admission: bool) -> Option<String> {
     if Object::new(object).metadata().owner_references().len() < 2 {
         return None;

@@ -1,7 +1,7 @@
 //! Patches: JSON patch, JSON merge patch and strategic merge patch.
 //!
-//! [`patch`] returns the patched object in normal form (see [`crate::field_validation`]). Defaulting, admission and
-//! validation follow. Apply patches are in [`crate::apply`].
+//! [`patch`] returns the patched object in normal form (see [`crate::field_validation`]).
+//! Defaulting, admission and validation follow. Apply patches are in [`crate::apply`].
 //!
 //! Follows `apiserver/pkg/endpoints/handlers/patch.go` (1.36) for limits, codes and texts.
 
@@ -33,7 +33,8 @@ pub enum PatchType {
 }
 
 impl PatchType {
-    /// The patch types of a resource and of its subresources. The handler and both OpenAPI documents use this list.
+    /// The patch types of a resource and of its subresources.
+    /// The handler and both OpenAPI documents use this list.
     pub fn accepted_by(resource: &Resource) -> &'static [Self] {
         if resource.custom {
             &[Self::Json, Self::Merge, Self::Apply]
@@ -70,8 +71,9 @@ fn unsupported(accepted: &[PatchType]) -> ApiError {
 /// Applies a patch to `current` and returns the normalized result.
 ///
 /// # Errors
-/// 400 for a patch that does not parse or is malformed, 413 for too many operations, 415 for a strategic patch
-/// without a schema and for an apply patch, 422 for a patch that does not apply or gives no valid object.
+/// 400 for a patch that does not parse or is malformed, 413 for too many operations, 415 for a
+/// strategic patch without a schema and for an apply patch, 422 for a patch that does not apply
+/// or gives no valid object.
 pub fn patch(
     kind: PatchType,
     patch: &[u8],
@@ -84,7 +86,8 @@ pub fn patch(
         unknown_fields(&patched, known, schema, &mut String::new(), &mut problems);
     }
     let blanks = Blanks::of(&patched, current, target.schema);
-    // The error shows the object before it was normalized. Patching again costs less than a copy for every request.
+    // The error shows the object before it was normalized.
+    // Patching again costs less than a copy for every request.
     let invalid = |why: &dyn Display| match merged(kind, patch, current, target) {
         Ok((shown, _)) => not_valid(&shown, &why.to_string()),
         Err(error) => error,
@@ -151,7 +154,8 @@ fn merged(
     Ok((patched, problems))
 }
 
-/// Rewrites numbers such as `2.0` as integers, which upstream accepts for integer fields in a strategic patch.
+/// Rewrites numbers such as `2.0` as integers, which upstream accepts for integer fields in a
+/// strategic patch.
 fn whole_numbers(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {
@@ -165,8 +169,8 @@ fn whole_numbers(value: &mut Value) {
     }
 }
 
-/// Applies a JSON patch with an empty `spec` and `status` filled in. Go's typed objects always have both, so a patch
-/// may add fields below them.
+/// Applies a JSON patch with an empty `spec` and `status` filled in.
+/// Go's typed objects always have both, so a patch may add fields below them.
 fn json_patch_typed(patch: &[u8], current: &Value, schema: Option<Schema<'_>>) -> Result<Value, ApiError> {
     let builtin = schema.filter(|schema| std::ptr::eq(schema.table(), kubeschema::builtin()));
     let is_struct = |name: &str| {

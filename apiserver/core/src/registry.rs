@@ -1,7 +1,7 @@
 //! All resources that are served, by group, version and name.
 //!
-//! It is built once from the discovery table; custom resources are added by [`Registry::insert`] and removed by
-//! [`Registry::remove`]. The server keeps it behind a shared pointer and swaps in a modified copy.
+//! It is built once from the discovery table; custom resources are added by [`Registry::insert`] and removed
+//! by [`Registry::remove`]. The server keeps it behind a shared pointer and swaps in a modified copy.
 
 mod aggregated_resources;
 mod discovery_table;

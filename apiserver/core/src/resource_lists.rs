@@ -10,8 +10,9 @@ use quantity::Quantity;
 
 /// Rounds the resource lists of an object that is written.
 ///
-/// Earlier releases stored finer quantities. Such an object keeps them, because rounding would change an immutable pod
-/// spec or start a rollout. The ReplicaSets of a Deployment keep them too, because their templates must equal its own.
+/// Earlier releases stored finer quantities. Such an object keeps them, because rounding would change an
+/// immutable pod spec or start a rollout. The ReplicaSets of a Deployment keep them too, because their
+/// templates must equal its own.
 pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
     let Some(schema) = resource.schema().filter(|_| !resource.custom) else {
         return;
@@ -26,8 +27,9 @@ pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
     }
 }
 
-/// Whether any string that `value` doesn't share with `old` looks like a canonical quantity that is finer than
-/// thousandths. This is cheap and rarely true. `old` is read, and so parsed, only where `value` has a stored part.
+/// Whether any string that `value` doesn't share with `old` looks like a canonical quantity that
+/// is finer than thousandths. This is cheap and rarely true. `old` is read, and so parsed, only
+/// where `value` has a stored part.
 fn has_fine_text<'a>(value: &Value, old: &dyn Fn() -> &'a Value) -> bool {
     match value {
         Value::Object(map) if map.text().is_some() && value.shares(old()) => false,

@@ -1,8 +1,8 @@
 //! The routing table. A resource request reaches a handler only if it matches a row of the table.
 //!
-//! Authorization trusts the namespace and the verb derived from the path. A path with the wrong scope, or a method that
-//! doesn't match its verb, must therefore reach no handler. Follows `apiserver/pkg/endpoints/installer.go` (1.36), but
-//! HEAD is allowed for objects and lists.
+//! Authorization trusts the namespace and the verb derived from the path. A path with the wrong scope, or a
+//! method that doesn't match its verb, must therefore reach no handler. Follows
+//! `apiserver/pkg/endpoints/installer.go` (1.36), but HEAD is allowed for objects and lists.
 
 use apiserver_objects_core::{ApiError, RequestInfo, Resource, names};
 
@@ -48,7 +48,8 @@ enum Form {
     Connect(Connect),
 }
 
-/// Each route has a path shape, HTTP methods, and the verb that the resource or subresource must list in discovery.
+/// Each route has a path shape, HTTP methods, and the verb that the resource or subresource must
+/// list in discovery.
 const ROUTES: &[(Form, &[&str], Verb)] = &[
     (Form::AllNamespaces, &["GET", "HEAD"], Verb::List),
     (Form::AllNamespaces, &["GET"], Verb::Watch),
@@ -82,7 +83,8 @@ const ROUTES: &[(Form, &[&str], Verb)] = &[
 /// Finds the route of a request. `resource` is the registry's entry for its group, version and resource.
 ///
 /// # Errors
-/// 404 if no route has such a path, 405 if none has the method, and 400 for a name that can't be part of a key.
+/// 404 if no route has such a path, 405 if none has the method, and 400 for a name that can't be
+/// part of a key.
 pub fn route(method: &str, info: &RequestInfo, resource: &Resource) -> Result<Route, ApiError> {
     let (form, served) = form(info, resource).ok_or_else(ApiError::path_not_found)?;
     let mut rows = ROUTES

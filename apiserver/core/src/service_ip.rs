@@ -1,9 +1,9 @@
 //! Chooses the cluster IPs and node ports of Services.
 //!
-//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two bands. The
-//! lower band is kept for addresses that users choose, and is allocated automatically only when the upper band is full.
-//! The caller reports which addresses are taken. The server uses a conditional write, so that two API servers can't
-//! allocate the same address.
+//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two
+//! bands. The lower band is kept for addresses that users choose, and is allocated automatically only when
+//! the upper band is full. The caller reports which addresses are taken. The server uses a conditional write,
+//! so that two API servers can't allocate the same address.
 
 mod allocation;
 
@@ -26,7 +26,8 @@ fn nth(network: &IpNet, index: u128) -> IpAddr {
     }
 }
 
-/// Counts the allocatable addresses of a range: all but the first and, in IPv4, the last. Ranges are capped at 2^64.
+/// Counts the allocatable addresses of a range: all but the first and, in IPv4, the last.
+/// Ranges are capped at 2^64.
 fn usable(network: &IpNet) -> u128 {
     let host_bits = network.max_prefix_len() - network.prefix_len();
     let size = if host_bits >= 64 {
@@ -38,7 +39,8 @@ fn usable(network: &IpNet) -> u128 {
     size.saturating_sub(reserved)
 }
 
-/// Returns the size of the band for static IPs: a sixteenth of the range, between 16 and 256 (`calculateRangeOffset`).
+/// Returns the size of the band for static IPs: a sixteenth of the range, between 16 and 256
+/// (`calculateRangeOffset`).
 fn static_band(usable: u128) -> u128 {
     const MIN: u128 = 16;
     if usable < MIN {
@@ -70,8 +72,8 @@ fn pick(from: u128, to: u128, random: u64, free: impl Fn(u128) -> bool) -> Optio
         .find(|index| free(*index))
 }
 
-/// Picks a free node port, preferring the upper band. The lower band is 1/32 of the range, between 16 and 128 ports
-/// (`calculateRangeOffset`).
+/// Picks a free node port, preferring the upper band.
+/// The lower band is 1/32 of the range, between 16 and 128 ports (`calculateRangeOffset`).
 pub fn pick_port(
     ports: &std::ops::RangeInclusive<u16>,
     taken: impl Fn(u16) -> bool,

@@ -1,7 +1,7 @@
 //! Converts a node's `/metrics/resource` into the CPU and memory metrics of `metrics.k8s.io/v1beta1`.
 //!
-//! A node reports the CPU time that each container has used so far. Usage is the difference between two readings, divided by
-//! the time between them, as metrics-server calculates it.
+//! A node reports the CPU time that each container has used so far. Usage is the difference between two
+//! readings, divided by the time between them, as metrics-server calculates it.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,8 @@ impl Used {
         }
     }
 
-    /// Returns the usage since `before`, or `None` if the CPU counter was reset, as happens when a container restarts.
+    /// Returns the usage since `before`, or `None` if the CPU counter was reset, as happens when
+    /// a container restarts.
     fn since(&self, before: &Self, window: SignedDuration) -> Option<Value> {
         let cpu = (self.cpu_seconds - before.cpu_seconds) / window.as_secs_f64();
         let usable = cpu.is_finite() && cpu >= 0.0;
@@ -108,7 +109,8 @@ impl Reading {
         Some(metrics)
     }
 
-    /// Computes the `PodMetrics` of a pod on this node. Returns `None` until all its containers are in both samples.
+    /// Computes the `PodMetrics` of a pod on this node.
+    /// Returns `None` until all its containers are in both samples.
     pub fn of_pod(&self, before: &Self, pod: &Value) -> Option<Value> {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
         let now = self.containers.get(&key)?;

@@ -1,7 +1,7 @@
 //! The OpenAPI v3 definitions of built-in types, with the shapes and descriptions of `k8s-openapi`.
 //!
-//! That crate builds each definition with code, which takes megabytes. So the build script runs that code, and the
-//! binary has only its compressed results.
+//! That crate builds each definition with code, which takes megabytes.
+//! So the build script runs that code, and the binary has only its compressed results.
 
 use jsontree::{Map, Value};
 
@@ -10,7 +10,8 @@ pub const REF: &str = "#/components/schemas/";
 
 static TABLE: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/table.rs"));
 
-/// Returns the definitions with these names, and all that they reference. Names of other than built-in types are skipped.
+/// Returns the definitions with these names, and all that they reference.
+/// Names of other than built-in types are skipped.
 pub fn with_references(mut names: Vec<String>) -> Map {
     let mut definitions = Map::new();
     while let Some(name) = names.pop() {

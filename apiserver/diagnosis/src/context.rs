@@ -85,7 +85,8 @@ impl Context<'_> {
         objects.into_iter().filter_map(|object| self.find(&object))
     }
 
-    /// Reads the objects of a kind. There are none if they can't be listed, so don't conclude that one is absent.
+    /// Reads the objects of a kind. There are none if they can't be listed, so don't conclude
+    /// that one is absent.
     pub(crate) fn visible(&self, kind: Kind<'_>, namespace: &str) -> impl Iterator<Item = Value> {
         self.read(self.all(kind, namespace).unwrap_or_default())
     }

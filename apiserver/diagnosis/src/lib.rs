@@ -1,7 +1,7 @@
 //! Says what is wrong with a cluster or a workload, and why.
 //!
-//! [`examine`] applies the rules to one object, and reads others through a [`Source`]. [`Findings`] collects the results,
-//! and folds symptoms into their causes. [`plane`] has the rules for what isn't an object.
+//! [`examine`] applies the rules to one object, and reads others through a [`Source`]. [`Findings`] collects
+//! the results, and folds symptoms into their causes. [`plane`] has the rules for what isn't an object.
 //!
 //! Invariants:
 //! - A rule concludes nothing from what the source can't read. The source reports that as a [`Gap`].

@@ -245,7 +245,8 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// Finds the fields that the API conventions call references: `secretRef`, `issuerRef`, `backendRefs` and the like.
+    /// Finds the fields that the API conventions call references: `secretRef`, `issuerRef`,
+    /// `backendRefs` and the like.
     fn by_convention(&mut self, namespace: &str, field: &str, value: &Value) {
         for item in value.as_array().into_iter().flatten() {
             self.by_convention(namespace, field, item);

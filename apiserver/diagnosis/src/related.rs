@@ -23,7 +23,8 @@ const OWNED: [Kind<'_>; 8] = [
     kind::CLAIM,
 ];
 
-/// Returns what an object owns and depends on. For the subject of the question, it adds what acts on its pods.
+/// Returns what an object owns and depends on. For the subject of the question, it adds what acts
+/// on its pods.
 pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Reference> {
     let own = Reference::to(object);
     let namespace = own.namespace.as_str();

@@ -37,8 +37,8 @@ use std::collections::BTreeSet;
 const IGNORE_ANNOTATION: &str = "trireme.io/ignore-problems";
 const MAX_DEPENDENCIES: usize = 20;
 
-/// Returns what is wrong with an object. If it is the subject of the question, that includes a failure that its owner
-/// has got over.
+/// Returns what is wrong with an object. If it is the subject of the question, that includes a failure that
+/// its owner has got over.
 pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
     let own = Reference::to(object);
     let mut found = match is_deleted(object) {
@@ -94,8 +94,8 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
     found
 }
 
-/// Whether only an Event can give this version of the object a problem. Such objects needn't be decoded again, and
-/// nearly all objects of a large cluster are among them.
+/// Whether only an Event can give this version of the object a problem.
+/// Such objects needn't be decoded again, and nearly all objects of a large cluster are among them.
 pub fn is_settled(object: &Value) -> bool {
     !is_deleted(object)
         && match Kind::of(object) {
@@ -157,7 +157,8 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         kind::CRD => return one(extensions::definition(context, object)),
         _ => one(general::bad_condition(context, object)),
     };
-    // A pod's references are checked in its workload's template, and what has finished needs nothing any more.
+    // A pod's references are checked in its workload's template, and what has finished needs
+    // nothing any more.
     let checks_references = match Kind::of(object) {
         kind::POD => controller_of(object).is_none() && Pod::new(object).status().phase() == "Running",
         kind::JOB => !holds(object, "Complete") && !holds(object, "Failed"),

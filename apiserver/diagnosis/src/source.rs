@@ -8,7 +8,8 @@ use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
 use kubeview::{View, core_v1};
 
-/// Whether the rules read this Event: a warning, or why a container was killed. Every pod that ends is "Stopping".
+/// Whether the rules read this Event: a warning, or why a container was killed.
+/// Every pod that ends is "Stopping".
 pub fn is_notable(event: &Value) -> bool {
     let event = core_v1::Event::new(event);
     event.type_() == "Warning" || (event.reason() == "Killing" && !event.message().starts_with("Stopping "))

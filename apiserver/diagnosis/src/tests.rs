@@ -1,7 +1,9 @@
-//! Each case changes the healthy cluster of `tests/cluster.yaml`, and lists the problems that it must then have.
+//! Each case changes the healthy cluster of `tests/cluster.yaml`, and lists the problems that it
+//! must then have.
 //!
-//! A key such as `Pod web-1` is a merge patch for that object, where `like` starts from another one and `null` deletes it.
-//! A text such as `28 ago` is a time in seconds. A problem is its severity, rule and object, and then parts of its text.
+//! A key such as `Pod web-1` is a merge patch for that object, where `like` starts from another one and
+//! `null` deletes it. A text such as `28 ago` is a time in seconds. A problem is its severity, rule and
+//! object, and then parts of its text.
 
 use crate::context::{metadata, selects};
 use crate::kind::{self, Kind};

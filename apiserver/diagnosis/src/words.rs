@@ -42,7 +42,8 @@ pub(crate) fn scalar(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Makes one short line of a text that anybody may have written. A terminal would obey its control characters.
+/// Makes one short line of a text that anybody may have written.
+/// A terminal would obey its control characters.
 pub(crate) fn line(text: &str) -> String {
     let mut letters = text
         .trim()
@@ -65,8 +66,8 @@ pub(crate) fn meaning(table: &[Meaning], message: &str) -> Option<(&'static str,
     Some((row.1, row.2))
 }
 
-/// Completes the sentence `start` with the meaning of `message`. Also returns the remedy, which is `otherwise` if the
-/// message is unknown.
+/// Completes the sentence `start` with the meaning of `message`.
+/// Also returns the remedy, which is `otherwise` if the message is unknown.
 pub(crate) fn explain(
     start: &str,
     table: &[Meaning],

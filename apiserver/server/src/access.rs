@@ -1,5 +1,5 @@
-//! Authorizes requests. The group `system:masters` and health checks are always allowed. All other requests go to the
-//! authorizers of `authz`.
+//! Authorizes requests. The group `system:masters` and health checks are always allowed.
+//! All other requests go to the authorizers of `authz`.
 
 mod indexers;
 
@@ -34,7 +34,8 @@ pub(crate) async fn allowed(
     Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
-/// Whether the path is a health check, which is always allowed (upstream's `--authorization-always-allow-paths`).
+/// Whether the path is a health check, which is always allowed (upstream's
+/// `--authorization-always-allow-paths`).
 fn is_health(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"].iter().any(|known| {
         path.strip_prefix(known)
@@ -45,8 +46,8 @@ fn is_health(path: &str) -> bool {
 /// Authorizes a request.
 ///
 /// # Errors
-/// 403 with upstream's message if the request isn't allowed. 500 instead if an authorization webhook failed and no
-/// authorizer allowed or denied the request.
+/// 403 with upstream's message if the request isn't allowed.
+/// 500 instead if an authorization webhook failed and no authorizer allowed or denied the request.
 pub(crate) async fn authorize(
     state: &State,
     user: &UserInfo,
@@ -55,7 +56,8 @@ pub(crate) async fn authorize(
 ) -> Result<(), ApiError> {
     let access = AccessRequest::from_request(info, query);
     let mut result = allowed(state, user, &access).await?;
-    // A node may have got a new pod from another server, and ask for its Secrets before this one has indexed it.
+    // A node may have got a new pod from another server, and ask for its Secrets before this one
+    // has indexed it.
     if let Some(node) = node_of(user).filter(|_| !result.allowed && result.reason.contains(UNRELATED)) {
         let indexed = Box::pin(indexers::catch_up(state, node));
         let _ = tokio::time::timeout(state.caches.wait_timeout(), indexed).await;

@@ -1,8 +1,9 @@
 //! Admission control: plugins, policies and webhooks that may change or reject a write.
 //!
 //! The order is upstream's. First come the mutating plugins, policies and webhooks, then those that asked for
-//! reinvocation. The validating plugins, policies and webhooks then check the final object. If a plugin needs an object
-//! that isn't in the watch caches, the object is read from the store and only the plugins run again.
+//! reinvocation. The validating plugins, policies and webhooks then check the final object. If a
+//! plugin needs an object that isn't in the watch caches, the object is read from the store and
+//! only the plugins run again.
 
 mod cel_inputs;
 mod conversions;
@@ -109,7 +110,8 @@ pub(crate) async fn admit_posted(
     Ok(())
 }
 
-/// Runs mutating policies and webhooks on an object that was sent to a subresource. Admission plugins aren't run.
+/// Runs mutating policies and webhooks on an object that was sent to a subresource.
+/// Admission plugins aren't run.
 async fn mutate_posted(
     state: &State,
     resource: &Resource,
@@ -127,7 +129,8 @@ async fn mutate_posted(
     Ok(())
 }
 
-/// Runs admission for `exec`, `attach`, `portforward` and `proxy`. The admitted object is built from the query.
+/// Runs admission for `exec`, `attach`, `portforward` and `proxy`.
+/// The admitted object is built from the query.
 pub(crate) async fn connect(
     state: &State,
     info: &RequestInfo,

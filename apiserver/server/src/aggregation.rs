@@ -1,8 +1,9 @@
 //! Aggregated API servers, which serve the group versions of APIServices.
 //!
-//! Every replica fetches the discovery documents of these servers, merges them into its own discovery, and forwards
-//! requests with the name of the user (`X-Remote-User` and similar headers) and a client certificate that only API
-//! servers have. A server that doesn't respond is marked unavailable, but its resources stay in discovery.
+//! Every replica fetches the discovery documents of these servers, merges them into its own
+//! discovery, and forwards requests with the name of the user (`X-Remote-User` and similar
+//! headers) and a client certificate that only API servers have. A server that doesn't respond is
+//! marked unavailable, but its resources stay in discovery.
 //!
 //! Follows kube-aggregator (Kubernetes 1.36).
 
@@ -235,8 +236,8 @@ async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> 
         found.insert(key.clone(), resources.ok());
         known.insert(key, remote);
     }
-    // The built-in `metrics.k8s.io` needs a client certificate for the node agents. It stays as it is while the list
-    // of disabled parts is unknown.
+    // The built-in `metrics.k8s.io` needs a client certificate for the node agents.
+    // It stays as it is while the list of disabled parts is unknown.
     let is_off = state
         .disabled_parts()
         .map(|disabled| disabled.contains(Part::Metrics));
@@ -282,7 +283,8 @@ async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> 
     }
     *state.aggregation.remotes.write() = Arc::new(known.clone());
     if openapi::update(state, &known).await {
-        // Any call of `change_registry`, even one that changes nothing, invalidates the cached OpenAPI documents.
+        // Any call of `change_registry`, even one that changes nothing, invalidates the cached
+        // OpenAPI documents.
         state.change_registry(|_| {});
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! The audit log: requests with their users and results, as lines of JSON in a file.
 //!
-//! The policy decides what is logged (`apiserver_core::audit`). Events have the format of `audit.k8s.io/v1`. An event is
-//! in the file before the response is sent, as in upstream's default mode. If the file can't be written, the server logs
-//! an error and continues to serve. While a write hangs, the server refuses all requests but health checks, so
-//! that clients leave it.
+//! The policy decides what is logged (`apiserver_core::audit`). Events have the format of `audit.k8s.io/v1`.
+//! An event is in the file before the response is sent, as in upstream's default mode. If the file can't be
+//! written, the server logs an error and continues to serve. While a write hangs, the server refuses all
+//! requests but health checks, so that clients leave it.
 
 mod queue;
 
@@ -169,7 +169,8 @@ impl LogFile {
         Ok(())
     }
 
-    /// Renames the log with a timestamp, starts a new file, and removes the rotated files that are too many or too old.
+    /// Renames the log with a timestamp, starts a new file, and removes the rotated files that
+    /// are too many or too old.
     fn rotate(&mut self, now: Timestamp) -> std::io::Result<()> {
         let name = self
             .path
@@ -200,7 +201,8 @@ impl LogFile {
     }
 }
 
-/// Returns the size of one file at which all files take an eighth of their file system. Some file systems report no size.
+/// Returns the size of one file at which all files take an eighth of their file system.
+/// Some file systems report no size.
 fn largest_file(disk_bytes: u64) -> u64 {
     match disk_bytes {
         0 => LARGEST_FILE,
@@ -220,8 +222,8 @@ fn old_files(log: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(old)
 }
 
-/// Restricts a world-readable file to mode 0600. Other modes, such as 0640, are the administrator's choice and are
-/// kept.
+/// Restricts a world-readable file to mode 0600. Other modes, such as 0640, are the
+/// administrator's choice and are kept.
 fn make_private(path: &Path) {
     let is_public = path
         .symlink_metadata()
@@ -236,7 +238,8 @@ fn make_private(path: &Path) {
 pub(crate) struct Annotations {
     /// The annotations so far. `None` if the request isn't audited.
     kept: Option<Arc<Mutex<BTreeMap<String, String>>>>,
-    /// Whether to keep annotations that contain request data, such as patches. True at level `Request` and above.
+    /// Whether to keep annotations that contain request data, such as patches.
+    /// True at level `Request` and above.
     detailed: bool,
 }
 
@@ -381,8 +384,8 @@ impl Record {
         }
     }
 
-    /// Records the response and writes the final event. For a long-running request, the event is written when the
-    /// response body is dropped.
+    /// Records the response and writes the final event.
+    /// For a long-running request, the event is written when the response body is dropped.
     pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Result<Response, Hung> {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});

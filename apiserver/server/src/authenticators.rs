@@ -1,4 +1,5 @@
-//! Verifies tokens without reading stored objects: with service account keys, OIDC issuers or the token webhook.
+//! Verifies tokens without reading stored objects: with service account keys, OIDC issuers or the
+//! token webhook.
 
 mod claims;
 mod configuration;

@@ -1,8 +1,8 @@
-//! Authenticates requests by client certificate, service account token, bootstrap token, ID token or webhook, and
-//! applies impersonation.
+//! Authenticates requests by client certificate, service account token, bootstrap token, ID token or webhook,
+//! and applies impersonation.
 //!
-//! A request without credentials is anonymous. A request with invalid credentials is rejected, never treated as
-//! anonymous.
+//! A request without credentials is anonymous. A request with invalid credentials is rejected,
+//! never treated as anonymous.
 
 mod bootstrap_token;
 mod impersonation;

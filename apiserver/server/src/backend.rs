@@ -19,8 +19,9 @@ use std::time::Duration;
 use support::BoxedIo;
 use support::tls::{ClientTls, is_from_another_ca};
 
-/// Marks a user's request that is sent on with this server's certificate. API servers refuse it. A node reports its own
-/// address, and with that of an API server it would turn `nodes/proxy` into an administrator's access.
+/// Marks a user's request that is sent on with this server's certificate. API servers refuse it. A node
+/// reports its own address, and with that of an API server it would turn `nodes/proxy` into an
+/// administrator's access.
 pub(crate) const FOR_AGENT: &str = "trireme-for-agent";
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const AGENT_PORT: i64 = 10250;
@@ -38,7 +39,8 @@ pub(crate) enum Protocol {
     /// Like `Agent`, but any serving certificate is accepted.
     UnverifiedAgent,
     Plain,
-    /// TLS without certificate verification and without credentials, for a pod or a Service, whose CA is unknown.
+    /// TLS without certificate verification and without credentials, for a pod or a Service,
+    /// whose CA is unknown.
     Tls,
 }
 
@@ -109,8 +111,8 @@ impl Backend {
     /// Returns the backend for the IP of a pod or an endpoint.
     ///
     /// # Errors
-    /// 400 for loopback, link-local and similar addresses. Otherwise a user who can write a status could reach services
-    /// on this machine (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
+    /// 400 for loopback, link-local and similar addresses. Otherwise a user who can write a status could
+    /// reach services on this machine (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
     pub(crate) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
         let reachable = host.parse::<IpAddr>().is_ok_and(|ip| {
             let ip = ip.to_canonical();
@@ -234,7 +236,8 @@ mod tests {
         };
         let serving = own.issue(&request(Usage::Server), now).expect("a certificate");
         let node = ServerTls::new(&serving, Some(cluster.cert_pem()), false).expect("TLS");
-        // The result is `None` if the handshake fails, and otherwise whether the node has got our certificate.
+        // The result is `None` if the handshake fails, and otherwise whether the node has got our
+        // certificate.
         for (protocol, insecure_tls, expected) in [
             (Protocol::Agent, false, None),
             (Protocol::Agent, true, Some(true)),

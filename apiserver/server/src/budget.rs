@@ -1,10 +1,11 @@
 //! Keeps the stored objects within the server's memory and the store's quota.
 //!
-//! - An account may have only a multiple of what is still free. So the largest one is refused first, and it leaves room
-//!   for the others.
+//! - An account may have only a multiple of what is still free.
+//!   So the largest one is refused first, and it leaves room for the others.
 //! - Events have their own capacity. So they never keep other objects out.
 //! - Replaced versions stay in the store and in watches for a while, so recent writes have a limit too.
-//! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering` supplies the figures.
+//! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering`
+//!   supplies the figures.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,8 @@ use support::prometheus::{declare, sample};
 
 /// An account may have this many times the free capacity. Alone, it gets seven eighths.
 const TIMES_FREE: u64 = 7;
-/// The updates of a full account may add this fraction of the capacity, for example to scale a Deployment down.
+/// The updates of a full account may add this fraction of the capacity, for example to scale a
+/// Deployment down.
 const OVERDRAFT: u64 = 256;
 /// Until all stored objects are counted, an account may add this fraction.
 const ADVANCE: u64 = 32;
@@ -169,7 +171,8 @@ impl Budget {
         Ok(activity)
     }
 
-    /// The rest of the memory is for requests, connections and the store. The rest of the quota is for old versions.
+    /// The rest of the memory is for requests, connections and the store.
+    /// The rest of the quota is for old versions.
     fn capacity(&self, pool: Pool, space: Option<Space>) -> Cost {
         let memory = self.settings.memory_bytes.min(UNLIMITED);
         let quota = space.map_or(UNLIMITED, |space| space.quota.min(UNLIMITED));
@@ -239,7 +242,8 @@ fn fits(all: &Accounts, account: &str, more: Cost, capacity: Cost) -> Result<(),
     let total = all.total() + more;
     let fits = |part: fn(Cost) -> u64| {
         let fits_beside = |total| part(own) <= TIMES_FREE * part(capacity).saturating_sub(total);
-        // An account may be beyond its share, for example after the budget was lowered. That doesn't stop the others.
+        // An account may be beyond its share, for example after the budget was lowered.
+        // That doesn't stop the others.
         let excess = || {
             let others = all.iter().filter(|(name, _)| *name != account);
             let largest = others.map(|(_, cost)| part(cost)).max().unwrap_or(0);

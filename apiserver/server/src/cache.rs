@@ -3,11 +3,11 @@
 //! Invariants:
 //! - Only one task writes to a cache. Readers get shared, immutable entries.
 //! - All changes up to [`WatchCache::revision`] have been applied and are in every watcher's queue.
-//! - Events are delivered once each, in revision order. A watcher that can't keep up is dropped, and its client resumes
-//!   from its last resourceVersion.
+//! - Events are delivered once each, in revision order.
+//!   A watcher that can't keep up is dropped, and its client resumes from its last resourceVersion.
 //! - A stale cache ends the watches of clients, and accepts no new ones until its store watch works again.
-//! - An unreadable value is never treated as absent: clients' lists and watches that could contain it fail. The
-//!   server's own lookups see its last readable state.
+//! - An unreadable value is never treated as absent: clients' lists and watches that could contain it fail.
+//!   The server's own lookups see its last readable state.
 //!
 //! Follows apiserver/pkg/storage/cacher (Kubernetes 1.36).
 

@@ -96,8 +96,8 @@ impl Call {
         Ok((decoded.value, decoded.blanks))
     }
 
-    /// Moves the request out of `self`, so that a watch can keep it after the handler has returned. The warnings stay
-    /// in `self`, because they are needed for the response headers.
+    /// Moves the request out of `self`, so that a watch can keep it after the handler has returned.
+    /// The warnings stay in `self`, because they are needed for the response headers.
     pub(crate) fn take(&mut self) -> Self {
         let mut parts = http::Request::new(()).into_parts().0;
         std::mem::swap(&mut parts, &mut self.parts);

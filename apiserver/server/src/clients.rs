@@ -3,8 +3,8 @@
 //! - A client is a user, or all service accounts of a namespace, because a tenant can create more of those.
 //!   Administrators and the cluster's components have no limit.
 //! - A client may hold twice as much as is still free. So the largest one is refused first.
-//! - A connection belongs to the client of its first authenticated request. Until then, newer connections can displace
-//!   it. Refusing the newer ones would lock everybody out.
+//! - A connection belongs to the client of its first authenticated request.
+//!   Until then, newer connections can displace it. Refusing the newer ones would lock everybody out.
 
 #[cfg(test)]
 mod tests;
@@ -224,8 +224,8 @@ impl Client {
         self.store_list.acquire().await.ok()
     }
 
-    /// Lets other tasks run before a response encodes its next chunk. The client's responses do that one after the
-    /// other, so a thousand of them get no more turns than one.
+    /// Lets other tasks run before a response encodes its next chunk.
+    /// The client's responses do that one after the other, so a thousand of them get no more turns than one.
     pub(crate) async fn give_way(&self) {
         let _turn = self.encoding.acquire().await;
         tokio::task::yield_now().await;

@@ -1,7 +1,7 @@
 //! Serves `componentstatuses`, which is deprecated but still used by `kubectl get cs`.
 //!
-//! Upstream checks ports on its own machine. Here the scheduler and the controllers are healthy while they have a
-//! working leader, on any machine.
+//! Upstream checks ports on its own machine. Here the scheduler and the controllers are healthy while they
+//! have a working leader, on any machine.
 
 use crate::call::{Call, list_response, object_response};
 use crate::http::Response;

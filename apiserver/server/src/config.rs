@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, IdentityFiles};
 
-/// The settings of an API server. The replicas of one cluster share all of them except the addresses and the serving
-/// certificate.
+/// The settings of an API server. The replicas of one cluster share all of them except the addresses and the
+/// serving certificate.
 #[derive(Clone)]
 pub struct ApiServerConfig {
     /// `host:port` pairs to listen on; port 0 picks a free one.
@@ -15,8 +15,8 @@ pub struct ApiServerConfig {
     pub advertise_address: String,
     /// The advertised port. The default is the port of the first listener.
     pub advertise_port: Option<u16>,
-    /// The serving certificate. `None` serves plain TCP, which is only for simulations, where the traffic must be
-    /// deterministic.
+    /// The serving certificate. `None` serves plain TCP, which is only for simulations, where the traffic
+    /// must be deterministic.
     pub serving: Option<Identity>,
     /// The CA bundle that verifies client certificates. If it is empty, none is asked for.
     pub client_ca_pem: String,
@@ -83,11 +83,12 @@ pub(crate) struct AdmissionSettings {
 #[derive(Clone)]
 pub struct KubeletConfig {
     pub client: Identity,
-    /// The client certificate in files, which takes precedence over `client`. The files are read for each connection,
-    /// so that a renewed certificate is used.
+    /// The client certificate in files, which takes precedence over `client`.
+    /// The files are read for each connection, so that a renewed certificate is used.
     pub client_files: Option<IdentityFiles>,
     pub ca_pem: String,
-    /// Whether any serving certificate of a node is accepted, as upstream does without `--kubelet-certificate-authority`.
+    /// Whether any serving certificate of a node is accepted, as upstream does without
+    /// `--kubelet-certificate-authority`.
     pub insecure_tls: bool,
 }
 
@@ -121,8 +122,8 @@ pub struct ServingLimits {
     pub body_bytes: usize,
     /// The timeout of all requests except long-running ones, such as watches, logs and exec.
     pub request_timeout: Duration,
-    /// Upstream's `--max-requests-inflight`. The sum of this and `max_writes` is the number of seats that API Priority
-    /// and Fairness divides among the priority levels.
+    /// Upstream's `--max-requests-inflight`. The sum of this and `max_writes` is the number of seats that API
+    /// Priority and Fairness divides among the priority levels.
     pub max_reads: usize,
     /// Upstream's `--max-mutating-requests-inflight`. See `max_reads`.
     pub max_writes: usize,

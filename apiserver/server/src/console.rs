@@ -1,10 +1,11 @@
 //! Serves the web console: its static files, and two endpoints beyond the Kubernetes API.
 //!
-//! - The files are the same for all users and served without credentials. Everything else that the console does is an
-//!   ordinary request with its user's token, so RBAC alone decides what it may do.
-//! - `GET /console/api/store` shows the store's members. Like `/metrics`, it is authorized by `nonResourceURLs`.
-//! - `POST /console/api/token` exchanges a client certificate for a token, which browsers need. `DELETE` revokes
-//!   that token. See [`session`].
+//! - The files are the same for all users and served without credentials. Everything else that the console
+//!   does is an ordinary request with its user's token, so RBAC alone decides what it may do.
+//! - `GET /console/api/store` shows the store's members.
+//!   Like `/metrics`, it is authorized by `nonResourceURLs`.
+//! - `POST /console/api/token` exchanges a client certificate for a token, which browsers need.
+//!   `DELETE` revokes that token. See [`session`].
 //!
 //! The source is in `apiserver/console`, and its built files are committed there.
 

@@ -1,9 +1,9 @@
 //! Serves the custom resources of all CRDs in the store.
 //!
-//! Every replica watches the CRDs and serves a resource as soon as its CRD is established. When a request names an
-//! unknown resource, the replica first catches up with the store, so that a client can create a CRD at one replica and
-//! use it at another. Each replica also updates the status of CRDs and deletes the objects of deleted ones. These
-//! writes are idempotent.
+//! Every replica watches the CRDs and serves a resource as soon as its CRD is established. When a request
+//! names an unknown resource, the replica first catches up with the store, so that a client can create a CRD
+//! at one replica and use it at another. Each replica also updates the status of CRDs and deletes the objects
+//! of deleted ones. These writes are idempotent.
 
 mod cleanup;
 
@@ -24,7 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long discovery waits for the CRD cache to catch up. After that, it serves the CRDs that it has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
+/// Looks up the resource of a request. For an unknown one, catches up with the store first,
+/// because its CRD may be new.
 ///
 /// # Errors
 /// 404 only if it is certain that no CRD defines the resource.
@@ -136,7 +137,8 @@ fn serve(state: &State, cache: &WatchCache) {
         };
         let before = served(&before);
         let after = served(&after);
-        // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches must restart.
+        // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches
+        // must restart.
         if before != after
             && let Some((prefix, _)) = before.or(after)
         {
@@ -198,7 +200,8 @@ async fn settle(state: &State, crd: &Crd, known: &[Arc<Crd>]) -> Result<(), ApiE
     .await
 }
 
-/// Updates a CRD as the loopback user. Does nothing if the CRD no longer exists, even if another one has its name.
+/// Updates a CRD as the loopback user. Does nothing if the CRD no longer exists, even if another
+/// one has its name.
 async fn change(
     state: &State,
     crd: &Crd,

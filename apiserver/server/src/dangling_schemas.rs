@@ -1,5 +1,5 @@
-//! Maintains the `Dangling` condition of FlowSchemas, which says whether their priority level is missing. Clients
-//! wait for it before they rely on a new schema. Follows `presyncFlowSchemaStatus` in
+//! Maintains the `Dangling` condition of FlowSchemas, which says whether their priority level is missing.
+//! Clients wait for it before they rely on a new schema. Follows `presyncFlowSchemaStatus` in
 //! `apiserver/pkg/util/flowcontrol/apf_controller.go` (1.36).
 
 use crate::cache::{Filter, Start};

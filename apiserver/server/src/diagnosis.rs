@@ -1,7 +1,8 @@
 //! Serves `/diagnosis`: the rules of `diagnosis_core`, applied to the watch caches.
 //!
 //! Invariants:
-//! - The rules read only through `sight`, which authorizes each read as the user's own. A report is never shared.
+//! - The rules read only through `sight`, which authorizes each read as the user's own.
+//!   A report is never shared.
 //! - Nothing runs unless somebody asks or scrapes. A scrape never waits for a diagnosis.
 
 mod denials;

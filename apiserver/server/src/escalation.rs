@@ -1,5 +1,5 @@
-//! Permission checks that depend on the content of a write. Users can't grant permissions that they don't have, and
-//! each part of a ResourceClaim's status needs its own permission.
+//! Permission checks that depend on the content of a write. Users can't grant permissions that they don't
+//! have, and each part of a ResourceClaim's status needs its own permission.
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
@@ -31,8 +31,8 @@ const HARMLESS: [[&str; 2]; 3] = [
 /// Rejects a write that would escalate the user's privileges.
 ///
 /// # Errors
-/// 403 when the write grants permissions that the user lacks, 404 for a binding to a missing role. 422 for rules that
-/// are too large to check, and for a part of a claim's status that the user may not write.
+/// 403 when the write grants permissions that the user lacks, 404 for a binding to a missing role.
+/// 422 for rules that are too large to check, and for a part of a claim's status that the user may not write.
 pub(crate) async fn check(
     state: &State,
     resource: &Resource,

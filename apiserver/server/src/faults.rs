@@ -1,6 +1,7 @@
 //! Lets a test delay, refuse and end the requests of some users. [`api_faults`] describes the protocol.
 //!
-//! Only a server with `--api-faults` has this. It acts after authorization, so a fault reveals and permits nothing.
+//! Only a server with `--api-faults` has this. It acts after authorization, so a fault reveals
+//! and permits nothing.
 
 mod watch;
 

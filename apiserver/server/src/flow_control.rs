@@ -1,7 +1,7 @@
 //! API Priority and Fairness: a request runs at once, waits in a queue, or gets 429.
 //!
-//! The cluster's FlowSchemas determine a request's priority level. Until they have been read, upstream's defaults
-//! apply. `apiserver_core::flow_control` makes the decisions.
+//! The cluster's FlowSchemas determine a request's priority level.
+//! Until they have been read, upstream's defaults apply. `apiserver_core::flow_control` makes the decisions.
 
 mod dump;
 
@@ -44,8 +44,8 @@ impl QueueSet {
     fn leave(&mut self, level: &str) {
         for ticket in self.levels.leave(level) {
             if let Some(waiting) = self.waiting.remove(&ticket) {
-                // If the client has just disconnected, the send fails, and its `Waiting` releases the seat when
-                // dropped.
+                // If the client has just disconnected, the send fails, and its `Waiting` releases
+                // the seat when dropped.
                 let _ = waiting.send(());
             }
         }
@@ -65,8 +65,8 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// Returns the response headers with the UIDs of the priority level and the flow schema. Unlike names, UIDs reveal
-    /// nothing to users who may not read these objects.
+    /// Returns the response headers with the UIDs of the priority level and the flow schema.
+    /// Unlike names, UIDs reveal nothing to users who may not read these objects.
     pub(crate) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
         let uids = [
             ("x-kubernetes-pf-flowschema-uid", &self.flow.schema_uid),

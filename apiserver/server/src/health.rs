@@ -1,8 +1,8 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
 //!
-//! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their failures show
-//! only at their own paths and in verbose output. Such a check fails on all API servers at once, so load balancers
-//! would otherwise cut off the API that is needed for the repair.
+//! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their
+//! failures show only at their own paths and in verbose output. Such a check fails on all API servers at
+//! once, so load balancers would otherwise cut off the API that is needed for the repair.
 
 mod indicators;
 mod pages;
@@ -134,8 +134,8 @@ impl Health {
                 let passed = self.check(name).await.is_ok();
                 self.indicators.record(name, endpoint, passed);
                 failed |= !passed;
-                // The output names store endpoints that belong to another cluster, because only an operator can correct
-                // that configuration.
+                // The output names store endpoints that belong to another cluster, because only an operator
+                // can correct that configuration.
                 let foreign = match *name {
                     "etcd" => self.state.store.foreign_endpoints(),
                     _ => String::new(),

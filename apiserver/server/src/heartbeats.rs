@@ -1,8 +1,9 @@
 //! Gathers the heartbeats of a large cluster into batches.
 //!
-//! A write that is alone pays for a sync of the disk and for waking several threads, which costs more than the write
-//! itself. Thousands of nodes renew their Leases at scattered times, and none of them needs its response within
-//! milliseconds. So frequent renewals wait for the end of a short window, and then pass through the store together.
+//! A write that is alone pays for a sync of the disk and for waking several threads, which costs more than
+//! the write itself. Thousands of nodes renew their Leases at scattered times, and none of them needs its
+//! response within milliseconds. So frequent renewals wait for the end of a short window, and then pass
+//! through the store together.
 
 use apiserver_core::RequestInfo;
 use parking_lot::Mutex;

@@ -1,8 +1,9 @@
 //! Keeps the history of objects on this server's disk, for longer than the store does.
 //!
-//! Each server records for itself what the writes in the store replaced (`recorder`), appends that to its files
-//! (`journal`), and searches them for requests (`reader`). The rules and the format are in [`apiserver_core::history`].
-//! `verbs::past` serves the past of one resource, and `listing` the changes of all.
+//! Each server records for itself what the writes in the store replaced (`recorder`), appends
+//! that to its files (`journal`), and searches them for requests (`reader`). The rules and the
+//! format are in [`apiserver_core::history`]. `verbs::past` serves the past of one resource, and
+//! `listing` the changes of all.
 
 mod journal;
 mod listing;
@@ -100,8 +101,8 @@ impl History {
         .await
     }
 
-    /// Writes the pending records when the server stops. The store may have compacted them by the next start, as it does
-    /// in a rotation of keys, and the gap would end the whole history.
+    /// Writes the pending records when the server stops. The store may have compacted them by the next start,
+    /// as it does in a rotation of keys, and the gap would end the whole history.
     pub(crate) async fn finish(self: Arc<Self>) {
         match blocking(move || self.flush()).await {
             Ok(()) | Err(HistoryError::Closed) => {}
@@ -122,8 +123,8 @@ impl History {
         .await
     }
 
-    /// Writes the pending records, and drops the history that is too old or too large. This blocks. After a failure, the
-    /// journal is closed until the recorder opens it again.
+    /// Writes the pending records, and drops the history that is too old or too large. This blocks.
+    /// After a failure, the journal is closed until the recorder opens it again.
     fn flush(&self) -> Result<(), HistoryError> {
         let mut slot = self.journal.lock();
         let mut journal = slot.take().ok_or(HistoryError::Closed)?;

@@ -1,10 +1,10 @@
 //! Limits the memory of responses that clients haven't read yet.
 //!
 //! - Bytes are charged to their user until the connection has written them.
-//! - Above the limit, reads with a large or streamed response get 429. Small responses, such as those to heartbeats,
-//!   always pass.
-//! - A response keeps its flow control seat while its client reads. If the client reads nothing for a minute, it is
-//!   disconnected.
+//! - Above the limit, reads with a large or streamed response get 429.
+//!   Small responses, such as those to heartbeats, always pass.
+//! - A response keeps its flow control seat while its client reads.
+//!   If the client reads nothing for a minute, it is disconnected.
 
 mod body;
 #[cfg(test)]
@@ -23,15 +23,17 @@ use tokio_util::sync::CancellationToken;
 
 /// The limit of unread response bytes for one user. It is enough for about a hundred large lists at once.
 const USER_BYTES: usize = 128 << 20;
-/// When the unread bytes of all users exceed this total, the limit for one user drops to [`CROWDED_USER_BYTES`].
+/// When the unread bytes of all users exceed this total, the limit for one user drops to
+/// [`CROWDED_USER_BYTES`].
 const CROWDED_BYTES: usize = 384 << 20;
 const CROWDED_USER_BYTES: usize = 2 << 20;
-/// When the unread bytes of all users exceed this total, only administrators, nodes and the control plane get large
-/// responses.
+/// When the unread bytes of all users exceed this total, only administrators, nodes and the control plane get
+/// large responses.
 const TOTAL_BYTES: usize = 512 << 20;
 /// Writes and running watches continue until their user exceeds the limit of unread bytes by this much.
 const MARGIN_BYTES: usize = 16 << 20;
-/// A client that reads nothing for this long is disconnected. It equals upstream's timeout for a whole response.
+/// A client that reads nothing for this long is disconnected.
+/// It equals upstream's timeout for a whole response.
 const STALL_SECONDS: u32 = 60;
 
 #[derive(Default)]
@@ -42,7 +44,8 @@ pub(crate) struct InFlight {
 
 #[derive(Default)]
 struct Open {
-    /// Each user's unread bytes, and watches. Those hold no seat, so they need no check while all has been read.
+    /// Each user's unread bytes, and watches. Those hold no seat, so they need no check while all
+    /// has been read.
     users: BTreeMap<String, (Arc<AtomicUsize>, Vec<Weak<Transfer>>)>,
     transfers: Vec<Weak<Transfer>>,
 }
@@ -143,8 +146,8 @@ impl Transfer {
         })
     }
 
-    /// Reserves memory for the response. Only the user's other responses count towards the limit, so a single list is
-    /// never too large.
+    /// Reserves memory for the response. Only the user's other responses count towards the limit, so a single
+    /// list is never too large.
     ///
     /// # Errors
     /// 429 if the user is at the limit.
@@ -177,7 +180,8 @@ impl Transfer {
         let [own, user, total] = self.counters().map(|bytes| bytes.load(Relaxed));
         let others = user.saturating_sub(own);
         match total.saturating_sub(own) {
-            // `margin` isn't added to `TOTAL_BYTES`, because each of many users could then use that much extra memory.
+            // `margin` isn't added to `TOTAL_BYTES`, because each of many users could then use
+            // that much extra memory.
             TOTAL_BYTES.. if !self.is_system => margin == 0 || others > 0,
             CROWDED_BYTES.. if !self.is_system => others >= CROWDED_USER_BYTES + margin,
             _ => others >= USER_BYTES + margin,
@@ -194,7 +198,8 @@ impl Transfer {
             self.set_seat(None);
         }
         if self.own.load(Relaxed) == 0 {
-            // The client has read everything sent so far. It is waiting for the server, so it doesn't count as stalled.
+            // The client has read everything sent so far.
+            // It is waiting for the server, so it doesn't count as stalled.
             self.stalled_seconds.fetch_min(1, Relaxed);
         } else if seconds >= STALL_SECONDS && (self.kind != Kind::Stream || self.exceeds_limit_by(0)) {
             self.hang_up.cancel();

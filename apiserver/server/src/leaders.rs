@@ -1,7 +1,7 @@
 //! Whether the scheduler and the controllers have a working leader, on any machine.
 //!
-//! Their Leases are the one source for health checks, metrics and `componentstatuses`. A leader that holds its lease
-//! but can't work gives the reason in an annotation.
+//! Their Leases are the one source for health checks, metrics and `componentstatuses`.
+//! A leader that holds its lease but can't work gives the reason in an annotation.
 
 use crate::state::State;
 use jiff::{SignedDuration, Timestamp};
@@ -14,13 +14,14 @@ use support::prometheus::{declare, describe, sample};
 
 /// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
-/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. It is ignored unless it names the
-/// Lease's current holder, because a new leader that runs another release might not remove it.
+/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. It is ignored unless it
+/// names the Lease's current holder, because a new leader that runs another release might not remove it.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
-/// A Lease counts as held for `leaseDurationSeconds` after its last renewal, clamped to this range of seconds. A leader
-/// whose writes are slow sets a longer duration.
+/// A Lease counts as held for `leaseDurationSeconds` after its last renewal, clamped to this range of
+/// seconds. A leader whose writes are slow sets a longer duration.
 const RENEWED_WITHIN: RangeInclusive<i64> = 15..=180;
-/// How long to wait for the Lease cache. Health checks and metrics must respond even if the store is unreachable.
+/// How long to wait for the Lease cache. Health checks and metrics must respond even if the store
+/// is unreachable.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

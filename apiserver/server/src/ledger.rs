@@ -1,7 +1,8 @@
-//! What the stored objects cost, by account. An account is a namespace, or the key prefix of a cluster-scoped resource.
+//! What the stored objects cost, by account. An account is a namespace, or the key prefix of a
+//! cluster-scoped resource.
 //!
-//! The figures come from what this server reads from the store. So they include the writes of other servers, and are
-//! the same after a restart. `budget` decides by them.
+//! The figures come from what this server reads from the store.
+//! So they include the writes of other servers, and are the same after a restart. `budget` decides by them.
 
 mod cost;
 

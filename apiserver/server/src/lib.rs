@@ -1,23 +1,26 @@
 //! The Kubernetes API server. It serves the API over HTTP and keeps its objects in an etcd v3 store.
 //!
 //! Each layer uses only those below it. From the top:
-//! - `handler_chain` applies `authn`, `flow_control` and `access`, and dispatches the resulting [`call::Call`].
-//!   In a test cluster, `faults` stands between the two.
-//! - `subresources`, `reviews`, `streaming` and `aggregation` handle requests that aren't about a stored object as a
-//!   whole. `custom` serves the resources of CRDs, `console` the web console, and `startup` maintains the objects that
-//!   the server itself needs. `diagnosis` says what is wrong with the cluster.
+//! - `handler_chain` applies `authn`, `flow_control` and `access`, and dispatches the resulting
+//!   [`call::Call`]. In a test cluster, `faults` stands between the two.
+//! - `subresources`, `reviews`, `streaming` and `aggregation` handle requests that aren't about a stored
+//!   object as a whole. `custom` serves the resources of CRDs, `console` the web console, and `startup`
+//!   maintains the objects that the server itself needs. `diagnosis` says what is wrong with the cluster.
 //! - `verbs` implements get, list, watch, create, update, patch and delete for all resources.
-//! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and options are in `writer`.
-//! - `objects` reads objects and converts their versions. `backend` connects to nodes, pods, Services and webhooks.
-//! - `state` holds what all requests share, including `authenticators`, `authz`, `revocation` and the clients in `webhook`.
-//! - `budget` limits what is stored, by the figures that the caches and `metering` keep in the `ledger`. `clients` limits
-//!   what each client holds.
+//! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and
+//!   options are in `writer`.
+//! - `objects` reads objects and converts their versions.
+//!   `backend` connects to nodes, pods, Services and webhooks.
+//! - `state` holds what all requests share, including `authenticators`, `authz`, `revocation` and
+//!   the clients in `webhook`.
+//! - `budget` limits what is stored, by the figures that the caches and `metering` keep in the `ledger`.
+//!   `clients` limits what each client holds.
 //! - `history` keeps on disk what the store's compaction removes.
-//! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles connections,
-//!   bodies and content negotiation.
+//! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles
+//!   connections, bodies and content negotiation.
 //!
-//! The rules of each kind, such as defaults and validation, are in `apiserver_core`. Replicas share nothing but the
-//! store.
+//! The rules of each kind, such as defaults and validation, are in `apiserver_core`.
+//! Replicas share nothing but the store.
 
 mod access;
 mod admission;

@@ -53,8 +53,8 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    /// Returns the labels of a request. All unknown resources share the same labels, so clients can't create new
-    /// series.
+    /// Returns the labels of a request. All unknown resources share the same labels, so clients
+    /// can't create new series.
     pub(crate) fn from_request(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
         let verb = match info.verb.as_str() {
             _ if matches!(
@@ -101,7 +101,8 @@ impl Label {
         }
     }
 
-    /// Returns a span name such as `LIST pods` or `PATCH deployments/status`, or `None` for a non-resource request.
+    /// Returns a span name such as `LIST pods` or `PATCH deployments/status`, or `None` for a
+    /// non-resource request.
     pub(crate) fn span_name(&self) -> Option<String> {
         if self.resource.is_empty() {
             return None;

@@ -7,8 +7,8 @@
 //! | CRDs | JSON in `v1beta1`; it also reads `v1` | JSON in `v1` |
 //! | custom resources | JSON below the group | the same, with `metadata` first |
 //!
-//! The state of the API servers themselves isn't translated. Each side rebuilds it at start-up: the servers' addresses,
-//! and the reservations of cluster IPs and node ports.
+//! The state of the API servers themselves isn't translated. Each side rebuilds it at start-up: the servers'
+//! addresses, and the reservations of cluster IPs and node ports.
 
 mod crd;
 
@@ -28,7 +28,8 @@ const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 const CRD_GROUP: &str = "apiextensions.k8s.io";
 /// The groups whose keys upstream stores with the group, as it does for custom resources.
 const KEYED_BY_GROUP: [&str; 2] = [CRD_GROUP, "apiregistration.k8s.io"];
-/// Beta versions that kube-apiserver 1.29 to 1.36 stores, and that have the fields and protobuf numbers of `v1`.
+/// Beta versions that kube-apiserver 1.29 to 1.36 stores, and that have the fields and protobuf
+/// numbers of `v1`.
 const SAME_AS_V1: [(&str, &str); 6] = [
     ("admissionregistration.k8s.io", "v1beta1"),
     ("apiregistration.k8s.io", "v1beta1"),

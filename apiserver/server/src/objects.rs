@@ -115,8 +115,8 @@ pub(crate) async fn fetch_core(
     fetch(state, &resource, namespace, name).await
 }
 
-/// Whether an object of the core group exists and passes the check. A negative result from the cache is verified
-/// against the store.
+/// Whether an object of the core group exists and passes the check.
+/// A negative result from the cache is verified against the store.
 pub(crate) async fn exists_and_passes(
     state: &State,
     resource: &str,
@@ -136,7 +136,8 @@ pub(crate) async fn exists_and_passes(
     Ok(found.is_some_and(|(object, ..)| passes(&object)))
 }
 
-/// Like [`fetch`], but also returns the object's revision and lease. Returns `None` if the object doesn't exist.
+/// Like [`fetch`], but also returns the object's revision and lease.
+/// Returns `None` if the object doesn't exist.
 pub(crate) async fn fetch_for_update(
     state: &State,
     resource: &Resource,

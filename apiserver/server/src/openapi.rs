@@ -1,4 +1,5 @@
-//! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
+//! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and
+//! cached compressed.
 
 use crate::call::{Call, document_response};
 use crate::http::{Response, bytes_response, redirect};

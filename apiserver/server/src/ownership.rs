@@ -22,7 +22,8 @@ pub(crate) enum Ownership {
     Done,
 }
 
-/// Records the writer's field manager as the owner of the fields that it changed, and of the dropped `blanks`.
+/// Records the writer's field manager as the owner of the fields that it changed, and of the
+/// dropped `blanks`.
 pub(crate) fn request(
     new: &mut Value,
     old: Option<&Value>,

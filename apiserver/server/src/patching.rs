@@ -18,7 +18,8 @@ pub(crate) struct Patcher {
 }
 
 impl Patcher {
-    /// Creates a patcher for the kind `target`, which differs from the object's kind for subresources such as `scale`.
+    /// Creates a patcher for the kind `target`, which differs from the object's kind for
+    /// subresources such as `scale`.
     pub(crate) fn new(
         kind: PatchType,
         target: GroupVersionKind,
@@ -41,7 +42,8 @@ impl Patcher {
         }
     }
 
-    /// Returns the patched object and how to update its `managedFields`. Adds warnings for the client to `warnings`.
+    /// Returns the patched object and how to update its `managedFields`.
+    /// Adds warnings for the client to `warnings`.
     pub(crate) fn next(
         &self,
         current: Option<&Value>,

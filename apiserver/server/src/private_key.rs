@@ -1,4 +1,5 @@
-//! Reads private keys in the PEM formats of kubeadm and OpenSSL, and converts them to PKCS#8, which ring requires.
+//! Reads private keys in the PEM formats of kubeadm and OpenSSL, and converts them to PKCS#8,
+//! which ring requires.
 
 use rcgen::KeyPair;
 use yasna::models::ObjectIdentifier;

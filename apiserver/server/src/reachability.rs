@@ -20,7 +20,8 @@ use std::time::Duration;
 /// A node gets this path to learn whether the server can connect to it.
 pub const REACHABILITY_PATH: &str = "/trireme/reachability";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// How many nodes get their turn in a round, besides the failing ones. So the cost is the same in a large cluster.
+/// How many nodes get their turn in a round, besides the failing ones.
+/// So the cost is the same in a large cluster.
 const NODES_PER_ROUND: usize = 8;
 /// The timeout of a connection that a joining node waits for.
 const JOIN_DIAL_TIMEOUT: Duration = Duration::from_secs(3);

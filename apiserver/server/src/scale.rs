@@ -24,8 +24,8 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
         edit.metadata().copy_from(workload.metadata(), field);
     }
     let paths = resource.defined_by.as_ref().and_then(|version| version.scale());
-    // A ReplicationController's selector is a plain map, a custom resource's is a string, and all others are label
-    // selectors.
+    // A ReplicationController's selector is a plain map, a custom resource's is a string, and all others are
+    // label selectors.
     let labels = workload.spec().selector();
     let is_label_selector =
         labels.match_labels().raw().is_some() || labels.match_expressions().raw().is_some();

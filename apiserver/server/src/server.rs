@@ -87,8 +87,8 @@ impl ApiServer {
         })
     }
 
-    /// Sets the default tolerations that pods get for not-ready and unreachable nodes. All replicas of a cluster should
-    /// use the same.
+    /// Sets the default tolerations that pods get for not-ready and unreachable nodes.
+    /// All replicas of a cluster should use the same.
     #[must_use]
     pub fn with_tolerations(mut self, tolerations: DefaultTolerations) -> Self {
         self.admission.tolerations = tolerations;
@@ -125,8 +125,8 @@ impl ApiServer {
         self
     }
 
-    /// Adds public keys in PEM that verify service account tokens. During a key rotation, replicas sign with different
-    /// keys.
+    /// Adds public keys in PEM that verify service account tokens.
+    /// During a key rotation, replicas sign with different keys.
     ///
     /// # Errors
     /// When a key isn't an RSA, P-256 or P-384 key.
@@ -185,7 +185,8 @@ impl ApiServer {
         Self { has_faults, ..self }
     }
 
-    /// Makes the server also connect to members that join the store later, at the addresses that they advertise.
+    /// Makes the server also connect to members that join the store later, at the addresses that
+    /// they advertise.
     #[must_use]
     pub fn with_member_sync(self) -> Self {
         Self {
@@ -271,8 +272,8 @@ impl ApiServer {
         self.tls.clone()
     }
 
-    /// Listens and serves until cancelled. The future is boxed so that it is compiled once in this crate, and not in
-    /// every program and test that runs a server.
+    /// Listens and serves until cancelled. The future is boxed so that it is compiled once in this crate, and
+    /// not in every program and test that runs a server.
     ///
     /// # Errors
     /// When an address can't be listened on.

@@ -1,8 +1,9 @@
 //! Allocates cluster IPs and node ports for Services, unique across all replicas.
 //!
-//! Both are reserved before the Service is written: an IP by creating an IPAddress object, a node port by creating a
-//! store key. So two replicas can't allocate the same one, and the repair loop releases what a crash left behind.
-//! Follows pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36), with keys in place of bitmaps.
+//! Both are reserved before the Service is written: an IP by creating an IPAddress object, a node port by
+//! creating a store key. So two replicas can't allocate the same one, and the repair loop releases what a
+//! crash left behind. Follows pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36), with
+//! keys in place of bitmaps.
 
 mod repair;
 
@@ -38,8 +39,8 @@ impl Reserved {
         }
     }
 
-    /// Handles a failed write of the Service and returns its API error. If the outcome is unknown, the reservations
-    /// stay, and the repair loop releases them if necessary.
+    /// Handles a failed write of the Service and returns its API error.
+    /// If the outcome is unknown, the reservations stay, and the repair loop releases them if necessary.
     pub(crate) async fn fail(self, state: &State, error: StoreError) -> ApiError {
         if !matches!(error, StoreError::Unknown(_)) {
             self.release(state).await;
@@ -60,7 +61,8 @@ fn port_key(port: u16) -> String {
     format!("{PORTS}{port}")
 }
 
-/// The IPs and node ports that other Services use, as known from the watch caches and from conflicting reservations.
+/// The IPs and node ports that other Services use, as known from the watch caches and from
+/// conflicting reservations.
 struct Allocations {
     addresses: Arc<WatchCache>,
     services: Arc<WatchCache>,
@@ -230,8 +232,8 @@ fn used_ports(service: &Value) -> BTreeSet<u16> {
     released(None, service).ports.into_iter().collect()
 }
 
-/// Releases the cluster IPs and node ports of `old` that `new` doesn't use, after the write at `revision`. `new` is
-/// `None` for a deleted Service.
+/// Releases the cluster IPs and node ports of `old` that `new` doesn't use, after the write at `revision`.
+/// `new` is `None` for a deleted Service.
 pub(crate) async fn release_unused(
     state: &State,
     resource: &Resource,
@@ -268,7 +270,8 @@ fn is_reserved_for(reservation: &[u8], service: &Value) -> bool {
         || reservation["service"] == format!("{namespace}/{name}")
 }
 
-/// Deletes a reservation, unless it has passed to another owner. If this fails, the repair loop deletes it later.
+/// Deletes a reservation, unless it has passed to another owner.
+/// If this fails, the repair loop deletes it later.
 async fn delete_reservation(state: &State, key: &str, is_own: &(dyn Fn(&Stored) -> bool + Sync)) {
     let deleted = match state.store.get(key).await {
         Ok((Some(stored), _)) if is_own(&stored) => {

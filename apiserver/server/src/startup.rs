@@ -36,8 +36,8 @@ const OBJECTS_INTERVAL: Duration = Duration::from_secs(60);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// The interval between repairs of Service IP reservations during start-up. It is longer than any store call, so no
-/// write in progress can own a reservation that has had no Service for this long.
+/// The interval between repairs of Service IP reservations during start-up. It is longer than any store call,
+/// so no write in progress can own a reservation that has had no Service for this long.
 const STARTUP_REPAIR_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
@@ -51,8 +51,8 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
         if error == StoreError::Full.into() {
             break;
         }
-        // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
-        // a repair, no replica would ever become ready.
+        // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service.
+        // Without a repair, no replica would ever become ready.
         if Instant::now() >= repair_at {
             repair_at = Instant::now() + STARTUP_REPAIR_INTERVAL;
             log(
@@ -97,8 +97,8 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
     tokio::join!(biased; stay_listed(&state), maintenance);
 }
 
-/// Keeps this replica in the endpoints of `default/kubernetes`. The replica's store key expires unless it is renewed,
-/// so this loop must not wait for slower maintenance work.
+/// Keeps this replica in the endpoints of `default/kubernetes`. The replica's store key expires unless it is
+/// renewed, so this loop must not wait for slower maintenance work.
 async fn stay_listed(state: &State) {
     loop {
         let began = Instant::now();

@@ -40,8 +40,8 @@ use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of concurrent list requests that read from the store. Each copies its objects into memory, so
-/// further lists must wait.
+/// The maximum number of concurrent list requests that read from the store.
+/// Each copies its objects into memory, so further lists must wait.
 const STORE_LISTS: usize = 4;
 
 pub(crate) struct State {
@@ -69,8 +69,8 @@ pub(crate) struct State {
     pub reachability: Reachability,
     /// The CRDs that are served.
     pub crds: ServedCrds,
-    /// The cached OpenAPI documents and the registry version that they are for. They are rebuilt at the first request
-    /// after a change.
+    /// The cached OpenAPI documents and the registry version that they are for.
+    /// They are rebuilt at the first request after a change.
     openapi: Mutex<Option<(u64, Arc<OpenApi>)>>,
     /// The admission webhooks and policies in effect.
     pub configurations: Configurations,
@@ -80,7 +80,8 @@ pub(crate) struct State {
     /// Ends watches and background work.
     pub cancel: CancellationToken,
     registry: RwLock<Served>,
-    /// The name, group and cache of each resource that [`Self::filled`] has looked up. For these few, a map is slower.
+    /// The name, group and cache of each resource that [`Self::filled`] has looked up.
+    /// For these few, a map is slower.
     looked_up: RwLock<Vec<(String, String, Arc<WatchCache>)>>,
 }
 
@@ -190,8 +191,8 @@ impl State {
         self.cache_since(resource, 0)
     }
 
-    /// Like [`Self::cache_of`], but a cache that isn't running yet starts at an earlier revision. It is outdated until it
-    /// has caught up, so this isn't for resources that authorization or admission read.
+    /// Like [`Self::cache_of`], but a cache that isn't running yet starts at an earlier revision. It is
+    /// outdated until it has caught up, so this isn't for resources that authorization or admission read.
     pub(crate) fn cache_since(&self, resource: &Resource, revision: i64) -> Arc<WatchCache> {
         let crd = self.current_crd(resource);
         let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
@@ -201,7 +202,8 @@ impl State {
         })
     }
 
-    /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.
+    /// Returns the current CRD of a custom resource, which may have changed since the request
+    /// looked the resource up.
     fn current_crd(&self, resource: &Resource) -> Option<Arc<Crd>> {
         let found = &resource.defined_by.as_ref()?.definition;
         let registry = self.registry();

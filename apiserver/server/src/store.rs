@@ -2,13 +2,14 @@
 //!
 //! Invariants:
 //! - Every write is one `Txn` that compares the key's `mod_revision`.
-//! - Every write also compares the store's identity record, so it never reaches another cluster's store ([`identity`]).
+//! - Every write also compares the store's identity record, so it never reaches another cluster's
+//!   store ([`identity`]).
 //! - A write with an unknown outcome is reported as such ([`write`]). A leader's write depends on its Lease
 //!   ([`fence`]).
 //! - A write may name its author in a second key of the same `Txn` ([`authors`]).
 //! - A stored value never contains `metadata.resourceVersion`. Readers add the key's `mod_revision`.
-//! - Only the calls of kube-apiserver are used: Range, Txn, Compact, Watch, LeaseGrant and Status. The exception is
-//!   MemberList, for discovering members and for the console.
+//! - Only the calls of kube-apiserver are used: Range, Txn, Compact, Watch, LeaseGrant and Status.
+//!   The exception is MemberList, for discovering members and for the console.
 //!
 //! Follows staging/src/k8s.io/apiserver/pkg/storage/etcd3 (Kubernetes 1.36).
 

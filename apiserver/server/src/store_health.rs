@@ -1,10 +1,11 @@
-//! The health of the store's members. The console, `trireme status`, upgrades and key rotations all use this one check.
+//! The health of the store's members. The console, `trireme status`, upgrades and key rotations
+//! all use this one check.
 //!
 //! [`observe`] queries the members, and [`evaluate`] is a pure function of their reports.
 //!
 //! Invariants:
-//! - A member is healthy only if it makes progress: it passes a linearizable read, commits a write, and applies what
-//!   the leader had committed when the observation began. Knowing a leader isn't enough.
+//! - A member is healthy only if it makes progress: it passes a linearizable read, commits a write, and
+//!   applies what the leader had committed when the observation began. Knowing a leader isn't enough.
 //! - A value that a member didn't report is `None`, never zero.
 
 mod machine;

@@ -1,8 +1,9 @@
-//! Proxied requests: logs, exec, attach and port-forward to node agents, and `proxy` to pods, Services and nodes.
+//! Proxied requests: logs, exec, attach and port-forward to node agents, and `proxy` to pods,
+//! Services and nodes.
 //!
-//! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the protocol
-//! (WebSocket channels or SPDY). The exception is in `translation`. Follows pkg/registry/core/pod/{strategy,rest}
-//! (Kubernetes 1.36).
+//! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the
+//! protocol (WebSocket channels or SPDY). The exception is in `translation`. Follows
+//! pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
 
 mod forward;
 mod links;
@@ -61,7 +62,8 @@ pub(crate) async fn proxy(
     }
     match connect {
         Connect::Stream => {
-            // A WebSocket is opened with GET but has the effect of a POST, so it also needs the `create` permission.
+            // A WebSocket is opened with GET but has the effect of a POST, so it also needs the
+            // `create` permission.
             if info.verb == "get" {
                 let access = AccessRequest {
                     verb: "create".to_owned(),

@@ -29,7 +29,8 @@ pub(crate) async fn handle(
         ("binding", Verb::Create) => binding::create(state, resource, call).await,
         ("eviction", Verb::Create) => eviction::create(state, resource, call).await,
         ("token", Verb::Create) => token::create(state, resource, call).await,
-        // Other subresources, such as `status`, expose the whole object. Its strategy decides which part may change.
+        // Other subresources, such as `status`, expose the whole object.
+        // Its strategy decides which part may change.
         (_, Verb::Get) if subresource.kind.kind == resource.kind => verbs::get(state, resource, call).await,
         (_, Verb::Update) if subresource.kind.kind == resource.kind => {
             verbs::update(state, resource, call).await

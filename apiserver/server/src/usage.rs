@@ -1,7 +1,8 @@
 //! Serves `metrics.k8s.io` for `kubectl top` and autoscalers, so that metrics-server needn't be installed.
 //!
-//! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is the difference
-//! between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
+//! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is
+//! the difference between two readings. An APIService for the group, such as that of
+//! metrics-server, takes precedence.
 
 use crate::cache::Entry;
 use crate::call::{Call, list_response, object_response};

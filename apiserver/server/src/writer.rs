@@ -28,8 +28,8 @@ pub(crate) struct Writer {
     pub subresource: String,
     /// The options object that webhooks see, such as `CreateOptions`.
     pub options: Value,
-    /// Whether policies and webhooks are skipped. True for the server's own writes, and for writes that result from a
-    /// request that has already passed admission, such as the pod update for a `Binding`.
+    /// Whether policies and webhooks are skipped. True for the server's own writes, and for writes that
+    /// result from a request that has already passed admission, such as the pod update for a `Binding`.
     pub admitted: bool,
     pub warnings: Vec<String>,
     /// The annotations for the audit log.

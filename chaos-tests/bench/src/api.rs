@@ -1,4 +1,5 @@
-//! Requests for pods to an API server. No controllers run, because they would delete pods whose nodes don't exist.
+//! Requests for pods to an API server. No controllers run, because they would delete pods whose
+//! nodes don't exist.
 
 use crate::client::{Client, Connection, STRATEGIC};
 use crate::load::{Events, Length, Rows, Worker, drive, since, stamp};

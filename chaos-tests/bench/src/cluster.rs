@@ -1,6 +1,7 @@
 //! A whole control plane as it grows: Deployments with Services, on nodes that this client plays.
 //!
-//! No agent or container runs. One watch stands for all agents, so the figures lack the cost of their watches.
+//! No agent or container runs. One watch stands for all agents, so the figures lack the cost of
+//! their watches.
 
 use crate::bound_pods::{self, Metadata};
 use crate::client::{Client, Connection, MERGE, STRATEGIC};
@@ -44,8 +45,8 @@ pub struct Options {
     /// Rising numbers of pods at which to measure. Each is rounded up to whole Deployments of 30.
     #[arg(long, value_delimiter = ',', default_value = "15000")]
     pods: Vec<NonZeroUsize>,
-    /// After each of them, wait this long, and then measure the idle CPU time for as long. The memory of the empty
-    /// cluster is measured this long after its start.
+    /// After each of them, wait this long, and then measure the idle CPU time for as long.
+    /// The memory of the empty cluster is measured this long after its start.
     #[arg(long, default_value = "15")]
     idle_seconds: NonZeroU64,
 }
@@ -134,8 +135,8 @@ async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyho
     Ok(renewals)
 }
 
-/// Waits until all nodes take pods and the controllers have stopped changing them, so that their registration doesn't
-/// count as the cost of pods.
+/// Waits until all nodes take pods and the controllers have stopped changing them, so that their registration
+/// doesn't count as the cost of pods.
 async fn settle(connection: &Connection, tasks: &mut Events) -> anyhow::Result<()> {
     let mut before = Vec::new();
     let mut fewest = usize::MAX;

@@ -178,7 +178,8 @@ impl Usage {
     }
 }
 
-/// Returns the usage by component and process. Descendants such as containerd count, unless they are just exiting.
+/// Returns the usage by component and process. Descendants such as containerd count, unless they
+/// are just exiting.
 fn sample(status: &Status) -> BTreeMap<(&str, u32), Usage> {
     let mut found = BTreeMap::new();
     for component in &status.components {

@@ -1,5 +1,5 @@
-//! Counts the instructions of an API server for single requests, with valgrind's callgrind. Unlike times, these counts
-//! hardly depend on the machine or its load, so they have budgets.
+//! Counts the instructions of an API server for single requests, with valgrind's callgrind.
+//! Unlike times, these counts hardly depend on the machine or its load, so they have budgets.
 
 use crate::client::{Connection, MERGE, STRATEGIC};
 use crate::load::Rows;
@@ -25,9 +25,9 @@ const NAMESPACE: &str = "bench";
 const PODS: &str = "/api/v1/namespaces/bench/pods";
 /// The first requests of each kind fill caches, and aren't counted.
 const WARM_UP: usize = 20;
-/// The second cheapest batch of a kind counts. The server's periodic work adds instructions to some batches, and the
-/// correction for idle work can take too many from a slow one. Periodic work can span several batches in a row, so the
-/// kinds take turns.
+/// The second cheapest batch of a kind counts. The server's periodic work adds instructions to some batches,
+/// and the correction for idle work can take too many from a slow one. Periodic work can span several batches
+/// in a row, so the kinds take turns.
 const BATCHES: usize = 5;
 /// The length of a batch without requests.
 const IDLE: Duration = Duration::from_secs(4);
@@ -38,7 +38,8 @@ pub struct Options {
     /// The requests in each of the five batches of a kind.
     #[arg(long, default_value = "40")]
     requests: NonZeroUsize,
-    /// Keep the profiles of the last batches in this directory, for `callgrind_annotate`. They need a build with symbols.
+    /// Keep the profiles of the last batches in this directory, for `callgrind_annotate`.
+    /// They need a build with symbols.
     #[arg(long, value_name = "DIRECTORY")]
     #[serde(skip)]
     profiles: Option<PathBuf>,
@@ -55,8 +56,8 @@ enum Request {
     CreateEmpty,
 }
 
-/// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for the package
-/// on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
+/// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for
+/// the package on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
 const REQUESTS: [(Request, &str, f64); 6] = [
     (Request::Create, "create", 1.30),
     (Request::Bind, "bind", 0.76),
@@ -126,7 +127,8 @@ pub fn check_budgets(rounds: &[Round]) -> anyhow::Result<()> {
 }
 
 impl Request {
-    /// Sends this request for each of the `objects` in turn, and waits until the watch cache has their changes.
+    /// Sends this request for each of the `objects` in turn, and waits until the watch cache has
+    /// their changes.
     async fn send(self, connection: &Connection, objects: Range<usize>) -> anyhow::Result<()> {
         const CONFIG_MAPS: &str = "/api/v1/namespaces/bench/configmaps";
         for number in objects {

@@ -1,4 +1,5 @@
-//! Measures Trireme against etcd and Kubernetes, or against another build. `docs/performance.md` has the method.
+//! Measures Trireme against etcd and Kubernetes, or against another build.
+//! `docs/performance.md` has the method.
 //!
 //! - The client speaks only the public protocols, and sends the same requests to both sides.
 //! - Every round starts new servers, and only one side runs at a time.

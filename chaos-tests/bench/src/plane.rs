@@ -27,8 +27,8 @@ pub struct Plane {
 }
 
 impl Plane {
-    /// Starts an API server with further `flags` at `port`, and waits until it is ready. The store takes the next two
-    /// ports.
+    /// Starts an API server with further `flags` at `port`, and waits until it is ready.
+    /// The store takes the next two ports.
     pub async fn start(setup: &Setup<'_>, parts: Parts, port: u16, flags: &[&str]) -> anyhow::Result<Self> {
         Self::start_under("", setup, parts, port, flags).await
     }
@@ -76,8 +76,8 @@ impl Plane {
         self.servers.directory().join(file)
     }
 
-    /// Returns a client with the token of a service account, so that authentication and RBAC are measured too. It may
-    /// do everything, and is exempt from flow control.
+    /// Returns a client with the token of a service account, so that authentication and RBAC are measured
+    /// too. It may do everything, and is exempt from flow control.
     pub(crate) async fn account(&self) -> anyhow::Result<Client> {
         const ACCOUNTS: &str = "/api/v1/namespaces/kube-system/serviceaccounts";
         let admin = self.admin.connect().await?;

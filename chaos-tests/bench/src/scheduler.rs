@@ -1,7 +1,7 @@
 //! Pods that are created as fast as the API server takes them, with the sizes of upstream's scheduler_perf.
 //!
-//! A latency lasts from the request that creates a pod until a watch shows its node. A slow API server hides a fast
-//! scheduler: `created_per_second` then equals `per_second`.
+//! A latency lasts from the request that creates a pod until a watch shows its node.
+//! A slow API server hides a fast scheduler: `created_per_second` then equals `per_second`.
 
 use crate::bound_pods;
 use crate::client::{Connection, MERGE};

@@ -126,8 +126,8 @@ fn cpu_ticks(stat: &str) -> Option<f64> {
     sum_of_fields(stat.rsplit_once(')')?.1, &[11, 12])
 }
 
-/// Returns all bytes that were written to the disk of `directory`, or `None` if it has no block device. A process's own
-/// counter would also count the unchanged parts of large pages.
+/// Returns all bytes that were written to the disk of `directory`, or `None` if it has no block device.
+/// A process's own counter would also count the unchanged parts of large pages.
 fn written_bytes(directory: &Path) -> Option<f64> {
     let directory = File::open(directory).ok()?;
     rustix::fs::syncfs(&directory).ok()?;

@@ -1,7 +1,7 @@
 //! `cargo xtask floods`: one tenant floods a small server, while another namespace rolls out Deployments.
 //!
-//! Each flood has a new server in network and mount namespaces of its own. At the end the server is killed and started
-//! again, while the flood goes on. Then the flood ends, and its namespace is deleted.
+//! Each flood has a new server in network and mount namespaces of its own. At the end the server is killed
+//! and started again, while the flood goes on. Then the flood ends, and its namespace is deleted.
 
 mod client;
 mod flood;

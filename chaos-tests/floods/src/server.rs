@@ -29,8 +29,8 @@ impl Server {
             process: None,
             nodes: None,
         };
-        // With the local routes, this process also answers at the addresses of simulated pods. The second is more
-        // specific than the server's route, which rejects them.
+        // With the local routes, this process also answers at the addresses of simulated pods.
+        // The second is more specific than the server's route, which rejects them.
         let script = format!(
             "mkdir \"$1\" data; echo 2G > \"$1/{limit}\"
              ip link set lo up; ip address add {ADDRESS}/32 dev lo

@@ -16,7 +16,8 @@ use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A fuzzer can't guess checksums. So the messages at the start of the input become valid frames, and the rest follows as it is.
+/// A fuzzer can't guess checksums. So the messages at the start of the input become valid frames, and the
+/// rest follows as it is.
 pub const LOG_FRAMES: Target = Target {
     name: "log-frames",
     run: |mut input| {

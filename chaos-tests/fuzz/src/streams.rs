@@ -21,7 +21,8 @@ pub const SPDY: Target = Target {
     },
     seeds: || {
         let frames: [&[u8]; 6] = [
-            // SYN_STREAM with the header `a: b` in a stored zlib block; then DATA, PING, RST_STREAM and GOAWAY.
+            // SYN_STREAM with the header `a: b` in a stored zlib block; then DATA, PING,
+            // RST_STREAM and GOAWAY.
             b"\x80\x03\0\x01\0\0\0\x1f\0\0\0\x01\0\0\0\0\0\0",
             b"\x78\x01\0\x0e\0\xf1\xff\0\0\0\x01\0\0\0\x01a\0\0\0\x01b",
             b"\0\0\0\x01\x01\0\0\x02hi",
@@ -42,7 +43,8 @@ pub const HPACK: Target = Target {
     seeds: || {
         let frames: [&[u8]; 4] = [
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-            // HEADERS, a CONTINUATION with Huffman's code, and HEADERS with padding and a priority that refer to the first.
+            // HEADERS, a CONTINUATION with Huffman's code, and HEADERS with padding and a
+            // priority that refer to the first.
             b"\0\0\x05\x01\0\0\0\0\x01\x83\x41\x02/a",
             b"\0\0\x03\x09\x04\0\0\0\x01\x44\x81\x1f",
             b"\0\0\x08\x01\x2c\0\0\0\x03\x01\0\0\0\0\x09\xbe\0",

@@ -10,12 +10,13 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Mounts a new file system on `directory`. It goes away with the machine. [`Machine::path`] doesn't lead into it.
+    /// Mounts a new file system on `directory`. It goes away with the machine.
+    /// [`Machine::path`] doesn't lead into it.
     pub fn mount(machine: &Machine, directory: &str) -> Self {
         let script = "truncate -s 4G $0/disk; mkfs.ext4 -q -m 0 -J size=16 $0/disk; mount -o loop $0/disk $0";
         machine.run("sh", &["-ec", script, directory]);
-        // Processes that wait for a frozen file system can't be killed. So a process of its own thaws it when its input
-        // ends, even if the test is killed.
+        // Processes that wait for a frozen file system can't be killed.
+        // So a process of its own thaws it when its input ends, even if the test is killed.
         let script = "trap '' PIPE; fsfreeze --freeze $0 || exit; echo; cat; fsfreeze --unfreeze $0";
         let mut freezer = machine.command("sh", &["-c", script, directory]);
         freezer

@@ -1,5 +1,6 @@
-//! Machines for tests. Each is a set of namespaces (network, mounts, host name) with its own copy of the program and
-//! its own directories such as `/etc/trireme`. Tests run the same commands on them as operators do.
+//! Machines for tests. Each is a set of namespaces (network, mounts, host name) with its own copy
+//! of the program and its own directories such as `/etc/trireme`. Tests run the same commands on
+//! them as operators do.
 //!
 //! Needs root and the packages that `cargo xtask setup` installs. All functions panic if something fails,
 //! which ends the test.

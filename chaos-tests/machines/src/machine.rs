@@ -144,7 +144,8 @@ impl Machine {
         self.running.push(command.spawn().expect("started"));
     }
 
-    /// Waits until a line of the output begins with `words` for the `times`th time. Returns the rest of that line.
+    /// Waits until a line of the output begins with `words` for the `times`th time.
+    /// Returns the rest of that line.
     pub fn says(&mut self, words: &str, times: usize) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -289,8 +290,9 @@ impl Drop for Machine {
     }
 }
 
-/// Runs `unshare`, if necessary on one CPU after the other. A mount namespace can only be pinned to a file of an
-/// older one, and in a container, Linux 6.18 determines the age from numbers that each CPU assigns by itself.
+/// Runs `unshare`, if necessary on one CPU after the other. A mount namespace can only be pinned
+/// to a file of an older one, and in a container, Linux 6.18 determines the age from numbers that
+/// each CPU assigns by itself.
 fn unshare(args: &[&str]) {
     let processors = std::thread::available_parallelism().expect("processors").get();
     let tried = (0..processors).any(|processor| {
@@ -328,7 +330,8 @@ pub fn wait(what: &str, mut attempt: impl FnMut() -> Result<(), String>) {
     }
 }
 
-/// The pause between two attempts. It grows in long waits, because most attempts start a program such as kubectl.
+/// The pause between two attempts. It grows in long waits, because most attempts start a program
+/// such as kubectl.
 pub fn poll_interval(waited: Duration) -> Duration {
     (waited / 8).clamp(Duration::from_millis(100), Duration::from_millis(500))
 }

@@ -1,7 +1,8 @@
-//! Administrative tasks on a cluster under load, with the commands of the manual, on machines made of namespaces.
+//! Administrative tasks on a cluster under load, with the commands of the manual, on machines
+//! made of namespaces.
 //!
-//! The load is stock `kubectl` behind `trireme balancer`, so each counted error is one that a user would have seen. At the end,
-//! every acknowledged write must exist.
+//! The load is stock `kubectl` behind `trireme balancer`, so each counted error is one that a user would have
+//! seen. At the end, every acknowledged write must exist.
 
 mod load;
 mod released;

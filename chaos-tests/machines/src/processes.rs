@@ -5,7 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The ids of all processes in the namespace and of their descendants, because pods have their own namespaces.
+/// The ids of all processes in the namespace and of their descendants, because pods have their
+/// own namespaces.
 pub fn inhabitants(namespace: &str) -> BTreeSet<u32> {
     let Ok(inode) = std::fs::metadata(format!("/run/netns/{namespace}")).map(|file| file.ino()) else {
         return BTreeSet::new();

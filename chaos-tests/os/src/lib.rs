@@ -1,13 +1,13 @@
 //! Replaces the operating system's clocks and randomness for the thread of a simulation.
 //!
-//! Our own code takes both from `support::Env` and tokio, but libraries don't. h2 forgets a reset stream after a time
-//! that it measures with `std::time::Instant`. tokio starts the paused clock of a restarted host at the real time.
-//! Hash maps and the jitter of retries are seeded by the operating system. So the load of the machine changes a run,
-//! unless the thread can't see the real clock at all.
+//! Our own code takes both from `support::Env` and tokio, but libraries don't. h2 forgets a reset stream
+//! after a time that it measures with `std::time::Instant`. tokio starts the paused clock of a restarted host
+//! at the real time. Hash maps and the jitter of retries are seeded by the operating system. So the load of
+//! the machine changes a run, unless the thread can't see the real clock at all.
 //!
-//! A program that links this crate calls the `clock_gettime` and `getrandom` below instead of the C library's. Outside
-//! of [`isolated`], they pass every call on. System calls that bypass the C library aren't replaced; ring makes those
-//! for keys and signatures.
+//! A program that links this crate calls the `clock_gettime` and `getrandom` below instead of the C
+//! library's. Outside of [`isolated`], they pass every call on. System calls that bypass the C library aren't
+//! replaced; ring makes those for keys and signatures.
 //!
 //! Only simulations link this crate. `cargo xtask verify` fails if the product does.
 
@@ -32,8 +32,8 @@ thread_local! {
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Runs `work` on a new thread whose clocks move only with [`set_elapsed`], and whose randomness follows from `seed`.
-/// The thread is new because libraries keep random state per thread.
+/// Runs `work` on a new thread whose clocks move only with [`set_elapsed`], and whose randomness follows from
+/// `seed`. The thread is new because libraries keep random state per thread.
 ///
 /// # Panics
 /// When `work` does, or the program was linked so that the real clock is still visible.

@@ -1,4 +1,5 @@
-//! Lets the engine of `trireme chaos` inject faults into these machines, and detects processes that exit unexpectedly.
+//! Lets the engine of `trireme chaos` inject faults into these machines, and detects processes
+//! that exit unexpectedly.
 
 use crate::places::Places;
 use crate::processes::Processes;
@@ -18,8 +19,8 @@ use tokio::time::{Instant, sleep};
 const LASTS: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_secs(4);
 /// For this long after its disk was full, a process may exit without that counting as a crash.
 const AFTER_FULL: Duration = Duration::from_secs(2);
-/// A process that doesn't stop within this time is killed. systemd waits for 90 s (`TimeoutStopSec`); a control plane
-/// gives each of its four roles 4 s.
+/// A process that doesn't stop within this time is killed.
+/// systemd waits for 90 s (`TimeoutStopSec`); a control plane gives each of its four roles 4 s.
 const STOPS: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);
 

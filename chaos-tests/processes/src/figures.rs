@@ -6,15 +6,15 @@ use chaos_store::{Failovers, LeaderHit, is_acknowledged_write, median_and_most};
 use std::fmt;
 use std::time::Duration;
 
-/// Times from a fault that hit the leader while nothing else was wrong, to the first acknowledged write that was
-/// requested after it.
+/// Times from a fault that hit the leader while nothing else was wrong, to the first acknowledged write that
+/// was requested after it.
 #[derive(Debug, Default)]
 pub struct Figures {
     pub until_a_write: Failovers,
     /// The longest time between two acknowledged writes.
     pub longest_gap: Duration,
-    /// The longest time without an acknowledged write although a majority was healthy at every moment, and when it
-    /// began.
+    /// The longest time without an acknowledged write although a majority was healthy at every
+    /// moment, and when it began.
     pub longest_refusal: (Duration, Duration),
     pub acknowledged: usize,
 }

@@ -1,12 +1,12 @@
-//! Runs store members or whole control planes as real processes, with their own network namespaces and disks, under
-//! faults caused by the kernel. Clients, users, observers and oracles are those of the simulation.
+//! Runs store members or whole control planes as real processes, with their own network namespaces and disks,
+//! under faults caused by the kernel. Clients, users, observers and oracles are those of the simulation.
 //!
-//! A simulation can't show that signals, sockets, files and the scheduler behave as they are simulated. These tests
-//! can't repeat a run: a seed determines what is done and when, but not the outcome.
+//! A simulation can't show that signals, sockets, files and the scheduler behave as they are simulated.
+//! These tests can't repeat a run: a seed determines what is done and when, but not the outcome.
 //!
-//! The modules in order: [`Plan`] → [`run`] (starts, steps, heals) → [`places`] (namespaces, links, disks) and
-//! [`processes`] → [`faults`] (planned and conducted by `chaos-engine`) → the oracles of `chaos-store` → [`Report`] with [`figures`]. [`planes`] has all of this
-//! for control planes.
+//! The modules in order: [`Plan`] → [`run`] (starts, steps, heals) → [`places`] (namespaces, links, disks)
+//! and [`processes`] → [`faults`] (planned and conducted by `chaos-engine`) → the oracles of `chaos-store` →
+//! [`Report`] with [`figures`]. [`planes`] has all of this for control planes.
 
 pub mod faults;
 pub mod figures;

@@ -30,8 +30,8 @@ struct Arguments {
     /// Determines which faults happen and when, but not their outcome
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run a whole control plane instead of a store: all-in-one, single, single-external, ha-stacked-3, ha-stacked-5,
-    /// ha-external-3 or ha-external-5
+    /// Run a whole control plane instead of a store: all-in-one, single, single-external, ha-stacked-3,
+    /// ha-stacked-5, ha-external-3 or ha-external-5
     #[arg(long, value_parser = Topology::parse)]
     topology: Option<Topology>,
     /// Number of nodes beside a control plane
@@ -53,8 +53,9 @@ struct Arguments {
     /// `deployments=2,stateful-sets=0,counters=3,appliers=2` for a control plane
     #[arg(long)]
     workload: Option<String>,
-    /// The program to test. For a store, any program that takes etcd's flags, such as `etcd` or `trireme kvstore`
-    /// [default: this program]. For a control plane, `trireme` [default: the one beside this program]
+    /// The program to test. For a store, any program that takes etcd's flags, such as `etcd` or
+    /// `trireme kvstore` [default: this program]. For a control plane, `trireme` [default: the
+    /// one beside this program]
     #[arg(long)]
     program: Option<String>,
     /// Don't use `kubectl` on the control plane

@@ -14,7 +14,8 @@ const STORE: &str = "2379";
 pub struct Named {
     /// The names of the machines, by number.
     pub names: Vec<&'static str>,
-    /// The certificates for a store that requires TLS. The recorders use plain connections and know nothing about it.
+    /// The certificates for a store that requires TLS.
+    /// The recorders use plain connections and know nothing about it.
     pub store_tls: Option<ClientTls>,
 }
 

@@ -4,8 +4,9 @@
 //!   clients, bridge `stores` (10.213.0.254) ── vN ═ veth ═ eth0 (10.213.0.N) in its own namespace
 //! ```
 //!
-//! Everything is created in the network and mount namespaces in which the program was started, and disappears with
-//! them: see [`enter`]. The disks are in memory and limited in size, so they can fill up, and a sync costs nothing.
+//! Everything is created in the network and mount namespaces in which the program was started,
+//! and disappears with them: see [`enter`]. The disks are in memory and limited in size, so they
+//! can fill up, and a sync costs nothing.
 
 use crate::shell::run;
 use anyhow::{Context as _, bail};

@@ -76,7 +76,8 @@ impl fmt::Display for Report {
 const AFTERMATH: Duration = Duration::from_secs(2);
 /// How often the processes are polled.
 const STEP: Duration = Duration::from_millis(20);
-/// A healthy majority that accepts no write for this long is stuck. Much longer than elections and reconnections.
+/// A healthy majority that accepts no write for this long is stuck.
+/// Much longer than elections and reconnections.
 const BOUND: Duration = Duration::from_secs(15);
 /// The time within which the members must be up.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,5 +1,5 @@
-//! Short runs of real processes. They need root, iproute2, nftables and util-linux. Control planes also need kubectl
-//! and the `trireme` binary beside the runner.
+//! Short runs of real processes. They need root, iproute2, nftables and util-linux.
+//! Control planes also need kubectl and the `trireme` binary beside the runner.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,8 +37,8 @@ fn three_stacked_control_planes_keep_their_promises() {
     assert!(kept && text.contains("KEPT"), "{text}");
 }
 
-/// Without faults, `kubectl` behind the balancer never reports an error. So the errors of other runs are caused by
-/// faults.
+/// Without faults, `kubectl` behind the balancer never reports an error.
+/// So the errors of other runs are caused by faults.
 #[test]
 fn an_external_store_without_faults_is_always_available() {
     let (kept, text) = run(concat!(

@@ -87,7 +87,8 @@ impl Results {
         (!medians.is_empty()).then(|| medians.join(" : "))
     }
 
-    /// Divides the first side by the second in each round. Returns the median and the range, as "1.20 (1.10 to 1.35)".
+    /// Divides the first side by the second in each round.
+    /// Returns the median and the range, as "1.20 (1.10 to 1.35)".
     pub fn ratio(&self, row: &str, figure: &str) -> Option<String> {
         let pairs = self.values(row, 0, figure).zip(self.values(row, 1, figure));
         let ratios = Vec::from_iter(pairs.map(|(first, second)| first / second));

@@ -1,5 +1,5 @@
-//! Measures the time until another scheduler or controller manager holds the lease of the lost one, and until it has
-//! done the work that was waiting.
+//! Measures the time until another scheduler or controller manager holds the lease of the lost one, and until
+//! it has done the work that was waiting.
 
 use super::Lost;
 use crate::invariants::{
@@ -44,8 +44,8 @@ pub(super) fn controllers(lost: &Lost, found: &mut Failovers) {
     }
 }
 
-/// The position in the history after the loss at which another process took the lease, if the lost machine held it.
-/// Records the time.
+/// The position in the history after the loss at which another process took the lease, if the lost machine
+/// held it. Records the time.
 fn taken(lost: &Lost, lease: &str, kind: &str, found: &mut Failovers) -> Option<usize> {
     let key = format!("{LEASES}kube-system/{lease}");
     let is_of_it = |change: &&Change| change.key == key;

@@ -33,7 +33,8 @@ fn is_left_alone(lost: &Lost, key: &str, wanted: usize) -> bool {
     })
 }
 
-/// The change after which this many pods are on other nodes. A lost node that has returned counts as another node.
+/// The change after which this many pods are on other nodes.
+/// A lost node that has returned counts as another node.
 fn replaced<'a>(lost: &Lost<'a>, before: &Objects, uid: &str, wanted: usize) -> Option<&'a Change> {
     let mut pods = Objects(before.0.clone());
     lost.after.iter().find(|change| {

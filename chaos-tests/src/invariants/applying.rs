@@ -1,7 +1,7 @@
 //! Server-side apply: each manager changes its own fields and doesn't lose any to others.
 //!
-//! Source: `docs/reference/using-api/server-side-apply` of Kubernetes: an apply is merged into the existing object, and
-//! every field is owned by the manager that applied it.
+//! Source: `docs/reference/using-api/server-side-apply` of Kubernetes: an apply is merged into the existing
+//! object, and every field is owned by the manager that applied it.
 
 use super::{CONFIG_MAPS, Change};
 use crate::users::APPLIED;

@@ -1,8 +1,8 @@
 //! Optimistic concurrency: no update is lost.
 //!
-//! Source: `docs/reference/using-api/api-concepts` of Kubernetes, "resource versions": a replacement is rejected if the
-//! object was changed in the meantime. A counter that all users read, increment and write therefore grows by one with
-//! each write.
+//! Source: `docs/reference/using-api/api-concepts` of Kubernetes, "resource versions": a replacement is
+//! rejected if the object was changed in the meantime. A counter that all users read, increment and write
+//! therefore grows by one with each write.
 
 use super::{CONFIG_MAPS, Change, text};
 use crate::users::COUNTER;

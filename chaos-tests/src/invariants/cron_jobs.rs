@@ -1,7 +1,8 @@
-//! A CronJob that forbids concurrency has one unfinished Job at most, deletes only finished ones, and forgets no run.
+//! A CronJob that forbids concurrency has one unfinished Job at most, deletes only finished ones,
+//! and forgets no run.
 //!
-//! Source: `docs/concepts/workloads/controllers/cron-jobs` of Kubernetes, "Concurrency policy" and "Jobs history
-//! limits".
+//! Source: `docs/concepts/workloads/controllers/cron-jobs` of Kubernetes, "Concurrency policy" and "Jobs
+//! history limits".
 
 use super::Judged as _;
 use super::{Change, Objects, text};

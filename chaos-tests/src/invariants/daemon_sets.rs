@@ -1,5 +1,5 @@
-//! A DaemonSet's pod runs on the node for which it was made, and an update leaves at most `maxUnavailable` nodes without
-//! an available pod.
+//! A DaemonSet's pod runs on the node for which it was made, and an update leaves at most `maxUnavailable`
+//! nodes without an available pod.
 //!
 //! Source: `docs/concepts/workloads/controllers/daemonset` ("How Daemon Pods are scheduled") and
 //! `docs/tasks/manage-daemon/update-daemon-set` of Kubernetes.

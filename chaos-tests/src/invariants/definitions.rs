@@ -1,7 +1,7 @@
 //! A deleted CustomResourceDefinition takes its objects along, and none of the next definition with its name.
 //!
-//! Source: `docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions` of Kubernetes, "Delete a
-//! CustomResourceDefinition". The tenant deletes no object itself.
+//! Source: `docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions` of Kubernetes, "Delete
+//! a CustomResourceDefinition". The tenant deletes no object itself.
 
 use super::Judged as _;
 use super::{Change, is_terminating};

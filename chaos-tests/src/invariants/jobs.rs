@@ -1,8 +1,10 @@
-//! A Job counts each finished pod once, stays within its parallelism, and ends only for a reason and for good.
+//! A Job counts each finished pod once, stays within its parallelism, and ends only for a reason
+//! and for good.
 //!
-//! Source: `docs/concepts/workloads/controllers/job` ("Controlling parallelism", "Pod backoff failure policy", "Job
-//! tracking with finalizers") and `docs/concepts/workloads/pods/pod-lifecycle` of Kubernetes. After a fault, a Job may
-//! have too many pods for a moment, upstream too: a creation whose response was lost is repeated.
+//! Source: `docs/concepts/workloads/controllers/job` ("Controlling parallelism", "Pod backoff
+//! failure policy", "Job tracking with finalizers") and
+//! `docs/concepts/workloads/pods/pod-lifecycle` of Kubernetes. After a fault, a Job may have too
+//! many pods for a moment, upstream too: a creation whose response was lost is repeated.
 
 use super::Judged as _;
 use super::{Change, Objects, is_terminating, number, text};

@@ -1,8 +1,9 @@
 //! A deleted namespace leaves nothing behind, and its pods go before its ConfigMaps.
 //!
-//! Source: `docs/tasks/administer-cluster/namespaces` of Kubernetes, and the feature `OrderedNamespaceDeletion`. A
-//! creation that is in progress when the deletion begins has five seconds (`namespaceDeletionGracePeriod` in
-//! `pkg/controller/namespace/namespace_controller.go`). After a fault, the history's times are too vague to check that.
+//! Source: `docs/tasks/administer-cluster/namespaces` of Kubernetes, and the feature
+//! `OrderedNamespaceDeletion`. A creation that is in progress when the deletion begins has five seconds
+//! (`namespaceDeletionGracePeriod` in `pkg/controller/namespace/namespace_controller.go`). After a fault, the
+//! history's times are too vague to check that.
 
 use super::Judged as _;
 use super::{CONFIG_MAPS, Change, PODS};

@@ -1,9 +1,9 @@
-//! A roll-out keeps enough pods: at least `replicas - maxUnavailable` pods of a Deployment that was fully available
-//! stay available.
+//! A roll-out keeps enough pods: at least `replicas - maxUnavailable` pods of a Deployment that was fully
+//! available stay available.
 //!
-//! Source: upstream `pkg/controller/deployment/rolling.go`. Checked only until a node is hit, because a roll-out isn't
-//! responsible for pods that are lost with a node. Scaling down isn't a roll-out either: there, the desired number
-//! falls first.
+//! Source: upstream `pkg/controller/deployment/rolling.go`. Checked only until a node is hit, because a
+//! roll-out isn't responsible for pods that are lost with a node. Scaling down isn't a roll-out either:
+//! there, the desired number falls first.
 
 use super::Judged as _;
 use super::{Change, DEPLOYMENTS, Objects, PODS, REPLICA_SETS, is_terminating, number, text};

@@ -1,5 +1,6 @@
-//! No two Services have one cluster IP or node port. Only a pod that has been ready is a ready endpoint, and a
-//! terminating endpoint is never ready. An informer that receives deltas holds only versions that were stored.
+//! No two Services have one cluster IP or node port. Only a pod that has been ready is a ready
+//! endpoint, and a terminating endpoint is never ready. An informer that receives deltas holds
+//! only versions that were stored.
 //!
 //! Source: `docs/concepts/services-networking/cluster-ip-allocation` and
 //! `docs/concepts/services-networking/endpoint-slices` ("Conditions") of Kubernetes.

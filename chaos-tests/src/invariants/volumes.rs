@@ -1,7 +1,8 @@
-//! Claims and volumes are bound one to one, neither goes while it is in use, and a pod runs where its volume is.
+//! Claims and volumes are bound one to one, neither goes while it is in use, and a pod runs where
+//! its volume is.
 //!
-//! Source: `docs/concepts/storage/persistent-volumes` of Kubernetes, "Binding", "Storage Object in Use Protection" and
-//! "Node Affinity".
+//! Source: `docs/concepts/storage/persistent-volumes` of Kubernetes, "Binding", "Storage Object in Use
+//! Protection" and "Node Affinity".
 
 use super::Judged as _;
 use super::{Change, Objects, text};

@@ -1,7 +1,8 @@
 //! What is stored has the patch that a webhook has made for it, and no webhook has denied it.
 //!
-//! Source: `docs/reference/access-authn-authz/extensible-admission-controllers` of Kubernetes. The tenant creates nothing
-//! until every API server knows the webhooks, so this also holds for a server that has just restarted.
+//! Source: `docs/reference/access-authn-authz/extensible-admission-controllers` of Kubernetes.
+//! The tenant creates nothing until every API server knows the webhooks, so this also holds for a
+//! server that has just restarted.
 
 use super::Change;
 use super::Judged as _;

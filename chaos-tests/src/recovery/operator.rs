@@ -314,7 +314,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Waits until `look` succeeds. It fails at once with a [`Violation`], and so does a member that must not stop.
+    /// Waits until `look` succeeds. It fails at once with a [`Violation`], and so does a member
+    /// that must not stop.
     async fn eventually<T>(
         &self,
         condition: &str,

@@ -1,7 +1,7 @@
 //! Has a CronJob that forbids concurrent runs, and makes the next run due as soon as one has started.
 //!
-//! A CronJob runs at most once a minute, which is too rare for a world. So this one last ran half a day ago, and each
-//! new schedule names the minute after the last run. The controller then catches up on that run.
+//! A CronJob runs at most once a minute, which is too rare for a world. So this one last ran half a day ago,
+//! and each new schedule names the minute after the last run. The controller then catches up on that run.
 
 use super::requests::path_of;
 use super::{Tenant, exiting_pod};

@@ -1,5 +1,5 @@
-//! Cordons a node, and asks for the eviction of all its own pods there at once, until their PodDisruptionBudget has let
-//! them go. The pods of other users stay.
+//! Cordons a node, and asks for the eviction of all its own pods there at once, until their
+//! PodDisruptionBudget has let them go. The pods of other users stay.
 
 use super::requests::{path_of, send};
 use super::{Tenant, replica_set};

@@ -1,5 +1,5 @@
-//! The requests of a tenant. One that has timed out may still be executed later, so changes and deletions have
-//! preconditions.
+//! The requests of a tenant. One that has timed out may still be executed later, so changes and deletions
+//! have preconditions.
 
 use crate::fields::{is_terminating, items, name, uid};
 use crate::users::{User, call_limit};
@@ -34,7 +34,8 @@ pub(crate) struct Tenant {
 }
 
 impl Tenant {
-    /// The number of the next round, from 1 on, or `None` once the faults are over. There is always a first round.
+    /// The number of the next round, from 1 on, or `None` once the faults are over.
+    /// There is always a first round.
     pub(super) async fn next_round(&self) -> Option<u64> {
         while !self.user.board.is_up() {
             sleep(POLL_INTERVAL).await;
@@ -51,7 +52,8 @@ impl Tenant {
         &choices[usize::try_from(self.user.random.below(0..choices.len() as u64)).unwrap_or(0)]
     }
 
-    /// Repeats `attempt` until it succeeds. If it never does, the observer reports `condition` with the last error.
+    /// Repeats `attempt` until it succeeds. If it never does, the observer reports `condition`
+    /// with the last error.
     pub(super) async fn until<T>(&self, condition: &str, attempt: impl AsyncFn() -> anyhow::Result<T>) -> T {
         let user = &self.user;
         user.desired.wait(&user.name, condition.to_owned());
@@ -64,8 +66,8 @@ impl Tenant {
         }
     }
 
-    /// Like [`Tenant::until`], for what Kubernetes times with the wall clock. A jump can delay that for longer than a
-    /// world lasts, so in a world with jumps, the wait ends with the faults.
+    /// Like [`Tenant::until`], for what Kubernetes times with the wall clock. A jump can delay that for
+    /// longer than a world lasts, so in a world with jumps, the wait ends with the faults.
     pub(super) async fn until_due(&self, condition: &str, attempt: impl AsyncFn() -> anyhow::Result<()>) {
         self.until(condition, async || {
             if self.has_clock_jumps && !self.user.board.working() {

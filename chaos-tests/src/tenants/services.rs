@@ -1,5 +1,5 @@
-//! Scales the pods of a Service, and follows its EndpointSlices through deltas, as a node agent does. Also lets Services
-//! compete for one address and one node port through different API servers.
+//! Scales the pods of a Service, and follows its EndpointSlices through deltas, as a node agent does.
+//! Also lets Services compete for one address and one node port through different API servers.
 
 use super::requests::{path_of, send};
 use super::{Tenant, replica_set};

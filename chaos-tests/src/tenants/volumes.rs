@@ -1,5 +1,5 @@
-//! Runs a pod with a provisioned volume, and deletes the claim while the pod uses it. Also lets two claims compete for a
-//! volume that was made by hand.
+//! Runs a pod with a provisioned volume, and deletes the claim while the pod uses it.
+//! Also lets two claims compete for a volume that was made by hand.
 
 use super::requests::path_of;
 use super::{Tenant, pod};

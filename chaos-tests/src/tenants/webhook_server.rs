@@ -1,7 +1,7 @@
 //! An admission webhook on the users' machine, and its registration.
 //!
-//! API servers reach webhooks only over TLS. A fixed Ed25519 key gives every record the same length in every run, and
-//! lengths are all that the trace has of connections to [`TLS_PORT`].
+//! API servers reach webhooks only over TLS. A fixed Ed25519 key gives every record the same length in every
+//! run, and lengths are all that the trace has of connections to [`TLS_PORT`].
 
 use super::Tenant;
 use crate::identities::USERS;
@@ -35,8 +35,8 @@ fn identity() -> Identity {
     }
 }
 
-/// Has `hook` called for the creation of Secrets whose label `tenant` is the tenant's name. `phase` is `mutating` or
-/// `validating`.
+/// Has `hook` called for the creation of Secrets whose label `tenant` is the tenant's name.
+/// `phase` is `mutating` or `validating`.
 pub(super) async fn register(tenant: &Tenant, phase: &str, hook: &str) {
     let configuration = json!({"metadata": {"name": hook}, "webhooks": [{
         "name": format!("{hook}.example.com"),

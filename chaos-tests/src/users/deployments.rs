@@ -1,5 +1,5 @@
-//! Users with one Deployment each. One kind creates, scales, rolls out, deletes and recreates it; the other leaves it
-//! alone.
+//! Users with one Deployment each. One kind creates, scales, rolls out, deletes and recreates it; the other
+//! leaves it alone.
 
 use super::{DesiredWorkload, User, unless};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -44,8 +44,8 @@ pub async fn leave_alone(user: User) {
     ask(&user, &api, Some(&wanted)).await;
 }
 
-/// Always requests the whole desired state, because a response may have been lost, or the object may have been
-/// written by somebody else.
+/// Always requests the whole desired state, because a response may have been lost, or the object may have
+/// been written by somebody else.
 pub(super) async fn ask(user: &User, api: &Api<Deployment>, wanted: Option<&DesiredWorkload>) {
     user.desired.set(KIND, &user.name, wanted.cloned());
     let Some(wanted) = wanted else {

@@ -1,5 +1,5 @@
-//! A user who deletes the Leases of the scheduler and the controllers, and at once gives them work. The leaders learn of
-//! the deletion only at their next renewal, so nothing but fencing stops their writes.
+//! A user who deletes the Leases of the scheduler and the controllers, and at once gives them work.
+//! The leaders learn of the deletion only at their next renewal, so nothing but fencing stops their writes.
 
 use super::deployments::ask;
 use super::{DesiredWorkload, User, unless};

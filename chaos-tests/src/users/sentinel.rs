@@ -1,5 +1,5 @@
-//! The observer's users of one API server: one writes and one reads all the time, and one watches the writes of all
-//! servers. See [`Progress`].
+//! The observer's users of one API server: one writes and one reads all the time, and one watches the writes
+//! of all servers. See [`Progress`].
 
 use super::{User, call_limit};
 use chaos_store::Progress;

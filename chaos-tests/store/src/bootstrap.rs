@@ -1,5 +1,6 @@
-//! Worlds that check when members may bootstrap a store. Members are restored, replaced and lost until most of their
-//! disks are empty while others still have all data. Then nothing may serve until an operator decides.
+//! Worlds that check when members may bootstrap a store. Members are restored, replaced and lost
+//! until most of their disks are empty while others still have all data. Then nothing may serve
+//! until an operator decides.
 //!
 //! One seed determines everything, as in the other worlds; see [`BootstrapWorld`].
 

@@ -34,8 +34,8 @@ impl Environment {
         loss_permille: 0,
     };
 
-    /// Draws the environment of a seed. Half of all seeds get a LAN, which runs the most requests. The others may get
-    /// one of the bandwidths in `narrow`, in kbit/s.
+    /// Draws the environment of a seed. Half of all seeds get a LAN, which runs the most requests.
+    /// The others may get one of the bandwidths in `narrow`, in kbit/s.
     pub fn of_seed(seed: u64, narrow: &[u64]) -> Self {
         // Use a separate generator, so that the environment doesn't change the other options.
         let random = Random::seeded(seed ^ 0x2545_f491_4f6c_dd1d);
@@ -92,14 +92,16 @@ impl Environment {
         }
     }
 
-    /// The region of a host, by the number in its name. `store-1` and hosts without a number are in the first region.
+    /// The region of a host, by the number in its name.
+    /// `store-1` and hosts without a number are in the first region.
     fn region_of(&self, host: &str) -> usize {
         let number = host.rsplit('-').next().and_then(|text| text.parse().ok());
         number.unwrap_or(1_usize).saturating_sub(1) % self.regions
     }
 
-    /// How much longer than on a LAN a write may take. It needs two round trips to connect, one to the member, one to
-    /// the leader and two to a quorum. On two disks, it waits for the sync in progress and then for its own.
+    /// How much longer than on a LAN a write may take. It needs two round trips to connect, one to the
+    /// member, one to the leader and two to a quorum. On two disks, it waits for the sync in progress and
+    /// then for its own.
     pub fn slack(&self) -> Duration {
         let farthest = self.round_trip.max(self.nearest.unwrap_or_default());
         let queues_and_repeats = [self.kbit_per_second.is_some(), self.loss_permille > 0];

@@ -1,5 +1,5 @@
-//! Measures how long it takes to recover from a fault. In the store's worlds, this is the time in which writes were
-//! unavailable after a fault that hit the leader.
+//! Measures how long it takes to recover from a fault. In the store's worlds, this is the time in which
+//! writes were unavailable after a fault that hit the leader.
 
 use crate::history::{Answer, Operation, Outcome};
 use std::collections::BTreeMap;

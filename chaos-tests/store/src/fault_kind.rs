@@ -33,34 +33,34 @@ pub enum FaultKind {
     FullDisk,
     /// A member's disk fails. The member stops, and comes back when the disk works again.
     BadDisk,
-    /// A machine loses power and comes back only after its node was declared lost. Only for simulations of whole
-    /// clusters.
+    /// A machine loses power and comes back only after its node was declared lost.
+    /// Only for simulations of whole clusters.
     Loss,
-    /// A machine is partitioned until its node is declared lost; its pods keep running. Only for simulations of whole
-    /// clusters.
+    /// A machine is partitioned until its node is declared lost; its pods keep running.
+    /// Only for simulations of whole clusters.
     LongPartition,
     /// A member is asked to stop, as by SIGTERM, and started again.
     Restart,
     /// Like `Restart`, for the leader.
     RestartLeader,
-    /// A member loses power and everything on its disk, and joins again with the same command. Happens once in a
-    /// world: until its successor has caught up, another loss could destroy data.
+    /// A member loses power and everything on its disk, and joins again with the same command.
+    /// Happens once in a world: until its successor has caught up, another loss could destroy data.
     Wipe,
-    /// A machine's wall clock is wrong by up to ten minutes for a while. For whole clusters only, because the store
-    /// doesn't use the wall clock.
+    /// A machine's wall clock is wrong by up to ten minutes for a while.
+    /// For whole clusters only, because the store doesn't use the wall clock.
     ClockJump,
     /// All members are asked to stop and started again one after the other, as in an upgrade.
     Roll,
-    /// The leader and another member don't reach each other, but everybody else reaches both. No seed draws this
-    /// kind; it must be requested.
+    /// The leader and another member don't reach each other, but everybody else reaches both.
+    /// No seed draws this kind; it must be requested.
     Unlink,
     /// A random set of links between machines is cut for longer than a majority may stall.
     CutLinks,
-    /// A long partition in which the leader reaches only one follower, and the only connected majority needs that
-    /// follower.
+    /// A long partition in which the leader reaches only one follower, and the only connected
+    /// majority needs that follower.
     Bridge,
-    /// A long partition in which a member or an API server reaches no other member of the store. Its clients still
-    /// reach it.
+    /// A long partition in which a member or an API server reaches no other member of the store.
+    /// Its clients still reach it.
     Strand,
     /// A machine's connections are reset at random, so requests and responses get lost one by one.
     Resets,
@@ -74,7 +74,8 @@ pub enum FaultKind {
     HungApplies,
     /// A member neither syncs nor applies, as on a detached volume.
     HungDisk,
-    /// A member's large packets to the others are dropped, as with a wrong MTU, and sometimes also theirs to it.
+    /// A member's large packets to the others are dropped, as with a wrong MTU, and sometimes
+    /// also theirs to it.
     BlackHole,
     /// A machine runs nothing, and its monotonic clock stands still. Requests wait in its sockets.
     Suspend,
@@ -119,7 +120,8 @@ impl FaultKind {
         Self::BadDisk,
     ];
 
-    /// Kinds that are drawn after the other options, so that adding them didn't change the worlds of existing seeds.
+    /// Kinds that are drawn after the other options, so that adding them didn't change the worlds
+    /// of existing seeds.
     pub const LATER: [Self; 3] = [Self::Restart, Self::RestartLeader, Self::Wipe];
 
     /// The kinds that worlds of whole clusters draw.

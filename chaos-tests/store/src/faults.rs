@@ -177,7 +177,8 @@ impl Faults {
         self
     }
 
-    /// Lets [`FaultKind::OF_NODES`] hit these hosts. `switch` gets the host, the kind and whether it is active from now on.
+    /// Lets [`FaultKind::OF_NODES`] hit these hosts.
+    /// `switch` gets the host, the kind and whether it is active from now on.
     pub fn with_nodes(
         mut self,
         nodes: Vec<&'static str>,
@@ -258,7 +259,8 @@ impl Faults {
         }
     }
 
-    /// Advances the world by one step and starts members that may have stopped. Returns whether the world has ended.
+    /// Advances the world by one step and starts members that may have stopped.
+    /// Returns whether the world has ended.
     ///
     /// # Errors
     /// When the world hangs, a member that no fault had hit has stopped, or progress is missing.
@@ -306,8 +308,8 @@ impl Faults {
         }
     }
 
-    /// Advances the stage of the world: faults happen until `ends`, then all of them end, and after `aftermath` the
-    /// clients stop.
+    /// Advances the stage of the world: faults happen until `ends`, then all of them end, and after
+    /// `aftermath` the clients stop.
     pub fn follow_stage(&mut self, sim: &mut Sim<'_>, ends: Duration, aftermath: Duration) {
         let now = sim.elapsed();
         match self.board.stage() {
@@ -322,8 +324,8 @@ impl Faults {
         }
     }
 
-    /// A member has stopped without losing power. Returns whether the faults explain this. If they have already
-    /// ended, the member is started again.
+    /// A member has stopped without losing power. Returns whether the faults explain this.
+    /// If they have already ended, the member is started again.
     fn note_stop(&mut self, sim: &mut Sim<'_>, member: &'static str, why: &Exit) -> bool {
         self.log
             .push(format!("{:?} {member} stopped: {why:?}", sim.elapsed()));

@@ -1,7 +1,7 @@
 //! The clients' requests and their results, with the times of call and return.
 //!
-//! Times are simulated, or real after [`count_real_time`]. A request without a response may or may not have been
-//! executed. Its outcome is [`Outcome::Unknown`], and only the revisions that others saw can decide it.
+//! Times are simulated, or real after [`count_real_time`]. A request without a response may or may not have
+//! been executed. Its outcome is [`Outcome::Unknown`], and only the revisions that others saw can decide it.
 
 mod protobuf;
 
@@ -64,8 +64,8 @@ impl Outcome {
         let certain = match status.code() {
             Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::ResourceExhausted => true,
             Code::FailedPrecondition => true,
-            // Some rejections have the code `Unknown`, like transport failures, so they are recognized by their
-            // message.
+            // Some rejections have the code `Unknown`, like transport failures, so they are
+            // recognized by their message.
             Code::Unknown => status.message().starts_with("etcdserver: "),
             _ => false,
         };

@@ -18,8 +18,8 @@ pub struct Bug {
     pub name: &'static str,
     pub place: Place,
     pub what: &'static str,
-    /// Options that make the bug show soon, as arguments. A seed's own options find it too, but later. Without
-    /// `--environment`, the bug is searched on a LAN.
+    /// Options that make the bug show soon, as arguments. A seed's own options find it too, but later.
+    /// Without `--environment`, the bug is searched on a LAN.
     pub arguments: &'static [&'static str],
 }
 
@@ -45,7 +45,8 @@ const fn with(bug: Bug, arguments: &'static [&'static str]) -> Bug {
     Bug { arguments, ..bug }
 }
 
-/// The canary: disks that ignore syncs. No store can keep its guarantees on them, so the simulation must detect it.
+/// The canary: disks that ignore syncs. No store can keep its guarantees on them, so the
+/// simulation must detect it.
 pub const CANARY: &str = "syncs-ignored";
 
 /// All bugs of the store.

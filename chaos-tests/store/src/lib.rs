@@ -1,11 +1,11 @@
-//! Simulations of the store: one, three or five real members with a simulated network, clock, disk and randomness,
-//! clients whose requests are all recorded, and oracles that check the record.
+//! Simulations of the store: one, three or five real members with a simulated network, clock, disk and
+//! randomness, clients whose requests are all recorded, and oracles that check the record.
 //!
-//! One seed determines everything. A world must run in its own process, because tokio's task ids are global and
-//! determine the order of drops in a crash.
+//! One seed determines everything. A world must run in its own process, because tokio's task ids are global
+//! and determine the order of drops in a crash.
 //!
-//! The modules in order: [`Options`] (what a seed decides) → `world` (builds and runs) → `workload` and `faults` (what
-//! happens) → `observer` (liveness) → `oracles` (safety) → [`Report`].
+//! The modules in order: [`Options`] (what a seed decides) → `world` (builds and runs) → `workload` and
+//! `faults` (what happens) → `observer` (liveness) → `oracles` (safety) → [`Report`].
 
 pub mod bootstrap;
 pub mod client;

@@ -1,7 +1,7 @@
 //! The state of the links between hosts, derived from the active faults.
 //!
-//! Faults can overlap: if two cut the same link, it works again only when both have ended. The state of each link is
-//! therefore computed from all faults whenever one begins or ends.
+//! Faults can overlap: if two cut the same link, it works again only when both have ended.
+//! The state of each link is therefore computed from all faults whenever one begins or ends.
 
 use std::collections::BTreeMap;
 use turmoil::Sim;

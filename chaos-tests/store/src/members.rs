@@ -80,8 +80,8 @@ impl Terminator {
     }
 }
 
-/// Members that are being replaced. Connects their operator with the simulation that owns the machines. Clones share
-/// their state.
+/// Members that are being replaced. Connects their operator with the simulation that owns the machines.
+/// Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Replacements {
     under_way: Arc<Mutex<BTreeMap<&'static str, Replacement>>>,

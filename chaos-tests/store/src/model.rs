@@ -1,7 +1,7 @@
 //! A naive model of the store: what a request does to a state, and what it returns.
 //!
-//! Written from etcd's API documentation, independently of our implementation. It supports what the workloads use: put,
-//! delete, range and transactions without nesting.
+//! Written from etcd's API documentation, independently of our implementation.
+//! It supports what the workloads use: put, delete, range and transactions without nesting.
 
 use crate::history::{Answer, Request};
 use bytes::Bytes;
@@ -196,8 +196,8 @@ impl Step {
     }
 }
 
-/// The keys of a range in etcd's notation: an empty end means a single key, an end of one zero byte means no upper
-/// limit.
+/// The keys of a range in etcd's notation: an empty end means a single key, an end of one zero
+/// byte means no upper limit.
 fn in_range<'a>(
     keys: &'a BTreeMap<Bytes, KeyValue>,
     key: &'a Bytes,

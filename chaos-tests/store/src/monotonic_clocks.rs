@@ -1,8 +1,9 @@
 //! Stops hosts together with their monotonic clocks, or lets them run slowly.
 //!
-//! Turmoil has no such fault. In each step, it runs a host's runtime until a timer of one tick has fired. A timer fires
-//! at once if tokio's timer wheel has already passed its deadline. So a host whose clock is one tick behind its wheel
-//! runs no task, and its clock stands still. Messages still arrive in its sockets. No task sees the clock go back.
+//! Turmoil has no such fault. In each step, it runs a host's runtime until a timer of one tick has fired. A
+//! timer fires at once if tokio's timer wheel has already passed its deadline. So a host whose clock is one
+//! tick behind its wheel runs no task, and its clock stands still. Messages still arrive in its sockets. No
+//! task sees the clock go back.
 
 use crate::outcome::Violation;
 use crate::simulation::step;
@@ -135,8 +136,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::{Instant, sleep};
 
-    /// Runs a host for 3 s, of which the second one is at `rate`. The host reads its clock every 100 ms. Returns the
-    /// number of readings, and the last one in tenths of a second.
+    /// Runs a host for 3 s, of which the second one is at `rate`. The host reads its clock every 100 ms.
+    /// Returns the number of readings, and the last one in tenths of a second.
     fn readings(rate: Rate, tick: Duration) -> (usize, u128) {
         let mut sim = simulation(1, Duration::from_secs(9), tick);
         let clocks = MonotonicClocks::default();

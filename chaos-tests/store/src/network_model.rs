@@ -1,7 +1,7 @@
 //! The network of an [`Environment`]: the delay, bandwidth and packet loss between its hosts.
 //!
-//! The simulator delays messages. Everything else is done by the sender of a connection, as in TCP. Hosts that aren't
-//! listed, such as the observer, are close to everybody.
+//! The simulator delays messages. Everything else is done by the sender of a connection, as in TCP.
+//! Hosts that aren't listed, such as the observer, are close to everybody.
 
 mod stream;
 
@@ -218,7 +218,8 @@ impl Network for Site<Arc<dyn Network>> {
             .network_model
             .path(self.host, resolved.as_deref().unwrap_or(name));
         let stream = self.inner.connect(address).await?;
-        // The simulator delays only the first packet. Its answer and a TLS handshake take three more one-way trips.
+        // The simulator delays only the first packet.
+        // Its answer and a TLS handshake take three more one-way trips.
         let handshakes = path.map_or(Duration::ZERO, |path| self.network_model.round_trip(path) * 3 / 2);
         if !handshakes.is_zero() {
             tokio::time::sleep(handshakes).await;

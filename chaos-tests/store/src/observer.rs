@@ -1,5 +1,5 @@
-//! An outside observer of the store. It records everything, knows the leader, and checks at the end whether the store
-//! has recovered.
+//! An outside observer of the store. It records everything, knows the leader, and checks at the end whether
+//! the store has recovered.
 
 use crate::client::Client;
 use crate::history::{History, Outcome, Request, now};
@@ -25,8 +25,8 @@ use tonic::transport::Channel;
 /// How often members are asked for the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 const CALL: Duration = Duration::from_millis(1_000);
-/// A condition that isn't met within this time is a violation. It is much longer than an election, a lease and a
-/// reconnection.
+/// A condition that isn't met within this time is a violation.
+/// It is much longer than an election, a lease and a reconnection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The key of the observer's own writes.
 const KEY: &str = "observer";

@@ -27,7 +27,8 @@ pub struct Workload {
     pub compactions: bool,
     /// Number of operators who remove members and add new ones in their places.
     pub replacements: bool,
-    /// The number of clients that write to each member without a pause, to measure failovers. No seed has any.
+    /// The number of clients that write to each member without a pause, to measure failovers.
+    /// No seed has any.
     pub probers: usize,
     /// How many KiB a client with large values writes in a second.
     pub bulk_kib: usize,
@@ -50,8 +51,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// What `seed` determines for a store of this size. Some worlds leave out whole kinds of faults, because a
-    /// frequent fault can hide the effects of another one (swarm testing).
+    /// What `seed` determines for a store of this size. Some worlds leave out whole kinds of faults, because
+    /// a frequent fault can hide the effects of another one (swarm testing).
     pub fn of_seed(seed: u64, members: usize) -> Self {
         // Use a separate generator, so that options don't change what the world draws later.
         let random = Random::seeded(seed ^ 0x9e37_79b9_7f4a_7c15);
@@ -117,8 +118,9 @@ impl Options {
     }
 }
 
-/// How long a healthy majority may acknowledge no write. On a LAN, this is the time in which a connection that a fault
-/// has broken is given up, and several elections. On a narrow link, a member may have to catch up first.
+/// How long a healthy majority may acknowledge no write. On a LAN, this is the time in which a
+/// connection that a fault has broken is given up, and several elections. On a narrow link, a
+/// member may have to catch up first.
 pub(crate) fn stall_limit(environment: &Environment) -> Duration {
     let catching_up = Duration::from_secs(8) * u32::from(environment.kbit_per_second.is_some());
     Duration::from_secs(8) + environment.slack() * 4 + catching_up

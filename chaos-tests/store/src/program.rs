@@ -1,8 +1,8 @@
-//! The command line of simulated worlds: runs a single world, many, one in two processes, smaller ones, or ones with
-//! known bugs.
+//! The command line of simulated worlds: runs a single world, many, one in two processes, smaller ones, or
+//! ones with known bugs.
 //!
-//! Exits with 0 if every promise was kept, 1 after a safety violation, 2 after a liveness violation, 3 after a crash
-//! and 4 for invalid arguments.
+//! Exits with 0 if every promise was kept, 1 after a safety violation, 2 after a liveness violation, 3 after
+//! a crash and 4 for invalid arguments.
 
 use crate::environment::Environment;
 use crate::injected_bug::{self, Bug};
@@ -54,8 +54,8 @@ pub struct Common {
     /// Run the world in two processes and compare their traces
     #[arg(long)]
     twice: bool,
-    /// Add every known bug, one after the other, and count the worlds that it takes to find it. With `--sabotage`,
-    /// only that one
+    /// Add every known bug, one after the other, and count the worlds that it takes to find it.
+    /// With `--sabotage`, only that one
     #[arg(long)]
     prove: bool,
     /// Directory for violations as JSON, and for histories that failed their check

@@ -1,11 +1,11 @@
 //! What the servers of a world get done while faults are active.
 //!
-//! The observer, which no fault cuts off, writes and reads through every server all the time, and watches these writes
-//! on every server. Two promises are checked with that:
+//! The observer, which no fault cuts off, writes and reads through every server all the time, and watches
+//! these writes on every server. Two promises are checked with that:
 //! - A connected healthy majority makes progress; see `faults/health.rs`.
 //! - A watch delivers or ends. Source: etcd cancels the watches that require a leader on a member without one
-//!   (`monitorLeader` in `server/etcdserver/api/v3rpc/interceptor.go`), and kube-apiserver then ends the watches of its
-//!   cache (`startCaching` in `staging/src/k8s.io/apiserver/pkg/storage/cacher/cacher.go`).
+//!   (`monitorLeader` in `server/etcdserver/api/v3rpc/interceptor.go`), and kube-apiserver then ends the
+//!   watches of its cache (`startCaching` in `staging/src/k8s.io/apiserver/pkg/storage/cacher/cacher.go`).
 
 use crate::history::now;
 use crate::outcome::Violation;
@@ -52,8 +52,8 @@ impl Progress {
         }
     }
 
-    /// For servers that wait longer for their source after slow responses. One fault can cause such answers, so from
-    /// the second fault on, watches may be silent for `grace` more.
+    /// For servers that wait longer for their source after slow responses.
+    /// One fault can cause such answers, so from the second fault on, watches may be silent for `grace` more.
     pub fn with_grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }
@@ -121,8 +121,9 @@ impl Progress {
         self.state().acknowledged.keys().next_back().copied()
     }
 
-    /// Follows a watch on `server` that began after revision `from`, until it ends or has been silent for too long.
-    /// `revisions` are those of its events. It must cover everything that is reported to [`Progress::acknowledged`].
+    /// Follows a watch on `server` that began after revision `from`, until it ends or has been silent for too
+    /// long. `revisions` are those of its events. It must cover everything that is reported to
+    /// [`Progress::acknowledged`].
     pub async fn follow(&self, server: &'static str, from: i64, revisions: impl Stream<Item = i64>) {
         let mut revisions = std::pin::pin!(revisions);
         let mut reached = from;

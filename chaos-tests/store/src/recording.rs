@@ -1,7 +1,7 @@
 //! The history of a finished run, as a file that can be checked again.
 //!
-//! The file is a line with the release, followed by bincode. Its layout follows our types, so only the release that
-//! wrote it reads it.
+//! The file is a line with the release, followed by bincode.
+//! Its layout follows our types, so only the release that wrote it reads it.
 
 use crate::history::{Operation, WatchSession};
 use crate::oracles::check_history;

@@ -1,7 +1,7 @@
 //! The history of the store by revision, assembled from the recorders' events.
 //!
-//! Recorders watch everything on every member from the first revision on. It is a violation if members report different
-//! histories or if a revision is missing.
+//! Recorders watch everything on every member from the first revision on.
+//! It is a violation if members report different histories or if a revision is missing.
 
 use crate::history::WatchSession;
 use crate::model::State;
@@ -25,8 +25,8 @@ pub struct RevisionHistory {
 }
 
 impl RevisionHistory {
-    /// Builds the history from the recorders' sessions. The checks follow from etcd's guarantees for watches and for
-    /// revisions.
+    /// Builds the history from the recorders' sessions.
+    /// The checks follow from etcd's guarantees for watches and for revisions.
     ///
     /// # Errors
     /// When members disagree about a revision, a revision is missing, or an event contradicts those before.
@@ -39,8 +39,8 @@ impl RevisionHistory {
                 for event in &response.events {
                     let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
                     let entry = events.entry(revision).or_insert_with(|| (*at, Vec::new()));
-                    // Drop the previous value, because members may have compacted it at different times. `check` fills
-                    // it in again.
+                    // Drop the previous value, because members may have compacted it at different times.
+                    // `check` fills it in again.
                     entry.1.push(Event {
                         prev_kv: None,
                         ..event.clone()
@@ -75,8 +75,8 @@ impl RevisionHistory {
         self.pages.last_key_value().map_or(1, |(revision, _)| *revision)
     }
 
-    /// Checks that there is no gap, and that each event is possible in the state before it. Fills in the previous
-    /// values.
+    /// Checks that there is no gap, and that each event is possible in the state before it.
+    /// Fills in the previous values.
     fn check(&mut self) -> Result<(), Violation> {
         let mut state = State::default();
         for (revision, page) in &mut self.pages {

@@ -1,8 +1,8 @@
 //! Runs worlds as processes: many seeds, two runs of one seed, smaller worlds that fail in the same way.
 //!
-//! A world runs in its own process, so the runner starts its own program again with the arguments of that world. It
-//! knows nothing about worlds: it works with any program whose last line describes the result and whose exit code is
-//! the class of the violation.
+//! A world runs in its own process, so the runner starts its own program again with the arguments of that
+//! world. It knows nothing about worlds: it works with any program whose last line describes the result and
+//! whose exit code is the class of the violation.
 
 use crate::failover::Failovers;
 use crate::injected_bug::{self, Bug};
@@ -84,8 +84,8 @@ pub struct Ended {
 pub fn run(arguments: &[String]) -> std::io::Result<Ended> {
     let output = Command::new(std::env::current_exe()?)
         .args(arguments)
-        // A world is short-lived: returning memory to the system and requesting it again would take a tenth of its
-        // time.
+        // A world is short-lived: returning memory to the system and requesting it again would
+        // take a tenth of its time.
         .env("MIMALLOC_PURGE_DELAY", "-1")
         .stdin(Stdio::null())
         .output()?;
@@ -146,8 +146,8 @@ impl fmt::Display for Sweep {
     }
 }
 
-/// Runs a world for each seed, several at the same time. Prints a line for each, and stops early when `enough`
-/// returns true. A seed for which `arguments` fails counts as broken.
+/// Runs a world for each seed, several at the same time. Prints a line for each, and stops early when
+/// `enough` returns true. A seed for which `arguments` fails counts as broken.
 pub fn sweep(
     seeds: Range<u64>,
     jobs: usize,
@@ -205,8 +205,9 @@ pub fn parse_seeds(text: &str) -> anyhow::Result<Range<u64>> {
     Ok(seeds)
 }
 
-/// Adds bugs one after the other, or `only` one, and counts the worlds that it takes to find each. Worlds that miss a
-/// bug prove nothing, so the number of missed bugs is returned. `words` are further arguments for these worlds.
+/// Adds bugs one after the other, or `only` one, and counts the worlds that it takes to find
+/// each. Worlds that miss a bug prove nothing, so the number of missed bugs is returned. `words`
+/// are further arguments for these worlds.
 pub fn prove(
     bugs: &[Bug],
     only: Option<&str>,
@@ -249,7 +250,8 @@ pub fn prove(
     hidden
 }
 
-/// Looks for a smaller world that fails in the same way: takes the first candidate that does, again and again.
+/// Looks for a smaller world that fails in the same way: takes the first candidate that does,
+/// again and again.
 pub fn shrink<O: Clone>(
     start: O,
     candidates: impl Fn(&O) -> Vec<O>,
@@ -279,9 +281,9 @@ pub fn shrink<O: Clone>(
     }
 }
 
-/// From now on, a panic ends the process with a crash report. Unwinding through a world may panic again, and then
-/// nothing would be reported. `world` is its name and `again` the command that repeats it. With `RUST_BACKTRACE=1`,
-/// the location is printed to standard error.
+/// From now on, a panic ends the process with a crash report. Unwinding through a world may panic again, and
+/// then nothing would be reported. `world` is its name and `again` the command that repeats it. With
+/// `RUST_BACKTRACE=1`, the location is printed to standard error.
 pub fn report_panics(world: String, again: String, failures: PathBuf) {
     std::panic::set_hook(Box::new(move |panic| {
         let at = crate::history::now();

@@ -9,8 +9,8 @@ use turmoil::Sim;
 pub const LEAST_LATENCY: Duration = Duration::from_millis(1);
 /// On a LAN, messages usually take at most this time.
 pub const USUAL_LATENCY: Duration = Duration::from_millis(4);
-/// Ports from which a host connects, one after the other. Turmoil panics if a port is used again while a peer that
-/// was cut off still has it open. This range is enough for a whole world.
+/// Ports from which a host connects, one after the other. Turmoil panics if a port is used again while a peer
+/// that was cut off still has it open. This range is enough for a whole world.
 const EPHEMERAL_PORTS: RangeInclusive<u16> = 16_384..=65_535;
 
 /// A simulation without machines. Time advances in steps of `tick`, up to `limit`.
@@ -26,7 +26,8 @@ pub fn simulation<'a>(seed: u64, limit: Duration, tick: Duration) -> Sim<'a> {
         .build()
 }
 
-/// Advances the world by one tick, together with the clocks that libraries read. Returns whether the world has ended.
+/// Advances the world by one tick, together with the clocks that libraries read.
+/// Returns whether the world has ended.
 ///
 /// # Errors
 /// When the world has reached its time limit.

@@ -71,8 +71,8 @@ impl Board {
         self.stage() < Stage::Quiet
     }
 
-    /// Runs `client`, which counts as working from this call until it ends. Its last request may come long after the
-    /// clients were told to stop.
+    /// Runs `client`, which counts as working from this call until it ends.
+    /// Its last request may come long after the clients were told to stop.
     pub fn run_client<F: Future<Output = ()>>(&self, client: F) -> impl Future<Output = ()> + use<F> {
         self.with(|state| state.at_work += 1);
         let board = self.clone();
@@ -163,7 +163,8 @@ impl Board {
 mod tests {
     use super::{Board, Stage};
 
-    /// The last checks wait for this count. Otherwise a late write would have a revision that no recorder knows.
+    /// The last checks wait for this count. Otherwise a late write would have a revision that no
+    /// recorder knows.
     #[tokio::test]
     async fn a_client_is_at_work_until_its_last_request_has_ended() {
         let board = Board::default();

@@ -23,8 +23,8 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Extends the period of faults in slow environments, and when a partition must outlast `limit`, the time for which
-    /// a majority may stall.
+    /// Extends the period of faults in slow environments, and when a partition must outlast `limit`, the time
+    /// for which a majority may stall.
     pub fn make_room(&mut self, limit: Duration) {
         self.lasts += self.environment.slack() * 4;
         if self.faults.keys().any(|kind| kind.is_lasting()) {

@@ -34,7 +34,8 @@ use turmoil::Sim;
 
 /// Clients continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// The time limit of a simulation, longer than all of the observer's timeouts together. One that takes longer has hung.
+/// The time limit of a simulation, longer than all of the observer's timeouts together.
+/// One that takes longer has hung.
 const LIMIT: Duration = Duration::from_secs(400);
 /// Clients run on two hosts, so that members can be cut off from some of them only.
 const CLIENT_HOSTS: [&str; 2] = ["clients-1", "clients-2"];

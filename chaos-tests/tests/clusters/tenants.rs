@@ -1,4 +1,5 @@
-//! The known bug of each tenant breaks that tenant's invariant. The worlds in `whole_plane` run the tenants with faults.
+//! The known bug of each tenant breaks that tenant's invariant.
+//! The worlds in `whole_plane` run the tenants with faults.
 
 use super::whole_plane::{NO_USERS, detected};
 

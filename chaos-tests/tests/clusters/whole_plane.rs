@@ -1,4 +1,5 @@
-//! Every topology keeps its invariants under faults, a seed always gives the same trace, and injected bugs are found.
+//! Every topology keeps its invariants under faults, a seed always gives the same trace, and
+//! injected bugs are found.
 
 #![allow(clippy::unwrap_used)]
 
@@ -56,8 +57,8 @@ fn a_single_control_plane_keeps_its_promises() {
     kept("--seed 3 --topology single --trouble-ms 6000 --tenants daemon-sets,volumes");
 }
 
-/// This seed found an agent that wrote a pod's status again and again without a pause while its API server refused
-/// connections, until the node had no port left.
+/// This seed found an agent that wrote a pod's status again and again without a pause while its API server
+/// refused connections, until the node had no port left.
 #[test]
 fn agents_survive_an_api_server_that_refuses_connections() {
     kept(concat!(
@@ -113,7 +114,8 @@ fn the_same_seed_gives_the_same_trace_however_slow_the_machine_is() {
     assert_eq!(kept(arguments), interrupted(arguments));
 }
 
-/// The canary: an API server that accepts stale updates loses some of them. A suite that misses this is useless.
+/// The canary: an API server that accepts stale updates loses some of them.
+/// A suite that misses this is useless.
 #[test]
 fn an_api_server_that_accepts_stale_updates_is_detected() {
     detected(
@@ -168,8 +170,8 @@ fn pods_on_a_node_that_was_only_cut_off_do_not_run_twice() {
     ));
 }
 
-/// This seed found that pods that a ReplicaSet was about to delete counted as available, so that one pod too many was
-/// deleted.
+/// This seed found that pods that a ReplicaSet was about to delete counted as available, so that one pod too
+/// many was deleted.
 #[test]
 fn a_roll_out_ignores_pods_that_are_about_to_be_deleted() {
     kept("--seed 14057 --topology single --nodes 2 --trouble-ms 22000 --workload deployments=3");

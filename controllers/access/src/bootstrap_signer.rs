@@ -1,5 +1,5 @@
-//! Bootstrap signer: signs the kubeconfig in the ConfigMap `kube-public/cluster-info` with each bootstrap token. With
-//! that signature, `kubeadm join` can trust the ConfigMap before it knows the cluster's CA.
+//! Bootstrap signer: signs the kubeconfig in the ConfigMap `kube-public/cluster-info` with each bootstrap
+//! token. With that signature, `kubeadm join` can trust the ConfigMap before it knows the cluster's CA.
 //! Source: `pkg/controller/bootstrap/bootstrapsigner.go`, `cluster-bootstrap/token/jws` (1.36).
 
 use crate::token_cleaner::{TYPE, expiry};
@@ -60,7 +60,8 @@ fn signing_token(secret: &Secret) -> Option<(&str, &[u8])> {
     (is_valid && !key.is_empty()).then_some((id, key))
 }
 
-/// A JSON Web Signature with detached content (RFC 7515, appendix F). Clients compute it too and compare the text.
+/// A JSON Web Signature with detached content (RFC 7515, appendix F).
+/// Clients compute it too and compare the text.
 fn signature(content: &str, id: &str, key: &[u8]) -> String {
     let header = BASE64_URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"HS256","kid":"{id}"}}"#));
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");

@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::Secret;
 /// The type of the Secrets that hold bootstrap tokens.
 pub const TYPE: &str = "bootstrap.kubernetes.io/token";
 
-/// When a token expires, or `None` if it never does. A malformed expiration is in the past, as for the API server.
+/// When a token expires, or `None` if it never does.
+/// A malformed expiration is in the past, as for the API server.
 pub fn expiry(secret: &Secret) -> Option<Timestamp> {
     let text = secret
         .data

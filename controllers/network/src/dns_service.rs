@@ -1,6 +1,7 @@
 //! Maintains the Service `kube-system/kube-dns`, from which programs read the cluster's DNS address.
 //!
-//! Each node answers at that address itself, so the Service has no selector. Whoever gives it one takes it over.
+//! Each node answers at that address itself, so the Service has no selector.
+//! Whoever gives it one takes it over.
 
 use crate::switches;
 use controllers_runtime::action::{Action, Plan};

@@ -22,7 +22,8 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kubeclient::Change;
 
 /// Requeues the Services that selected a pod before its change, and those that select it now.
-/// `is_bypassed` says whether a Service's traffic avoids a terminating pod, even if that is published as serving.
+/// `is_bypassed` says whether a Service's traffic avoids a terminating pod, even if that is
+/// published as serving.
 fn watch_pods(
     watches: &mut Watches<'_>,
     pods: &Cache<Pod>,

@@ -1,13 +1,15 @@
-//! Gives Services of type LoadBalancer the addresses of nodes, for clusters without an external load balancer.
+//! Gives Services of type LoadBalancer the addresses of nodes, for clusters without an external
+//! load balancer.
 //!
-//! Each node's service proxy serves the Service's ports at the node's address, so clients reach the Service as they
-//! would through a cloud load balancer.
+//! Each node's service proxy serves the Service's ports at the node's address, so clients reach the Service
+//! as they would through a cloud load balancer.
 //!
 //! Invariants:
 //! - A Service never takes over a port that is in use by the node's own programs, a pod or another Service.
-//! - Addresses that other controllers assigned are left alone. So is a Service that asks for a certain address, or whose
-//!   addresses another controller keeps removing.
-//! - When the part `load-balancer` is turned off, only this controller's addresses and conditions are removed.
+//! - Addresses that other controllers assigned are left alone.
+//!   So is a Service that asks for a certain address, or whose addresses another controller keeps removing.
+//! - When the part `load-balancer` is turned off, only this controller's addresses and conditions
+//!   are removed.
 //!
 //! Follows the rules for nodes and classes of `cloud-provider/controllers/service/controller.go` (1.36).
 

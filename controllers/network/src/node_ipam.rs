@@ -15,7 +15,8 @@ use std::sync::Arc;
 /// The prefix length of a node's IPv6 range, as upstream (`--node-cidr-mask-size-ipv6`).
 const V6_PREFIX: u8 = 64;
 
-/// The cluster CIDR, divided into equal IPv4 subnets for nodes. With dual stack, each node also gets an IPv6 /64.
+/// The cluster CIDR, divided into equal IPv4 subnets for nodes.
+/// With dual stack, each node also gets an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterRange {
     base: u32,
@@ -127,15 +128,16 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
 /// What the controller remembers from one plan to the next.
 #[derive(Default)]
 pub struct Allocator {
-    /// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
-    /// a write may have succeeded although its response was lost.
+    /// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid.
+    /// They stay reserved because a write may have succeeded although its response was lost.
     pending: BTreeMap<String, String>,
     /// The subnet at which the search for a free one continues, as upstream's `nextCandidate`.
     next: u32,
 }
 
 impl Allocator {
-    /// Offers a deleted node's subnet next. So a node that registers again usually keeps the addresses of its pods.
+    /// Offers a deleted node's subnet next. So a node that registers again usually keeps the
+    /// addresses of its pods.
     fn release(&mut self, cidr: &str, range: ClusterRange) {
         self.next = self.next.min(range.indices(cidr).next().unwrap_or(u32::MAX));
     }
@@ -149,7 +151,8 @@ fn pod_cidr(node: &Node) -> Option<&str> {
         .filter(|cidr| !cidr.is_empty())
 }
 
-/// The name of the index of nodes by the numbers of their subnets, and its value for a node without a pod CIDR.
+/// The name of the index of nodes by the numbers of their subnets, and its value for a node
+/// without a pod CIDR.
 const SUBNETS: &str = "pod-subnet";
 const BARE: &str = "none";
 
@@ -164,8 +167,8 @@ fn subnets(node: &Node, range: ClusterRange) -> Vec<String> {
         .collect()
 }
 
-/// Assigns a pod CIDR to each of the `bare` nodes, which have none. A node with a pending CIDR gets that CIDR again.
-/// Other nodes get the next subnet for which `is_used` is false.
+/// Assigns a pod CIDR to each of the `bare` nodes, which have none. A node with a pending CIDR gets that CIDR
+/// again. Other nodes get the next subnet for which `is_used` is false.
 pub fn plan(
     bare: &[Arc<Node>],
     is_used: impl Fn(u32) -> bool,
@@ -238,7 +241,8 @@ impl Controller for NodeIpamController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        // All nodes share one work queue key. So there is only one plan at a time, and no two nodes get the same range.
+        // All nodes share one work queue key. So there is only one plan at a time, and no two
+        // nodes get the same range.
         let allocator = Arc::clone(&self.allocator);
         let range = self.range;
         watches.on(&self.nodes, move |change| {

@@ -1,5 +1,5 @@
-//! ServiceCIDR: marks an IP range as ready, and blocks its deletion while Services have addresses from it. Source:
-//! `pkg/controller/servicecidrs/servicecidrs_controller.go` (1.36).
+//! ServiceCIDR: marks an IP range as ready, and blocks its deletion while Services have addresses from it.
+//! Source: `pkg/controller/servicecidrs/servicecidrs_controller.go` (1.36).
 //!
 //! Upstream has an IPAddress object for each address in use. Here, the addresses are read from the Services.
 

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 /// Timing and rate limits of the node lifecycle controller.
 ///
-/// Upstream marks a silent node unreachable after 50 s, and by default evicts its pods 300 s later. Here agents renew
-/// their leases every 3 s, so the grace period of 12 s equals four missed renewals. With a check every second and the
-/// API server's default toleration of 4 s for unreachable nodes, a lost node's pods are replaced within 17 s, if
-/// nothing else is slow. If agents use a longer lease duration, the grace period must be longer too.
+/// Upstream marks a silent node unreachable after 50 s, and by default evicts its pods 300 s later. Here
+/// agents renew their leases every 3 s, so the grace period of 12 s equals four missed renewals. With a check
+/// every second and the API server's default toleration of 4 s for unreachable nodes, a lost node's pods are
+/// replaced within 17 s, if nothing else is slow. If agents use a longer lease duration, the grace period
+/// must be longer too.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeConfig {
     /// `--node-monitor-period`: how often the nodes' health is checked.
     pub monitor_period: Duration,
-    /// `--node-monitor-grace-period`: how long a node may go without a heartbeat before it is marked unreachable.
+    /// `--node-monitor-grace-period`: how long a node may go without a heartbeat before it is
+    /// marked unreachable.
     pub monitor_grace_period: SignedDuration,
     /// `--node-startup-grace-period`: the grace period of a node that hasn't reported its status yet.
     pub startup_grace_period: SignedDuration,

@@ -1,5 +1,5 @@
-//! Device taint eviction: evicts pods whose allocated devices have a `NoExecute` taint that the claim doesn't tolerate.
-//! Source: `pkg/controller/devicetainteviction/device_taint_eviction.go` (1.36).
+//! Device taint eviction: evicts pods whose allocated devices have a `NoExecute` taint that the claim doesn't
+//! tolerate. Source: `pkg/controller/devicetainteviction/device_taint_eviction.go` (1.36).
 
 use crate::resource_claim::{claim_names, users};
 use crate::taint_eviction::{Eviction, evict};

@@ -1,7 +1,7 @@
 //! Node lifecycle: detects nodes that have stopped reporting, and sets their conditions and taints.
 //!
-//! All nodes share one key, because zones and eviction rates tie them together. But a plan reads only the nodes that
-//! are late or unsettled. Indexes count the others.
+//! All nodes share one key, because zones and eviction rates tie them together.
+//! But a plan reads only the nodes that are late or unsettled. Indexes count the others.
 
 mod heartbeats;
 mod plan;
@@ -47,7 +47,8 @@ pub struct NodeLifecycleController {
     backlog: Arc<Mutex<Backlog>>,
     config: NodeConfig,
     started: Instant,
-    /// Each node's last heartbeat. Non-leaders track this too, so a new leader knows how long a node has been silent.
+    /// Each node's last heartbeat. Non-leaders track this too, so a new leader knows how long a
+    /// node has been silent.
     heartbeats: Arc<Mutex<Heartbeats>>,
     state: Mutex<State>,
 }
@@ -88,7 +89,8 @@ impl Backlog {
 impl NodeLifecycleController {
     pub fn new(informers: &Informers, config: NodeConfig) -> Self {
         let grace = Duration::try_from(config.monitor_grace_period).unwrap_or_default();
-        // The longest normal pause between heartbeats. With the default settings, it spans two lease renewals.
+        // The longest normal pause between heartbeats.
+        // With the default settings, it spans two lease renewals.
         let gap = grace / 2;
         let nodes = informers.of::<Node>();
         let pods = informers.of();
@@ -148,7 +150,8 @@ impl NodeLifecycleController {
             let cached = cached.map_or(Duration::ZERO, |lease| duration(&lease));
             let heartbeats = self.heartbeats.lock();
             last_seen.extend(heartbeats.last_seen(name).map(|seen| (name.clone(), seen)));
-            // The cache may be ahead of the heartbeats. A shorter duration applies only from the renewal that set it.
+            // The cache may be ahead of the heartbeats.
+            // A shorter duration applies only from the renewal that set it.
             leased.insert(name.clone(), cached.max(heartbeats.lease_duration(name)));
         }
         let counted = |group: String| {
@@ -264,7 +267,8 @@ impl Controller for NodeLifecycleController {
         }
         state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
-        // Put the node registration events first. They are generated only once, and a failed action ends the plan.
+        // Put the node registration events first. They are generated only once, and a failed
+        // action ends the plan.
         let names = std::iter::from_fn(|| self.backlog.lock().added_or_removed.pop_first());
         let registration_events = names.take(BATCH).filter_map(|name| {
             // Lock first, so that the handler of a deletion can't run between the read and the registration.

@@ -68,8 +68,8 @@ fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
     now.duration_since(missing_since) >= QUARANTINE_PERIOD
 }
 
-/// Force-deletes the pod. An unfinished pod is first marked as failed, because its Job may be waiting for that. With a
-/// `disruption` message, it also gets the condition `DisruptionTarget`.
+/// Force-deletes the pod. An unfinished pod is first marked as failed, because its Job may be waiting for
+/// that. With a `disruption` message, it also gets the condition `DisruptionTarget`.
 fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
     if !pod_state::is_finished(pod) {
@@ -84,7 +84,8 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
         && pod.metadata.is_terminating()
         && pod.metadata.deletion_grace_period_seconds == Some(0)
     {
-        // The pod was already force-deleted and only waits for finalizers, so don't spend another write on it.
+        // The pod was already force-deleted and only waits for finalizers, so don't spend another
+        // write on it.
         return actions;
     }
     actions.push(Action::Delete(Deletion {
@@ -215,7 +216,8 @@ impl Controller for PodGcController {
                 .iter()
                 .filter(|(_, since)| is_lost(**since, context.now))
             {
-                // The cache may be stale, so confirm that the node is gone. Source: `checkIfNodeExists` (1.36).
+                // The cache may be stale, so confirm that the node is gone.
+                // Source: `checkIfNodeExists` (1.36).
                 let api = Api::<Node>::all(context.client.clone());
                 nodes.extend(api.get_opt(name).await?.map(Arc::new));
             }

@@ -1,6 +1,8 @@
-//! ResourceClaims (DRA): creates them from templates, removes stale reservations, and deallocates unused claims.
+//! ResourceClaims (DRA): creates them from templates, removes stale reservations, and deallocates
+//! unused claims.
 //!
-//! The scheduler allocates devices and reserves claims. Source: `pkg/controller/resourceclaim/controller.go` (1.36).
+//! The scheduler allocates devices and reserves claims.
+//! Source: `pkg/controller/resourceclaim/controller.go` (1.36).
 
 mod plan;
 #[cfg(test)]
@@ -103,8 +105,8 @@ impl ResourceClaimController {
         Ok(pod.is_some_and(|pod| pod.metadata.uid() == user.uid && !plan::is_done(&pod)))
     }
 
-    /// Whether the claim can be processed now. A claim that has the finalizer but no allocation must be seen twice at
-    /// the same resourceVersion, because the scheduler may be about to allocate it.
+    /// Whether the claim can be processed now. A claim that has the finalizer but no allocation must be seen
+    /// twice at the same resourceVersion, because the scheduler may be about to allocate it.
     fn is_settled(&self, key: &Key, claim: &ResourceClaim) -> bool {
         let mut marks = self.marked.lock();
         if !plan::is_only_marked(claim) {
@@ -171,7 +173,8 @@ impl Controller for ResourceClaimController {
             let mut keys: Vec<Key> = owner.into_iter().collect();
             keys.push(key(OF_CLAIM, namespace, name));
             if plan::has_free_devices(claim) {
-                // Pods that were bound without the scheduler need this controller to reserve the claim for them.
+                // Pods that were bound without the scheduler need this controller to reserve the
+                // claim for them.
                 let pods = pods.get(&change.key);
                 let users = pods.iter().filter(|pod| !pod_state::node(pod).is_empty());
                 keys.extend(users.map(|pod| pod_key(pod)));

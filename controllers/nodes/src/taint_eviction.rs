@@ -40,9 +40,11 @@ pub struct Observed {
     pub taints: Vec<Taint>,
     /// When the pod was first seen on a tainted node. This time is used for taints that have no `timeAdded`.
     pub tainted_since: Timestamp,
-    /// The short default tolerations to treat as lasting upstream's 300 s, because no other node can take the pod.
+    /// The short default tolerations to treat as lasting upstream's 300 s, because no other node
+    /// can take the pod.
     pub extended: Vec<Toleration>,
-    /// Whether the pod has both short default tolerations, and can't start because the node's disk is stalled.
+    /// Whether the pod has both short default tolerations, and can't start because the node's
+    /// disk is stalled.
     pub is_held_up: bool,
     pub now: Timestamp,
 }
@@ -156,7 +158,8 @@ pub struct TaintEvictionController {
     replica_sets: Cache<ReplicaSet>,
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
-    /// The cached resource usage of nodes. Computing it is expensive, so it is reused for all pods of a lost node.
+    /// The cached resource usage of nodes. Computing it is expensive, so it is reused for all
+    /// pods of a lost node.
     loads: Mutex<Option<(Instant, Arc<Loads>)>>,
     /// When each pod was first seen on a tainted node, by pod uid.
     tainted_since: Arc<Mutex<BTreeMap<String, Timestamp>>>,
@@ -204,7 +207,8 @@ impl TaintEvictionController {
         owner.filter(|owner| pod.metadata.is_controlled_by(owner.metadata.uid()))
     }
 
-    /// Returns the pod's short default tolerations, or an empty list if another node can run the pod's replacement.
+    /// Returns the pod's short default tolerations, or an empty list if another node can run the
+    /// pod's replacement.
     fn extended(&self, pod: &Pod) -> Vec<Toleration> {
         let key = |name: &str| Key::new(pod.metadata.namespace(), name);
         let owner = self.owner(pod);

@@ -1,4 +1,5 @@
-//! API discovery: finds the resources that the API server serves. They change with CRDs and aggregated API servers.
+//! API discovery: finds the resources that the API server serves.
+//! They change with CRDs and aggregated API servers.
 
 use controllers_runtime::object::ResourceType;
 use controllers_runtime::runner::SyncError;
@@ -29,7 +30,8 @@ impl Discovered {
     }
 }
 
-/// All discovered resources, and the group versions that couldn't be read because an aggregated API server is down.
+/// All discovered resources, and the group versions that couldn't be read because an aggregated
+/// API server is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     pub all: Vec<Discovered>,
@@ -75,9 +77,9 @@ pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     Ok(resources)
 }
 
-/// Lists the metadata of a resource's objects from the API server, in `namespace`, or in all namespaces if `namespace`
-/// is empty. The list is empty if the resource no longer exists or can't be listed. It is read in pages, and has only
-/// what `keep` returns.
+/// Lists the metadata of a resource's objects from the API server, in `namespace`, or in all namespaces if
+/// `namespace` is empty. The list is empty if the resource no longer exists or can't be listed. It is read in
+/// pages, and has only what `keep` returns.
 ///
 /// # Errors
 /// Fails if the request fails for another reason.
@@ -99,8 +101,8 @@ pub async fn list_metadata<T>(
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 405 => {
                 return Ok(Vec::new());
             }
-            // A full store is compacted every few seconds, so starting again might never end. The error's token continues
-            // at a newer revision, which misses no object that exists throughout.
+            // A full store is compacted every few seconds, so starting again might never end.
+            // The error's token continues at a newer revision, which misses no object that exists throughout.
             Err(kube::Error::Api(status)) if status.code == 410 => {
                 let token = status.metadata.as_ref().and_then(|list| list.continue_.clone());
                 Some(
@@ -208,7 +210,8 @@ fn add(found: Discovered, resources: &mut Resources) {
     }
 }
 
-/// Returns the group versions in a legacy `APIVersions` or `APIGroupList`, with each group's preferred version first.
+/// Returns the group versions in a legacy `APIVersions` or `APIGroupList`, with each group's
+/// preferred version first.
 fn preferred(response: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     if let Some(versions) = response["versions"].as_array() {

@@ -188,8 +188,8 @@ impl Controller for GarbageCollector {
                 dependents,
                 owners,
             };
-            // Wait for all informers to sync only if the decision depends on the full set of dependents. Otherwise one
-            // unlistable resource would stop all garbage collection.
+            // Wait for all informers to sync only if the decision depends on the full set of dependents.
+            // Otherwise one unlistable resource would stop all garbage collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
                 return Err(SyncError::NotSynced);
             }

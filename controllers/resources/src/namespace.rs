@@ -117,8 +117,8 @@ impl Controller for NamespaceController {
                 self.noticed.lock().remove(&key.name);
                 return Ok(Plan::nothing());
             }
-            // Read the namespace from the API server, because the cached one may have been replaced by a new namespace
-            // with the same name, whose contents must not be deleted. Source: `Delete` of
+            // Read the namespace from the API server, because the cached one may have been replaced by a new
+            // namespace with the same name, whose contents must not be deleted. Source: `Delete` of
             // `namespaced_resources_deleter.go` (1.36).
             let api = Api::<Namespace>::all(context.client.clone());
             match api.get_opt(&key.name).await? {

@@ -1,8 +1,8 @@
 //! ResourceQuota: keeps each quota's `status.hard` and `status.used` up to date.
 //!
-//! Admission adds to `status.used` before it accepts an object. This controller recounts usage from its caches, which
-//! may not show a newly admitted object yet. So the controller recounts only after the quota has been unchanged for a
-//! short time.
+//! Admission adds to `status.used` before it accepts an object. This controller recounts usage from its
+//! caches, which may not show a newly admitted object yet. So the controller recounts only after the quota
+//! has been unchanged for a short time.
 
 mod plan;
 #[cfg(test)]
@@ -31,7 +31,8 @@ const QUIET_PERIOD: Duration = Duration::from_millis(300);
 const MAX_RECOUNT_DELAY: Duration = Duration::from_secs(5);
 /// How many pods are counted before other tasks get the thread.
 const PODS_PER_TURN: usize = 100;
-/// The pause after a recount, for each full turn. It limits the share of a core that a very large namespace takes.
+/// The pause after a recount, for each full turn. It limits the share of a core that a very large
+/// namespace takes.
 const PAUSE_PER_TURN: Duration = Duration::from_millis(10);
 
 pub struct QuotaController {
@@ -66,8 +67,8 @@ impl QuotaController {
         }
     }
 
-    /// Requeues a namespace's quotas when an object is deleted or its usage changes. Creations are ignored, because
-    /// quota admission has already counted them.
+    /// Requeues a namespace's quotas when an object is deleted or its usage changes.
+    /// Creations are ignored, because quota admission has already counted them.
     fn watch_usage<K: Object, U: PartialEq + 'static>(
         &self,
         watches: &mut Watches<'_>,

@@ -25,8 +25,8 @@ use std::time::Duration;
 pub struct Plan {
     pub actions: Actions,
     pub requeue_after: Option<Duration>,
-    /// The owner of the pods, claims and Jobs that the plan creates or deletes. An event is recorded on this owner for
-    /// each such write.
+    /// The owner of the pods, claims and Jobs that the plan creates or deletes.
+    /// An event is recorded on this owner for each such write.
     pub owner: Option<ObjectReference>,
 }
 
@@ -53,13 +53,15 @@ impl Plan {
         self
     }
 
-    /// Requeues the key after `delay` at the latest. If this is called several times, the shortest delay wins.
+    /// Requeues the key after `delay` at the latest.
+    /// If this is called several times, the shortest delay wins.
     pub fn schedule_requeue(&mut self, delay: Duration) {
         self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
     }
 }
 
-/// Converts the signed time until a deadline to a `Duration`. Returns `None` if the deadline has been reached.
+/// Converts the signed time until a deadline to a `Duration`.
+/// Returns `None` if the deadline has been reached.
 pub fn time_left(left: jiff::SignedDuration) -> Option<Duration> {
     Duration::try_from(left).ok().filter(|left| !left.is_zero())
 }
@@ -125,8 +127,9 @@ impl Body {
         }
     }
 
-    /// The object as JSON. A ControllerRevision gets Go's escapes: kube-apiserver keeps the bytes of its `data`, and
-    /// rejects every later patch as a change of that immutable field unless Go encodes it to the same bytes.
+    /// The object as JSON. A ControllerRevision gets Go's escapes: kube-apiserver keeps the bytes
+    /// of its `data`, and rejects every later patch as a change of that immutable field unless Go
+    /// encodes it to the same bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self.resource.kind.as_str() {
             "ControllerRevision" => kubeschema::json::to_go_string(&self.value).into_bytes(),
@@ -176,7 +179,8 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Reads the object from the server, not from the cache. The plan continues only if the object still has
-    /// this uid and isn't being deleted. This check precedes adoptions, like upstream's `RecheckDeletionTimestamp`.
+    /// this uid and isn't being deleted. This check precedes adoptions, like upstream's
+    /// `RecheckDeletionTimestamp`.
     Verify(Target),
     /// Reads the object from the server. The plan continues only if the object still has this
     /// resourceVersion. This check precedes a request that can't have a precondition of its own.
@@ -187,7 +191,8 @@ pub enum Action {
     UpdateStatus(Body),
     /// Replaces the object through a subresource other than `status` (`finalize`, `approval`).
     UpdateSubresource(Body, &'static str),
-    /// A merge patch. It contains the object's uid, and also its resourceVersion if concurrent changes must conflict.
+    /// A merge patch. It contains the object's uid, and also its resourceVersion if concurrent
+    /// changes must conflict.
     Patch {
         target: Target,
         patch: Value,

@@ -1,4 +1,5 @@
-//! The compact form of a cached pod: the fields in which replicas differ, and a pointer to a shared pod with the rest.
+//! The compact form of a cached pod: the fields in which replicas differ, and a pointer to a
+//! shared pod with the rest.
 //!
 //! Nothing is lost, because the rest is only shared if it is equal. Controllers never see this form; see
 //! [`Store::compact_beyond`].

@@ -1,4 +1,5 @@
-//! Arithmetic on replica counts. The API has them as `int32` and users may choose any value, so sums use `i64`.
+//! Arithmetic on replica counts. The API has them as `int32` and users may choose any value, so
+//! sums use `i64`.
 
 /// Adds counts without overflow.
 pub fn sum(counts: impl IntoIterator<Item = i32>) -> i64 {

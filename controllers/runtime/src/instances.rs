@@ -1,7 +1,8 @@
 //! Compiles the informers and caches of the kinds that several crates of controllers watch.
 //!
-//! A crate reuses the instances of generic functions that its dependencies have, but not those of its siblings. A kind
-//! that isn't listed works too, but each crate compiles its code again. `kubekinds` does the same for decoders.
+//! A crate reuses the instances of generic functions that its dependencies have, but not those of its
+//! siblings. A kind that isn't listed works too, but each crate compiles its code again. `kubekinds` does the
+//! same for decoders.
 
 use crate::object::{Key, Object};
 use crate::runner::{Informers, Watches};

@@ -1,4 +1,5 @@
-//! Reports writes that the API server has rejected as invalid (422). Retrying doesn't help, so tests fail on them.
+//! Reports writes that the API server has rejected as invalid (422).
+//! Retrying doesn't help, so tests fail on them.
 
 use tokio::sync::watch;
 

@@ -1,4 +1,5 @@
-//! The properties of an object that every controller needs: its type, its key, and its metadata without `Option`s.
+//! The properties of an object that every controller needs: its type, its key, and its metadata
+//! without `Option`s.
 //!
 //! Metadata fields that the API server always sets (name, uid, resourceVersion) are empty strings if they are
 //! missing, so that plans never fail because of them.

@@ -1,4 +1,5 @@
-//! Keeps the templates of cached objects as JSON text. Decoded, an empty item of a list takes hundreds of bytes.
+//! Keeps the templates of cached objects as JSON text.
+//! Decoded, an empty item of a list takes hundreds of bytes.
 //!
 //! Invariants:
 //! - A cached template is read through [`unpacked`], except for the fields of its [`Template::outline`].
@@ -17,7 +18,8 @@ use serde_json::json;
 use std::any::Any;
 use std::borrow::Cow;
 
-/// The key under which an outline holds the text. It isn't a valid annotation key, so no pod template can have it.
+/// The key under which an outline holds the text. It isn't a valid annotation key, so no pod
+/// template can have it.
 const PACKED: &str = "trireme: packed";
 
 /// A part of an object from which other objects are made.

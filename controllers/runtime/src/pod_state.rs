@@ -48,7 +48,8 @@ pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<
     conditions
 }
 
-/// Whether the pod's node didn't admit it. The kubelet has many reasons for that, but its messages begin alike.
+/// Whether the pod's node didn't admit it. The kubelet has many reasons for that, but its
+/// messages begin alike.
 pub fn is_rejected(pod: &Pod) -> bool {
     let message = status(pod).and_then(|status| status.message.as_deref());
     phase(pod) == "Failed" && message.is_some_and(|message| message.starts_with(POD_REJECTED))

@@ -45,8 +45,9 @@ pub fn name_with_hash(owner: &str, hash: &str) -> String {
     format!("{}-{hash}", kept.trim_end_matches('.'))
 }
 
-/// A short, stable hash of a template. The collision count is mixed in, to get another hash if a name is taken. The
-/// text uses upstream's alphabet without vowels (`rand.SafeEncodeString`), but the hash function is our own.
+/// A short, stable hash of a template. The collision count is mixed in, to get another hash if a
+/// name is taken. The text uses upstream's alphabet without vowels (`rand.SafeEncodeString`), but
+/// the hash function is our own.
 pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     let mut bytes = hash_input(&unpacked(template));
     if let Some(count) = collisions {
@@ -55,7 +56,8 @@ pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> Str
     safe_encode(&fnv1a(&bytes).to_string())
 }
 
-/// Encodes text in an alphabet without vowels, so that it can't spell words (upstream's `rand.SafeEncodeString`).
+/// Encodes text in an alphabet without vowels, so that it can't spell words (upstream's
+/// `rand.SafeEncodeString`).
 fn safe_encode(text: &str) -> String {
     text.bytes()
         .map(|byte| char::from(SUFFIX_ALPHABET[usize::from(byte) % SUFFIX_ALPHABET.len()]))

@@ -10,7 +10,8 @@ pub enum Round {
     Down,
 }
 
-/// Resolves `value` to a count, taking a percentage of `total`. Returns `None` for a string that isn't a percentage.
+/// Resolves `value` to a count, taking a percentage of `total`.
+/// Returns `None` for a string that isn't a percentage.
 pub fn scaled(value: &IntOrString, total: i32, round: Round) -> Option<i32> {
     match value {
         IntOrString::Int(count) => Some(*count),

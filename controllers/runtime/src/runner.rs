@@ -3,10 +3,11 @@
 //! Invariants:
 //! - A controller's key is processed by one worker at a time, and only once the caches show everything that
 //!   its last plan wrote. So a plan never repeats a creation because a cache was stale.
-//! - Caches and queues also run in processes that aren't the leader. Plans are made and executed only by the leader,
-//!   and every write is fenced.
+//! - Caches and queues also run in processes that aren't the leader.
+//!   Plans are made and executed only by the leader, and every write is fenced.
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote.
-//! - A conflict means that the plan was outdated, and the key is requeued. It is only a warning if the same conflict lasts.
+//! - A conflict means that the plan was outdated, and the key is requeued.
+//!   It is only a warning if the same conflict lasts.
 //! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 
@@ -62,8 +63,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// After a failed plan, rotates `objects` by a pseudo-random offset, so that the same rejected writes don't fill
-    /// every plan and starve the other objects.
+    /// After a failed plan, rotates `objects` by a pseudo-random offset, so that the same rejected writes
+    /// don't fill every plan and starve the other objects.
     pub fn rotated_after_failure<T>(&self, mut objects: Vec<T>) -> Vec<T> {
         if self.failure.is_some() && !objects.is_empty() {
             let first =
@@ -122,7 +123,8 @@ pub trait Controller: Send + Sync + 'static {
         false
     }
 
-    /// The message to log for each object that this controller deletes. Unlike events, logs don't expire in an hour.
+    /// The message to log for each object that this controller deletes.
+    /// Unlike events, logs don't expire in an hour.
     fn deletion_log_message(&self) -> Option<&'static str> {
         None
     }
@@ -133,5 +135,6 @@ pub trait Controller: Send + Sync + 'static {
     }
 }
 
-/// Upstream mostly uses 5 workers. We use more, because a worker also waits for the caches to show its writes.
+/// Upstream mostly uses 5 workers. We use more, because a worker also waits for the caches to
+/// show its writes.
 const DEFAULT_WORKERS: usize = 16;

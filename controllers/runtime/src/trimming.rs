@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! - A trimmed kind is never written whole, because it doesn't implement [`Whole`].
-//! - Lists that merge patches replace stay complete: owners, finalizers, conditions, taints and the statuses of claims.
-//! - `spec.containers` and `spec.initContainers` of a cached pod are read through [`with_containers`]. Only code that
-//!   looks for host ports, or for mounts of claims and host paths, may read them directly.
+//! - Lists that merge patches replace stay complete: owners, finalizers, conditions, taints and
+//!   the statuses of claims.
+//! - `spec.containers` and `spec.initContainers` of a cached pod are read through [`with_containers`].
+//!   Only code that looks for host ports, or for mounts of claims and host paths, may read them directly.
 
 #[cfg(test)]
 mod tests;
@@ -17,8 +18,8 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The annotation that holds a cached pod's containers as JSON, because a `Container` takes 2 kB even when it is empty.
-/// It isn't a valid annotation key, so no user can set it.
+/// The annotation that holds a cached pod's containers as JSON, because a `Container` takes 2 kB even when it
+/// is empty. It isn't a valid annotation key, so no user can set it.
 const CONTAINERS: &str = "trireme: containers";
 
 /// A kind whose cached objects are complete, so that they may be written back.
@@ -48,8 +49,8 @@ impl Whole for rbac::v1::ClusterRole {}
 impl Whole for resource::v1::ResourceClaim {}
 impl Whole for storage::v1::VolumeAttachment {}
 
-/// Trims a pod or a node. Objects of other kinds have their templates [packed](crate::packing), and lose the spare
-/// capacity of their lists, which a clone doesn't have.
+/// Trims a pod or a node. Objects of other kinds have their templates [packed](crate::packing), and lose the
+/// spare capacity of their lists, which a clone doesn't have.
 pub fn trim<K: Object>(object: &mut K) {
     let any: &mut dyn Any = object;
     if let Some(pod) = any.downcast_mut::<Pod>() {
@@ -99,7 +100,8 @@ fn trim_pod(pod: &mut Pod) {
     }
 }
 
-/// Whether an annotation is one of Kubernetes' or Trireme's own. Those of kubectl hold copies of whole objects.
+/// Whether an annotation is one of Kubernetes' or Trireme's own.
+/// Those of kubectl hold copies of whole objects.
 fn is_read(annotation: &str) -> bool {
     let domain = annotation.split('/').next().unwrap_or_default();
     domain.starts_with("trireme") || (domain.ends_with("kubernetes.io") && domain != "kubectl.kubernetes.io")
@@ -213,7 +215,8 @@ fn shrink<T>(list: &mut Option<Vec<T>>) {
     list.iter_mut().for_each(reallocate);
 }
 
-/// Frees the spare capacity that deserialization leaves. After `shrink_to_fit`, the allocator may keep up to half of it.
+/// Frees the spare capacity that deserialization leaves.
+/// After `shrink_to_fit`, the allocator may keep up to half of it.
 fn reallocate<T>(items: &mut Vec<T>) {
     if items.capacity() > items.len() {
         let mut exact = Vec::with_capacity(items.len());

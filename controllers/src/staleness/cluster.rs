@@ -88,8 +88,8 @@ impl Cluster {
         self.env.clock.now()
     }
 
-    /// The current view of a kind for a controller: newer than its previous view, but possibly older than the current
-    /// state.
+    /// The current view of a kind for a controller: newer than its previous view, but possibly
+    /// older than the current state.
     fn view<K: Object>(&mut self, controller: &'static str, stale: bool) -> Vec<Arc<K>> {
         let view = (controller, ResourceType::of::<K>());
         let from = self.views.get(&view).copied().unwrap_or(0);

@@ -172,9 +172,10 @@ fn a_daemon_set_ends_with_one_pod_on_every_node() {
     }
 }
 
-/// New leaders begin with current views here, as the runner guarantees. Otherwise, a Job counts a pod twice if a new
-/// leader sees the Job after, and the pod before, the removal of the pod's finalizer (`tests/manager/staleness/workloads.rs`
-/// has this as a known bug). All other tests here succeed without the guarantee.
+/// New leaders begin with current views here, as the runner guarantees. Otherwise, a Job counts a
+/// pod twice if a new leader sees the Job after, and the pod before, the removal of the pod's
+/// finalizer (`tests/manager/staleness/workloads.rs` has this as a known bug). All other tests
+/// here succeed without the guarantee.
 #[test]
 fn a_job_counts_every_success_once() {
     for seed in seeds() {

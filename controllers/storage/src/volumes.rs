@@ -1,4 +1,5 @@
-//! Controllers for PersistentVolumes (PVs) and their claims (PVCs): binding, provisioning, attaching, reclaiming.
+//! Controllers for PersistentVolumes (PVs) and their claims (PVCs): binding, provisioning,
+//! attaching, reclaiming.
 
 mod attachment;
 mod binder;
@@ -31,7 +32,8 @@ use kubeclient::{Change, Index};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The annotation of a PVC whose binding has completed. From then on, a missing PV means that the data is lost.
+/// The annotation of a PVC whose binding has completed.
+/// From then on, a missing PV means that the data is lost.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// The annotation of a PVC or PV that a controller bound, not a user. The controller may undo such a binding.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";

@@ -411,7 +411,8 @@ async fn ready_endpoints(client: &Client) -> usize {
         .count()
 }
 
-/// Whatever happens to the pods of a Job, the API server accepts each status, and the namespace can be deleted.
+/// Whatever happens to the pods of a Job, the API server accepts each status, and the namespace
+/// can be deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_end_and_leave_no_finalizer_whatever_happens_to_their_pods() {
     let cluster = Cluster::start().await;

@@ -1,5 +1,5 @@
-//! Determines which children belong to an owner: adopts matching orphans and releases children that no longer match.
-//! Source: `pkg/controller/controller_ref_manager.go` (1.36).
+//! Determines which children belong to an owner: adopts matching orphans and releases children that no longer
+//! match. Source: `pkg/controller/controller_ref_manager.go` (1.36).
 
 use controllers_runtime::action::Action;
 use controllers_runtime::object::{MetaView, Object};
@@ -16,9 +16,9 @@ pub struct Claimed<C> {
     pub actions: Vec<Action>,
 }
 
-/// Divides `candidates` into children to keep, orphans to adopt and children to release. An orphan counts as a child
-/// only once the cache shows its adoption. `matches` compares labels. An owner that is being deleted neither adopts nor
-/// releases.
+/// Divides `candidates` into children to keep, orphans to adopt and children to release. An orphan counts as
+/// a child only once the cache shows its adoption. `matches` compares labels. An owner that is being deleted
+/// neither adopts nor releases.
 pub fn claim<O: Object, C: Object>(
     owner: &O,
     reference: &OwnerReference,
@@ -28,7 +28,8 @@ pub fn claim<O: Object, C: Object>(
     claim_with_finalizer(owner, reference, candidates, matches, None)
 }
 
-/// Like [`claim`]. The write that adopts a child also adds `finalizer`, and the write that releases it removes that.
+/// Like [`claim`]. The write that adopts a child also adds `finalizer`, and the write that
+/// releases it removes that.
 pub fn claim_with_finalizer<O: Object, C: Object>(
     owner: &O,
     reference: &OwnerReference,

@@ -65,8 +65,8 @@ impl Controller for CronJobController {
             for reference in active {
                 let known = jobs.iter().any(|job| job.metadata.uid == reference.uid);
                 if !known && let Some(name) = &reference.name {
-                    // The cache may be stale, so ask the API server before concluding that an active Job no longer
-                    // exists.
+                    // The cache may be stale, so ask the API server before concluding that an
+                    // active Job no longer exists.
                     let api = Api::<Job>::namespaced(context.client.clone(), &key.namespace);
                     let live = api.get_opt(name).await?;
                     jobs.extend(live.filter(|job| job.metadata.uid == reference.uid).map(Arc::new));

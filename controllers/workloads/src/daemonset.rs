@@ -1,7 +1,7 @@
 //! DaemonSet: runs one pod on every suitable node.
 //!
-//! A plan visits all nodes and the set's own pods. So under load, one plan covers all nodes that have joined and all pods
-//! that have started since the previous one.
+//! A plan visits all nodes and the set's own pods. So under load, one plan covers all nodes that have joined
+//! and all pods that have started since the previous one.
 
 mod backoff;
 mod placement;

@@ -61,7 +61,8 @@ impl Controller for DeploymentController {
                 spec.is_some_and(|spec| adoption::selects(&spec.selector, &set.metadata))
             },
         );
-        // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues its Deployment.
+        // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues
+        // its Deployment.
         let sets = self.sets.clone();
         let deployments = self.deployments.clone();
         watches.on(&self.pods, move |change| {

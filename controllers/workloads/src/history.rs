@@ -53,8 +53,8 @@ pub fn holds(revision: &ControllerRevision, template: &Value) -> bool {
 
 /// Finds the revision of `template` among those that `owner` controls, or creates it.
 ///
-/// `settled` names the revision that was found for the owner's current generation. It stays the current one even if
-/// `template` has since gained a default, so that neither an upgrade nor an import replaces pods.
+/// `settled` names the revision that was found for the owner's current generation. It stays the current one
+/// even if `template` has since gained a default, so that neither an upgrade nor an import replaces pods.
 pub fn history(
     owner: &ObjectMeta,
     reference: &OwnerReference,

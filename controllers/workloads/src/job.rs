@@ -52,8 +52,8 @@ impl JobController {
     }
 }
 
-/// The key whose plan removes the pod's tracking finalizer. No Job has an empty name, so that stands for the pods of the
-/// namespace that have no owner.
+/// The key whose plan removes the pod's tracking finalizer.
+/// No Job has an empty name, so that stands for the pods of the namespace that have no owner.
 fn tracker(pod: &Pod) -> Option<Key> {
     let meta = &pod.metadata;
     let owner = meta.controller().map_or("", |owner| &owner.name);

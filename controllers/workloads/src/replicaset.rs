@@ -48,7 +48,8 @@ pub fn plan(observed: &Observed) -> Plan {
         selector::selects(&spec.selector, meta.labels.as_ref())
     });
     if !claimed.actions.is_empty() {
-        // Adopt or release pods before scaling. The resulting pod changes trigger the next plan, with the right counts.
+        // Adopt or release pods before scaling. The resulting pod changes trigger the next plan,
+        // with the right counts.
         return claimed.actions.into();
     }
     let empty = PodTemplateSpec::default();
@@ -75,7 +76,8 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// The pods that may be counted, adopted or released. A finished pod keeps the owner that it has, or stays without one.
+/// The pods that may be counted, adopted or released.
+/// A finished pod keeps the owner that it has, or stays without one.
 fn candidates(pods: &[Arc<Pod>]) -> impl Iterator<Item = Arc<Pod>> {
     pods.iter()
         .filter(|pod| !controllers_runtime::pod_state::is_finished(pod))

@@ -71,8 +71,8 @@ impl Controller for StatefulSetController {
             });
             Vec::from_iter(key.filter(|key| sets.get(key).is_some()))
         });
-        // Requeue the set when one of its PVCs appears, is deleted or gets other owners. With `OrderedReady`, the next
-        // ordinal waits for each of these.
+        // Requeue the set when one of its PVCs appears, is deleted or gets other owners.
+        // With `OrderedReady`, the next ordinal waits for each of these.
         let sets = self.sets.index("claim-stem", |set| {
             let stems = identity::claim_stems(set);
             stems

@@ -16,8 +16,8 @@ use tokio::time::sleep;
 
 /// The interval at which leaders and health are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait for an election before injecting a fault that targets a leader. A recovered cluster has leaders, so
-/// the wait is short. A fault that overlaps another one is injected without waiting.
+/// How long to wait for an election before injecting a fault that targets a leader. A recovered cluster has
+/// leaders, so the wait is short. A fault that overlaps another one is injected without waiting.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault counts as isolated if no other fault was active for this long before it.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
@@ -38,7 +38,8 @@ pub trait Machines {
         after: &BTreeSet<Effect>,
     ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Ends every active effect, including any that a failed or cancelled [`Machines::change`] call left behind.
+    /// Ends every active effect, including any that a failed or cancelled [`Machines::change`]
+    /// call left behind.
     fn heal(&self) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Returns the most recently observed leaders.
@@ -47,7 +48,8 @@ pub trait Machines {
     /// Checks that every part of the cluster works. The error says what doesn't.
     fn health(&self) -> impl Future<Output = Result<(), Self::Trouble>>;
 
-    /// Gives a healthy cluster a task, unless it already has the one with this number. The error says what isn't done yet.
+    /// Gives a healthy cluster a task, unless it already has the one with this number.
+    /// The error says what isn't done yet.
     fn work(&self, _task: usize) -> impl Future<Output = Result<(), Self::Trouble>> {
         async { Ok(()) }
     }
@@ -80,7 +82,8 @@ pub enum Ending {
 /// The machines are healed before this returns, also after an error or a panic.
 ///
 /// # Errors
-/// When a fault can't be injected or ended, or the machines can't be healed. A failure to heal takes precedence.
+/// When a fault can't be injected or ended, or the machines can't be healed.
+/// A failure to heal takes precedence.
 pub async fn conduct<M: Machines>(
     plan: &Plan,
     layout: &Layout,
@@ -319,8 +322,8 @@ impl<M: Machines> Conductor<'_, M> {
         Ok(())
     }
 
-    /// Waits until all faults have ended, the cluster is healthy and does its work, and the application is steady.
-    /// Returns an ending if no further fault may follow.
+    /// Waits until all faults have ended, the cluster is healthy and does its work, and the application is
+    /// steady. Returns an ending if no further fault may follow.
     async fn settle(&mut self) -> Result<Option<Ending>, M::Error> {
         self.end_faults_until(Duration::MAX).await?;
         let last = self.journal.with(|record| record.incidents.last().cloned());
@@ -374,8 +377,8 @@ impl<M: Machines> Conductor<'_, M> {
         true
     }
 
-    /// Waits until the probes and checks are steady, and each invariant has run since. Returns false if an attempt fails
-    /// after the time for recovery.
+    /// Waits until the probes and checks are steady, and each invariant has run since.
+    /// Returns false if an attempt fails after the time for recovery.
     async fn await_application(&self, healthy_at: Duration) -> bool {
         let outcome = |record: &mut Record| {
             let failures = record

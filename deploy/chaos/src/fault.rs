@@ -22,10 +22,11 @@ pub enum Fault {
     Partition,
     /// Drops the packets that the target machines send to other machines.
     OneWay,
-    /// Disconnects the target machines from the other store members, except for one member that still reaches every
-    /// machine.
+    /// Disconnects the target machines from the other store members, except for one member that
+    /// still reaches every machine.
     Bridge,
-    /// Adds this latency in each direction between the target machines and everything else, including clients.
+    /// Adds this latency in each direction between the target machines and everything else,
+    /// including clients.
     Delay(Duration),
     /// Drops this percentage of packets in each direction.
     Loss(u8),
@@ -149,7 +150,8 @@ impl Fault {
         Ok(pods.iter().map(|pod| Effect::Pod(pod.id, effect)).collect())
     }
 
-    /// Returns the effects of this fault on the given groups of machines. Only a partition has more than one group.
+    /// Returns the effects of this fault on the given groups of machines.
+    /// Only a partition has more than one group.
     ///
     /// # Errors
     /// When the fault would have no effect; the error says why.
@@ -287,7 +289,8 @@ mod tests {
     use super::{Effect, End, Fault};
     use crate::layout::Layout;
 
-    /// Lists the links that the fault drops among three servers and a node, as `from>to`; `c` stands for the clients.
+    /// Lists the links that the fault drops among three servers and a node, as `from>to`; `c`
+    /// stands for the clients.
     fn dropped(fault: Fault, groups: &[Vec<usize>]) -> String {
         let mut layout = Layout::stacked(3);
         layout.machines.truncate(4);

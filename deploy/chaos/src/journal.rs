@@ -31,7 +31,8 @@ pub struct Incident {
     pub machines: Vec<usize>,
     /// Why the fault has changed nothing, if so.
     pub without_effect: Option<String>,
-    /// The components (store, scheduler, controllers) whose leader was on an affected machine when the fault began.
+    /// The components (store, scheduler, controllers) whose leader was on an affected machine
+    /// when the fault began.
     pub duties: Vec<Duty>,
     pub effects: BTreeSet<Effect>,
     /// Whether the fault began in isolation: no other fault was active or had just ended.
@@ -40,8 +41,8 @@ pub struct Incident {
     pub until: Option<Duration>,
     /// When the cluster was found healthy again.
     pub recovered: Option<Duration>,
-    /// When the cluster had done its work and the application had been steady. No attempt may fail from then until the
-    /// next fault.
+    /// When the cluster had done its work and the application had been steady.
+    /// No attempt may fail from then until the next fault.
     pub settled: Option<Duration>,
 }
 
@@ -173,8 +174,8 @@ impl Journal {
         self.with(|record| record.add_problems(now, problems));
     }
 
-    /// Returns one line with each series' numbers of successful and total attempts. Only attempts that ended after
-    /// `since` are counted.
+    /// Returns one line with each series' numbers of successful and total attempts.
+    /// Only attempts that ended after `since` are counted.
     pub fn summary(&self, since: Duration) -> String {
         let part = |series: &Series| {
             let recent = series

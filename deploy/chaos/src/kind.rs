@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A kind of fault, or a pattern of faults, that a seeded plan can contain. Seeds depend on the order, so a new kind
-/// comes last.
+/// A kind of fault, or a pattern of faults, that a seeded plan can contain.
+/// Seeds depend on the order, so a new kind comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Kill,

@@ -1,5 +1,5 @@
-//! The machines of a cluster, and the components that each one runs. Other modules identify a machine by its index in
-//! the layout.
+//! The machines of a cluster, and the components that each one runs.
+//! Other modules identify a machine by its index in the layout.
 
 use crate::kind::Kind;
 use serde::Serialize;
@@ -94,7 +94,8 @@ impl fmt::Display for Duty {
 
 #[cfg(test)]
 impl Layout {
-    /// Creates a layout with three nodes and `servers` servers in three regions. Each server runs a store member.
+    /// Creates a layout with three nodes and `servers` servers in three regions.
+    /// Each server runs a store member.
     pub(crate) fn stacked(servers: usize) -> Self {
         Self::default()
             .with("server", servers, [true, true, false])

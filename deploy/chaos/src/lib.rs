@@ -1,12 +1,13 @@
 //! The engine of `trireme chaos run` and of our own tests with real processes.
 //!
-//! A [`Plan`] comes from a seed or a scenario. [`conduct`] resolves each step's [`Target`] in a [`Layout`], applies the
-//! [`Effect`]s through [`Machines`], and records everything in a [`Journal`]. A [`Report`] evaluates the journal's
-//! [`Record`]. [`shrink()`] reduces a failed run. [`operator`] is the pure part of `trireme chaos operator`.
+//! A [`Plan`] comes from a seed or a scenario. [`conduct`] resolves each step's [`Target`] in a [`Layout`],
+//! applies the [`Effect`]s through [`Machines`], and records everything in a [`Journal`]. A [`Report`]
+//! evaluates the journal's [`Record`]. [`shrink()`] reduces a failed run. [`operator`] is the pure part of
+//! `trireme chaos operator`.
 //!
 //! Invariants:
-//! - A plan names targets such as "the store's leader", not specific machines. A seed gives the same plan for all
-//!   clusters that support the same faults and targets.
+//! - A plan names targets such as "the store's leader", not specific machines.
+//!   A seed gives the same plan for all clusters that support the same faults and targets.
 //! - A plan is checked against the layout before its first fault.
 //! - [`conduct`] always heals the machines before it returns.
 //! - A run doesn't pass if any of its checks was skipped.

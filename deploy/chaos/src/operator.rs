@@ -1,8 +1,9 @@
 //! The pure part of `trireme chaos operator`, which tests an operator under faults of the API.
 //!
-//! A *trial* runs the user's steps once, in a new namespace. Two trials without faults give the [`Expectation`] after
-//! each step, and show where faults are possible. In further trials, the [`Director`] decides what happens to each of
-//! the operator's requests, and the [`State`] after each step must be the expected one.
+//! A *trial* runs the user's steps once, in a new namespace. Two trials without faults give the
+//! [`Expectation`] after each step, and show where faults are possible. In further trials, the
+//! [`Director`] decides what happens to each of the operator's requests, and the [`State`] after
+//! each step must be the expected one.
 
 mod director;
 mod fault;
@@ -28,8 +29,8 @@ pub fn resource_of(request: &Request) -> String {
     }
 }
 
-/// Whether the request is about the state of the cluster. Heartbeats, Events and reviews come at no fixed point, so they
-/// get no faults and aren't compared.
+/// Whether the request is about the state of the cluster.
+/// Heartbeats, Events and reviews come at no fixed point, so they get no faults and aren't compared.
 pub fn is_about_state(request: &Request) -> bool {
     let is_review = ["authentication.k8s.io", "authorization.k8s.io"].contains(&&*request.group);
     let is_chatter =

@@ -21,7 +21,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The run takes at least this long. It takes longer if the cluster is slow to recover.
     pub duration: Duration,
-    /// Whether a seed has chosen the faults. Some of those may find nothing to hit, unlike those that a user has written.
+    /// Whether a seed has chosen the faults. Some of those may find nothing to hit, unlike those
+    /// that a user has written.
     pub is_drawn: bool,
 }
 
@@ -40,7 +41,8 @@ pub struct Step {
 /// When a fault begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// The fault begins this long after all earlier faults have ended, but only once the cluster has recovered.
+    /// The fault begins this long after all earlier faults have ended, but only once the cluster
+    /// has recovered.
     Rest(Duration),
     /// The fault begins this long after the previous fault began, even if the previous one is still active.
     Overlap(Duration),
@@ -57,7 +59,8 @@ pub(crate) struct Hit {
 }
 
 impl Plan {
-    /// Returns one line for each fault, with the time at which it would begin if the cluster always recovered at once.
+    /// Returns one line for each fault, with the time at which it would begin if the cluster
+    /// always recovered at once.
     pub fn lines(&self) -> Vec<String> {
         let mut pace = Pace::default();
         let line = |step: &Step| format!("{} {step}", clock(pace.add(step)));
@@ -155,8 +158,8 @@ impl Step {
         })
     }
 
-    /// Checks that the step is possible in this cluster. The real leaders and pods aren't known yet, so arbitrary ones
-    /// are used.
+    /// Checks that the step is possible in this cluster.
+    /// The real leaders and pods aren't known yet, so arbitrary ones are used.
     fn check(&self, layout: &Layout) -> Result<(), StepError> {
         let kind = self.fault.kind();
         if let Some(reason) = layout.impossible.get(&kind) {

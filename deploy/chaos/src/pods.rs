@@ -38,7 +38,8 @@ pub enum PodEffect {
     Delete,
     Pause,
     Cut,
-    /// The pod reaches no other pod and no Service. Clients outside of the cluster and its node still reach it.
+    /// The pod reaches no other pod and no Service.
+    /// Clients outside of the cluster and its node still reach it.
     Partition,
     Delay(Duration),
     Loss(u8),

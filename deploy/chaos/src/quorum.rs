@@ -1,6 +1,6 @@
-//! Determines when a cluster must accept writes. It must do so while a majority of the store members and one API server
-//! are up and can all reach each other, and clients can reach that API server. Slow machines and links count as
-//! working.
+//! Determines when a cluster must accept writes. It must do so while a majority of the store members and one
+//! API server are up and can all reach each other, and clients can reach that API server. Slow machines and
+//! links count as working.
 
 use crate::fault::{Effect, End, Link};
 use crate::journal::Incident;
@@ -13,7 +13,8 @@ use std::time::Duration;
 /// A link with more packet loss than this counts as cut, because TCP hardly gets anything through.
 const BEARABLE_LOSS_PERCENT: u8 = 20;
 
-/// Returns the longest period within `whole` in which the cluster should have accepted writes but acknowledged none.
+/// Returns the longest period within `whole` in which the cluster should have accepted writes but
+/// acknowledged none.
 pub fn longest_stall(
     layout: &Layout,
     incidents: &[Incident],

@@ -1,4 +1,5 @@
-//! The verdict and the measurements of a run. A serialized `Report` is the JSON report, with times in seconds.
+//! The verdict and the measurements of a run. A serialized `Report` is the JSON report, with
+//! times in seconds.
 
 mod application;
 mod html;
@@ -27,12 +28,12 @@ pub struct Rules {
     /// The longest allowed time without an acknowledged write while the store has a quorum.
     #[serde(serialize_with = "as_seconds")]
     pub max_stall: Duration,
-    /// The longest allowed time from the end of a fault until the whole cluster is healthy, and no probe or check fails any
-    /// more.
+    /// The longest allowed time from the end of a fault until the whole cluster is healthy, and no probe or
+    /// check fails any more.
     #[serde(serialize_with = "as_seconds")]
     pub max_recovery: Duration,
-    /// The percentage of a probe's or check's attempts that must succeed during each fault. `None` stands for a lenient
-    /// default.
+    /// The percentage of a probe's or check's attempts that must succeed during each fault.
+    /// `None` stands for a lenient default.
     pub min_success: Option<f64>,
 }
 
@@ -103,8 +104,8 @@ struct FaultFigures {
     /// The longest time without an acknowledged write, whether or not the store had a quorum.
     #[serde(serialize_with = "as_seconds")]
     write_gap: Duration,
-    /// The longest outage of a probe or check that is attributed to this fault. `None` if the run has no probes or
-    /// checks.
+    /// The longest outage of a probe or check that is attributed to this fault.
+    /// `None` if the run has no probes or checks.
     #[serde(serialize_with = "as_optional_seconds")]
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
@@ -189,7 +190,8 @@ impl Report {
         broken.map(|promise| promise.name.clone()).collect()
     }
 
-    /// Returns a plan that repeats this run's faults, and for each violation the indexes of the steps that it blames.
+    /// Returns a plan that repeats this run's faults, and for each violation the indexes of the
+    /// steps that it blames.
     pub fn replay(&self) -> (Plan, Vec<Vec<usize>>) {
         let (plan, numbers) = self.record.replay();
         let violations = self.promises.iter().flat_map(|promise| &promise.violations);

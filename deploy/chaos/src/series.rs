@@ -32,10 +32,12 @@ pub struct Series {
     pub samples: Vec<Sample>,
 }
 
-/// Writes are attempted several times a second, so a gap of this length is an outage even if no attempt failed.
+/// Writes are attempted several times a second, so a gap of this length is an outage even if no
+/// attempt failed.
 const OUTAGE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The minimum length of the window, from the start of an outage, in which an active fault counts as its cause.
+/// The minimum length of the window, from the start of an outage, in which an active fault counts
+/// as its cause.
 pub(crate) const MIN_CAUSE_WINDOW: Duration = Duration::from_secs(1);
 
 impl Series {
@@ -85,8 +87,8 @@ impl Series {
         outages
     }
 
-    /// Returns the period in which to look for the fault that caused `outage`. The period covers the whole first failed
-    /// attempt, because a slow attempt may have started before the fault did.
+    /// Returns the period in which to look for the fault that caused `outage`. The period covers the whole
+    /// first failed attempt, because a slow attempt may have started before the fault did.
     pub(crate) fn onset(&self, outage: Period) -> Period {
         let is_first = |sample: &&Sample| sample.error.is_some() && sample.period.from == outage.from;
         let failed_at = self.samples.iter().find(is_first).map(|sample| sample.period.to);

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-/// Returns the indexes of a subset of `count` faults that still fails, and from which no single one can be removed.
+/// Returns the indexes of a subset of `count` faults that still fails, and from which no single
+/// one can be removed.
 ///
-/// `fails` runs the faults at the given indexes, which ascend. It is never asked twice about one subset, nor about all
-/// faults or none. `guesses` are tried first.
+/// `fails` runs the faults at the given indexes, which ascend.
+/// It is never asked twice about one subset, nor about all faults or none. `guesses` are tried first.
 ///
 /// # Errors
 /// The first error of `fails`.

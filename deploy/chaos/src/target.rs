@@ -10,8 +10,8 @@ pub enum Target {
     Leader(Duty),
     /// A store member that isn't the leader.
     Follower,
-    /// The largest minority of the store members, including the leader. If the API servers run on separate machines,
-    /// also the largest minority of those.
+    /// The largest minority of the store members, including the leader.
+    /// If the API servers run on separate machines, also the largest minority of those.
     Minority,
     /// The smallest majority of the store members, including the leader.
     Majority,
@@ -73,8 +73,8 @@ impl Target {
         }
     }
 
-    /// Returns the machines that the target currently refers to. Where there are several candidates, `turn` selects
-    /// among them round-robin. `pods` are those that were chosen for [`Self::pods`].
+    /// Returns the machines that the target currently refers to. Where there are several candidates, `turn`
+    /// selects among them round-robin. `pods` are those that were chosen for [`Self::pods`].
     ///
     /// # Errors
     /// When the cluster has no such machine, or the leader is unknown.

@@ -24,13 +24,13 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many times a command retries a request after a server error.
 const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The shortest and longest pause between two polls. The pause grows as the wait goes on, so that polling doesn't slow
-/// a busy machine.
+/// The shortest and longest pause between two polls.
+/// The pause grows as the wait goes on, so that polling doesn't slow a busy machine.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The readiness path without the `stored-objects` check. One unreadable stored value fails that check on all servers,
-/// and must not keep the cluster from starting.
+/// The readiness path without the `stored-objects` check.
+/// One unreadable stored value fails that check on all servers, and must not keep the cluster from starting.
 pub const READY: &str = "/readyz?exclude=stored-objects";
 
 /// Why a node isn't ready.
@@ -49,8 +49,8 @@ pub enum NotReady {
     Unknown(anyhow::Error),
 }
 
-/// Returns a client for this machine's API server. It uses the administrator's certificate and reloads it after
-/// renewals.
+/// Returns a client for this machine's API server.
+/// It uses the administrator's certificate and reloads it after renewals.
 pub fn of_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
     let pki = Pki::new(&server.keys.pki);
     let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
@@ -115,9 +115,9 @@ fn message_of(condition: &NodeCondition) -> &str {
     message.unwrap_or(&condition.status)
 }
 
-/// Whether the condition's last heartbeat lies between `since` and `now`. The result is only meaningful for an agent on
-/// this machine, which shares its clock. A heartbeat in the future was sent before the clock was set back, so it
-/// doesn't count.
+/// Whether the condition's last heartbeat lies between `since` and `now`. The result is only meaningful for
+/// an agent on this machine, which shares its clock. A heartbeat in the future was sent before the clock was
+/// set back, so it doesn't count.
 pub fn is_reported(condition: &NodeCondition, since: Timestamp, now: Timestamp) -> bool {
     let time = condition.last_heartbeat_time.as_ref();
     time.is_some_and(|time| (since.as_second()..=now.as_second()).contains(&time.0.as_second()))
@@ -196,8 +196,8 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
 /// Polls `attempt` until it returns a value, for at most `time_limit`.
 ///
 /// # Errors
-/// Fails if the timeout expires, with the last reason that `attempt` gave. An outer error from `attempt` is returned at
-/// once.
+/// Fails if the timeout expires, with the last reason that `attempt` gave.
+/// An outer error from `attempt` is returned at once.
 pub async fn wait_for<T, R, F>(time_limit: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
 where
     R: Display,
@@ -222,8 +222,9 @@ pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyho
     within(REQUEST_TIMEOUT, request).await
 }
 
-/// Sends an idempotent request whose failure would end the command. Uses the API server's own long timeout, because a
-/// busy machine is slow. Retries after status 429 and 5xx, which a server returns while the store changes its leader.
+/// Sends an idempotent request whose failure would end the command. Uses the API server's own long timeout,
+/// because a busy machine is slow. Retries after status 429 and 5xx, which a server returns while the store
+/// changes its leader.
 pub async fn with_retries<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = kube::Result<T>>,
@@ -281,7 +282,8 @@ mod tests {
         }
     }
 
-    /// Sends a request that takes 10 s and fails with `codes` first. Returns the result and the number of attempts.
+    /// Sends a request that takes 10 s and fails with `codes` first.
+    /// Returns the result and the number of attempts.
     async fn send(codes: &[u16]) -> (anyhow::Result<()>, usize) {
         let attempts = Cell::new(0);
         let request = || async {

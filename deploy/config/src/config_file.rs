@@ -1,5 +1,5 @@
-//! `--config FILE`: YAML whose keys are the names of flags, a `KubeletConfiguration`, or a cluster file. The command
-//! line takes precedence.
+//! `--config FILE`: YAML whose keys are the names of flags, a `KubeletConfiguration`, or a cluster file.
+//! The command line takes precedence.
 
 pub mod cluster;
 mod kubelet;
@@ -53,7 +53,8 @@ pub fn named_in(arguments: &[OsString]) -> Option<PathBuf> {
 /// Converts YAML text to flags of `command`, skipping those that are already `given`.
 ///
 /// # Errors
-/// Fails if the text isn't a mapping, a key is duplicated or isn't a flag of the command, or a value is invalid.
+/// Fails if the text isn't a mapping, a key is duplicated or isn't a flag of the command, or a
+/// value is invalid.
 pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
     let root = yaml::Document::parse(text.as_bytes())?.into_strict()?;
     let entries = root.entries("")?;

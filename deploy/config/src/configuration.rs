@@ -33,8 +33,8 @@ pub use crate::flags::API_PORT;
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
 const LEASE_RENEWALS: u32 = 4;
-/// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because earlier
-/// releases saved it in every `agent.yaml`.
+/// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because
+/// earlier releases saved it in every `agent.yaml`.
 const DEFAULT_LEASE_SECONDS: u32 = 12;
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
@@ -179,8 +179,8 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
     })
 }
 
-/// Returns the configuration for the API server's routes to pods. Returns `None` if the server has no IPv4 address, or
-/// if a CNI plugin manages the routes.
+/// Returns the configuration for the API server's routes to pods.
+/// Returns `None` if the server has no IPv4 address, or if a CNI plugin manages the routes.
 pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, PodRoutesConfig)>> {
     let IpAddr::V4(address) = options.address else {
         return Ok(None);
@@ -341,8 +341,8 @@ pub fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<C
     })
 }
 
-/// Returns this process's name in leader elections: that of its server, or else the host name. The election code adds a
-/// unique suffix.
+/// Returns this process's name in leader elections: that of its server, or else the host name.
+/// The election code adds a unique suffix.
 fn candidate(options: &ApiClient) -> String {
     if let Some(name) = &options.server_name {
         return name.clone();
@@ -456,8 +456,8 @@ mod tests {
         }
     }
 
-    /// With default settings, replacement pods are bound within 20 s. One second of that is left for scheduling and
-    /// other work.
+    /// With default settings, replacement pods are bound within 20 s.
+    /// One second of that is left for scheduling and other work.
     #[test]
     fn a_lost_nodes_pods_are_replaced_in_less_than_twenty_seconds_by_default() {
         let node = NodeConfig::default();

@@ -1,4 +1,5 @@
-//! Loads what encrypts the values in the store: the cluster's keys, and an optional `EncryptionConfiguration`.
+//! Loads what encrypts the values in the store: the cluster's keys, and an optional
+//! `EncryptionConfiguration`.
 
 use crate::flags::{Server, encryption_providers};
 use crate::pki::Pki;
@@ -6,7 +7,8 @@ use apiserver_server::Codec;
 use std::path::Path;
 use support::Random;
 
-/// Returns the codec of the API servers that have the keys in `pki` and the `EncryptionConfiguration` in `file`.
+/// Returns the codec of the API servers that have the keys in `pki` and the
+/// `EncryptionConfiguration` in `file`.
 pub fn codec(pki: &Path, file: Option<&Path>, random: &Random) -> anyhow::Result<Codec> {
     let codec = Codec::new(&Pki::new(pki).encryption_keys()?, random.clone());
     Ok(codec.with_providers(encryption_providers(file)?))

@@ -1,5 +1,5 @@
-//! Command-line flags of the components ("roles"): server, store member, API server, scheduler, controllers, agent and
-//! balancer.
+//! Command-line flags of the components ("roles"): server, store member, API server, scheduler, controllers,
+//! agent and balancer.
 
 mod api;
 mod containers;
@@ -70,7 +70,8 @@ pub enum ServerRole {
     Manage(ServerAction),
 }
 
-// Implemented by hand, because clap's derive would require the server's flags even when a subcommand is given.
+// Implemented by hand, because clap's derive would require the server's flags even when a
+// subcommand is given.
 impl FromArgMatches for ServerRole {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         match matches.subcommand() {
@@ -223,13 +224,13 @@ pub struct ExternalStore {
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ClusterNetwork {
-    /// Address range of Services; the first address is the API server's, the tenth the DNS server's. With an IPv6 range
-    /// after a comma, Services can have addresses of both families
+    /// Address range of Services; the first address is the API server's, the tenth the DNS server's.
+    /// With an IPv6 range after a comma, Services can have addresses of both families
     #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.96.0.0/16")]
     #[serde(serialize_with = "text")]
     pub service_cidr: Ranges,
-    /// Address range of pods; each node gets a /24 of it, and a /64 of an IPv6 range after a comma. Without this
-    /// flag, `trireme init` prefers 10.160.0.0/11, which has room for 8,192 nodes
+    /// Address range of pods; each node gets a /24 of it, and a /64 of an IPv6 range after a comma.
+    /// Without this flag, `trireme init` prefers 10.160.0.0/11, which has room for 8,192 nodes
     #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.244.0.0/16")]
     #[serde(serialize_with = "text")]
     pub pod_cidr: Ranges,
@@ -292,10 +293,12 @@ impl Cni {
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Tolerations {
-    /// Seconds that pods stay on a node that reports it isn't ready. With 30, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    /// Seconds that pods stay on a node that reports it isn't ready.
+    /// With 30, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(i64).range(0..))]
     pub default_not_ready_toleration_seconds: i64,
-    /// Seconds that pods stay on a node after it has stopped responding. With 4, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    /// Seconds that pods stay on a node after it has stopped responding.
+    /// With 4, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
     #[arg(long, value_name = "SECONDS", default_value_t = 4, value_parser = clap::value_parser!(i64).range(0..))]
     pub default_unreachable_toleration_seconds: i64,
 }
@@ -483,12 +486,13 @@ pub struct Agent {
     #[command(flatten)]
     #[serde(flatten)]
     pub runtime: AgentRuntime,
-    /// Duration of the node's lease in seconds; it is renewed four times in that time. 12 grows up to 40 in a cluster of
-    /// more than 300 nodes, and other values are fixed [default: 12; upstream: 40]
+    /// Duration of the node's lease in seconds; it is renewed four times in that time. 12 grows up to 40 in a
+    /// cluster of more than 300 nodes, and other values are fixed [default: 12; upstream: 40]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_lease_duration_seconds: Option<u32>,
-    /// How often the node's status is computed; it is written after a change and every 5 minutes [upstream: 10s]
+    /// How often the node's status is computed; it is written after a change and every 5 minutes
+    /// [upstream: 10s]
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]
     pub node_status_update_frequency: Duration,

@@ -224,7 +224,8 @@ impl KubeApiserver {
         }
     }
 
-    /// Writes a certificate together with that of a new CA, so that clients can use the file as their CA bundle.
+    /// Writes a certificate together with that of a new CA, so that clients can use the file as
+    /// their CA bundle.
     fn create_certificate(&self, to: &IdentityFiles, address: IpAddr, now: Timestamp) -> anyhow::Result<()> {
         let mut names = crate::pki::Names::of(&[address]);
         names.own.extend(

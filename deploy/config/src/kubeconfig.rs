@@ -1,9 +1,9 @@
 //! Adds and removes one context, cluster and user in the user's kubeconfig.
 //!
-//! - Everything else is preserved: other entries, comments, and fields that the user added to our entry, such as a
-//!   namespace.
-//! - Like kubectl, this writes the first file in `$KUBECONFIG`, or else `~/.kube/config`. Under `sudo`, the invoking
-//!   user's file is changed too.
+//! - Everything else is preserved: other entries, comments, and fields that the user added to our
+//!   entry, such as a namespace.
+//! - Like kubectl, this writes the first file in `$KUBECONFIG`, or else `~/.kube/config`.
+//!   Under `sudo`, the invoking user's file is changed too.
 
 mod plugin;
 mod selection;
@@ -87,8 +87,8 @@ fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
         .with_context(|| format!("in {}", path.display()))
 }
 
-/// Whether the kubeconfig exists and has a current context. Also true for a malformed file, so that the caller reads it
-/// and reports the error.
+/// Whether the kubeconfig exists and has a current context.
+/// Also true for a malformed file, so that the caller reads it and reports the error.
 pub fn has_context(path: &Path) -> bool {
     let Ok(bytes) = std::fs::read(path) else {
         return false;

@@ -1,5 +1,5 @@
-//! A machine's PKI and configuration: keys, kubeconfigs, role flags and configuration files. It also builds API and
-//! store clients from them.
+//! A machine's PKI and configuration: keys, kubeconfigs, role flags and configuration files.
+//! It also builds API and store clients from them.
 
 pub mod api;
 pub mod config_file;

@@ -95,8 +95,8 @@ pub fn admin_conf(pki: &Path) -> PathBuf {
     pki.join("admin.conf")
 }
 
-/// Returns the path of a marker file. The file exists while this server's store member is being removed because the
-/// store is migrating to dedicated machines.
+/// Returns the path of a marker file. The file exists while this server's store member is being removed
+/// because the store is migrating to dedicated machines.
 pub fn moving(pki: &Path) -> PathBuf {
     pki.join("store-moves")
 }

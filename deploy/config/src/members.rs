@@ -1,5 +1,5 @@
-//! Lists, adds and removes store members. The member list is also saved in a file, so that a member that lost its data
-//! directory can find the others.
+//! Lists, adds and removes store members. The member list is also saved in a file, so that a member that lost
+//! its data directory can find the others.
 
 use crate::flags::Server;
 use crate::pki::{Holder, MEMBERS, Pki};
@@ -30,8 +30,8 @@ pub const CLIENT_PORT: u16 = 2379;
 pub const PEER_PORT: u16 = 2380;
 /// Timeout for one request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a membership change. The store rejects changes for five seconds after the last one, and an election may
-/// add to that.
+/// Timeout for a membership change. The store rejects changes for five seconds after the last one, and an
+/// election may add to that.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Name prefix of members that run on dedicated machines.
@@ -102,7 +102,8 @@ impl Members {
         let is_at_its_address = ip::is_local(server.address);
         let saved = known.iter().find(|member| member.is_of(server));
         let mut id = saved.and_then(|member| member.id);
-        // Query the configured address only if this machine still has it. Otherwise another server may answer there.
+        // Query the configured address only if this machine still has it.
+        // Otherwise another server may answer there.
         if is_at_its_address
             && let Ok(status) = self.status(&format!("{}:{CLIENT_PORT}", server.address)).await
         {
@@ -196,7 +197,8 @@ impl Members {
         .context(FAILURE)
     }
 
-    /// Retries a membership change until the store accepts it. The store rejects changes while they are unsafe.
+    /// Retries a membership change until the store accepts it.
+    /// The store rejects changes while they are unsafe.
     async fn change<T, F>(&self, attempt: impl Fn() -> F) -> anyhow::Result<T>
     where
         F: Future<Output = anyhow::Result<T>>,
@@ -252,12 +254,12 @@ fn with_members(mut endpoints: Vec<String>, members: &[Member]) -> Vec<String> {
     endpoints
 }
 
-/// Identifies this machine's store member. Neither its address nor its name is reliable: the address may have changed,
-/// and a replacement machine may have taken the name.
+/// Identifies this machine's store member. Neither its address nor its name is reliable: the address may have
+/// changed, and a replacement machine may have taken the name.
 pub struct OwnMember {
     pub id: Option<u64>,
-    /// Used to find the member if its id is unknown, because it has never run or an earlier release saved the member
-    /// list without ids.
+    /// Used to find the member if its id is unknown, because it has never run or an earlier release saved the
+    /// member list without ids.
     peer_urls: Vec<String>,
     /// Whether the machine still has the address in its configuration.
     pub is_at_its_address: bool,
@@ -314,8 +316,8 @@ impl From<&Member> for KnownMember {
     }
 }
 
-/// Reads the saved member list. It is empty if none was saved, as on a machine that bootstrapped the cluster or was
-/// configured by hand.
+/// Reads the saved member list. It is empty if none was saved, as on a machine that bootstrapped the cluster
+/// or was configured by hand.
 ///
 /// # Errors
 /// Fails if the file is corrupt.

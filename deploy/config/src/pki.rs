@@ -1,13 +1,13 @@
 //! Keys and certificates of a cluster.
 //!
-//! - There are two CAs: one for the Kubernetes API and its clients, and one for the store. An API client therefore
-//!   can't connect to the store.
+//! - There are two CAs: one for the Kubernetes API and its clients, and one for the store.
+//!   An API client therefore can't connect to the store.
 //! - File names follow kubeadm where it has an equivalent. Private files are created with mode 0600.
-//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a required subject
-//!   alternative name or the authority key identifier. The CAs, the service account key and
-//!   the encryption key are created once.
-//! - All servers have the same [`SHARED`] files. Each server issues all other certificates for itself, with its own
-//!   names.
+//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a required
+//!   subject alternative name or the authority key identifier. The CAs, the service account key and the
+//!   encryption key are created once.
+//! - All servers have the same [`SHARED`] files. Each server issues all other certificates for
+//!   itself, with its own names.
 
 mod certificate;
 mod holder;
@@ -49,11 +49,11 @@ pub const EXTERNAL: [&str; 3] = [
     "external-store.crt",
     "external-store.key",
 ];
-/// The CA certificate, cross-signed by the previous CA, so that clients that only know the previous CA still trust the
-/// API server.
+/// The CA certificate, cross-signed by the previous CA, so that clients that only know the previous CA still
+/// trust the API server.
 pub const VOUCHED: &str = "ca-vouched.crt";
-/// Files that dedicated store members share. Giving them the store CA's key adds no risk, because they already hold all
-/// of the cluster's data.
+/// Files that dedicated store members share. Giving them the store CA's key adds no risk, because they
+/// already hold all of the cluster's data.
 pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];
 
 /// File with the store's members. It also shows that a server has run with these keys.
@@ -90,8 +90,8 @@ impl Pki {
         Self { validity, ..self }
     }
 
-    /// Creates missing keys and certificates, and renews certificates that expire soon. `addresses` are the servers'
-    /// addresses.
+    /// Creates missing keys and certificates, and renews certificates that expire soon.
+    /// `addresses` are the servers' addresses.
     ///
     /// # Errors
     /// Fails if a file is corrupt or can't be written, or if a CA or key is missing that has been in use.
@@ -120,8 +120,8 @@ impl Pki {
         self.ensure_encryption_key(random)
     }
 
-    /// Issues certificates that are missing, expire soon, or lack one of `names`. Returns their file names without
-    /// extension.
+    /// Issues certificates that are missing, expire soon, or lack one of `names`.
+    /// Returns their file names without extension.
     ///
     /// # Errors
     /// Fails if a CA is missing, or a file is corrupt or can't be written.
@@ -172,8 +172,8 @@ impl Pki {
         Ok(lock)
     }
 
-    /// Renews existing certificates that expire soon or are outdated. Also renews the API server's certificate if it
-    /// lacks one of `endpoints`, or the name in the cluster's domain.
+    /// Renews existing certificates that expire soon or are outdated. Also renews the API server's
+    /// certificate if it lacks one of `endpoints`, or the name in the cluster's domain.
     ///
     /// # Errors
     /// Fails in the same cases as [`Pki::issue`].
@@ -291,8 +291,8 @@ impl Pki {
         })
     }
 
-    /// Returns the subject alternative names of the API server's certificate, or none if this machine has no such
-    /// certificate.
+    /// Returns the subject alternative names of the API server's certificate, or none if this machine has no
+    /// such certificate.
     pub fn api_server_names(&self) -> anyhow::Result<Vec<String>> {
         let path = self.identity_files(Holder::ApiServer).cert;
         if !path.try_exists()? {
@@ -324,7 +324,8 @@ impl Pki {
         if cert.exists() || cert.is_symlink() {
             return Ok(());
         }
-        // Don't replace a missing CA if certificates that it signed exist, because a new CA would invalidate them.
+        // Don't replace a missing CA if certificates that it signed exist, because a new CA would
+        // invalidate them.
         let mut signed = OF_SERVERS.iter().filter(|holder| holder.ca() == file);
         if let Some(holder) = signed.find(|holder| self.path(&format!("{}.crt", holder.file())).exists()) {
             bail!(
@@ -354,7 +355,8 @@ impl Pki {
     ) -> anyhow::Result<bool> {
         let files = self.identity_files(holder);
         let mut request = holder.request(names, self.validity);
-        // The API server's chain includes the CA certificate, because a joining machine only knows the CA's hash.
+        // The API server's chain includes the CA certificate, because a joining machine only
+        // knows the CA's hash.
         let shown = (holder == Holder::ApiServer).then_some(authority.cert_pem());
         if files.cert.exists() {
             let text = files::read(&files.cert)?;
@@ -364,7 +366,8 @@ impl Pki {
                 .subject_alt_names
                 .iter()
                 .all(|name| present.names.contains(name))
-                // kubeadm's client certificate for kubelets has a group that has no permissions in a new cluster.
+                // kubeadm's client certificate for kubelets has a group that has no permissions
+                // in a new cluster.
                 && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
             let outdated = support::tls::is_outdated(&text) && authority.is_issuer_of(&text);
@@ -387,8 +390,8 @@ impl Pki {
         let identity = authority.issue(&request, now)?;
         let mut chain = identity.cert_pem;
         if let Some(authority) = shown {
-            // The self-signed CA certificate goes first: a joining machine keeps the first certificate that matches its
-            // token's hash.
+            // The self-signed CA certificate goes first: a joining machine keeps the first certificate that
+            // matches its token's hash.
             chain.push_str(authority);
             let vouched = self.path(VOUCHED);
             if vouched.exists() {
@@ -422,7 +425,8 @@ pub fn file_names() -> impl Iterator<Item = String> {
         .chain(own)
 }
 
-/// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.
+/// Returns the mode of a file in the PKI directory.
+/// Only certificates and public keys are readable by everyone.
 pub fn mode_of(name: &str) -> u32 {
     if name.ends_with(".crt") || name.ends_with(".pub") {
         files::PUBLIC

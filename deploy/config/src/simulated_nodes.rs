@@ -9,14 +9,16 @@ use std::path::PathBuf;
 
 pub use nodeagent_server::SIMULATED_LABEL;
 
-/// The most nodes of one process. With the default first port, their ports stay below those that the kernel assigns.
+/// The most nodes of one process. With the default first port, their ports stay below those that
+/// the kernel assigns.
 pub const MAX_SIMULATED_NODES: u16 = 10_000;
 /// The default port of the first node's HTTPS endpoints.
 pub const FIRST_PORT: u16 = 20_001;
-/// The environment variable with the path of a file that holds the number of a process's nodes. It isn't a flag,
-/// because `up` may start an earlier release.
+/// The environment variable with the path of a file that holds the number of a process's nodes.
+/// It isn't a flag, because `up` may start an earlier release.
 pub const COUNT_FILE: &str = "TRIREME_SIMULATOR_COUNT_FILE";
-/// The extension of a file beside that one, which asks for a higher number. The process accepts by renaming it.
+/// The extension of a file beside that one, which asks for a higher number.
+/// The process accepts by renaming it.
 pub const REQUEST_EXTENSION: &str = "next";
 /// With its number, a node's name must fit into the label `kubernetes.io/hostname`.
 const LONGEST_PREFIX: usize = 57;

@@ -1,5 +1,5 @@
-//! Records that a cluster's machines share through the store. They aren't API objects, because dedicated store members
-//! have no access to the API.
+//! Records that a cluster's machines share through the store.
+//! They aren't API objects, because dedicated store members have no access to the API.
 
 use crate::configuration::store_tls;
 use crate::flags::Server;
@@ -69,15 +69,18 @@ impl StoreClient {
         })
     }
 
-    /// Reads a record from the first member that responds. The read isn't linearizable, so it may be slightly stale.
+    /// Reads a record from the first member that responds.
+    /// The read isn't linearizable, so it may be slightly stale.
     ///
     /// # Errors
-    /// Fails if no member responds, or the record can't be decoded, for example because another release wrote it.
+    /// Fails if no member responds, or the record can't be decoded, for example because another
+    /// release wrote it.
     pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<StoreEntry<T>>> {
         Ok(self.range(key, Vec::new()).await?.pop())
     }
 
-    /// Reads all records below `prefix`, which must end in a slash. The prefix is stripped from the returned keys.
+    /// Reads all records below `prefix`, which must end in a slash.
+    /// The prefix is stripped from the returned keys.
     pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<StoreEntry<T>>> {
         self.range(prefix, after(prefix)).await
     }
@@ -130,8 +133,8 @@ impl StoreClient {
         })
     }
 
-    /// Writes a record if its current revision is `revision`, where 0 means that it doesn't exist. Returns whether it
-    /// was written.
+    /// Writes a record if its current revision is `revision`, where 0 means that it doesn't exist.
+    /// Returns whether it was written.
     ///
     /// # Errors
     /// Fails if no member responds. The write may still have happened.

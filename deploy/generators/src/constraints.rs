@@ -1,7 +1,8 @@
-//! Generates the table of required fields, defaults and enums that the API server adds to its OpenAPI documents.
+//! Generates the table of required fields, defaults and enums that the API server adds to its
+//! OpenAPI documents.
 //!
-//! The input is the OpenAPI v3 documents of a running kube-apiserver, because the copies in Kubernetes' source have no
-//! enums. `apiserver/core/src/openapi/constraints.rs` describes the format of the table.
+//! The input is the OpenAPI v3 documents of a running kube-apiserver, because the copies in Kubernetes'
+//! source have no enums. `apiserver/core/src/openapi/constraints.rs` describes the format of the table.
 
 use crate::server::Server;
 use anyhow::Context as _;

@@ -1,7 +1,7 @@
 //! Generates the `.proto` files for etcd and the CRI from upstream's.
 //!
-//! Only the interface is taken: names, numbers and types. Comments and options are dropped, and with them the imports
-//! of Go's code generators. Each package becomes one file, sorted by name.
+//! Only the interface is taken: names, numbers and types. Comments and options are dropped, and with them the
+//! imports of Go's code generators. Each package becomes one file, sorted by name.
 
 use crate::protobuf::{self, Type};
 use anyhow::{Context as _, ensure};

@@ -1,7 +1,8 @@
-//! Generates the table of Kubernetes' messages and fields. `lib/kubeschema/src/schema/parse.rs` describes its format.
+//! Generates the table of Kubernetes' messages and fields.
+//! `lib/kubeschema/src/schema/parse.rs` describes its format.
 //!
-//! Numbers and types come from upstream's `generated.proto` files, kinds and merge rules from its `swagger.json`, and
-//! what distinguishes absent from zero from our own `presence.txt`.
+//! Numbers and types come from upstream's `generated.proto` files, kinds and merge rules from its
+//! `swagger.json`, and what distinguishes absent from zero from our own `presence.txt`.
 
 use crate::protobuf::{self, Type};
 use anyhow::{Context as _, bail};
@@ -243,8 +244,8 @@ fn definition(name: &str) -> String {
     }
 }
 
-/// Returns the group-version-kinds of a message: the published ones, plus one derived from its name if it is a
-/// top-level type.
+/// Returns the group-version-kinds of a message: the published ones, plus one derived from its name if it is
+/// a top-level type.
 fn gvks(name: &str, message: &DescriptorProto, definition: &Value) -> Vec<String> {
     let published = definition["x-kubernetes-group-version-kind"]
         .as_array()

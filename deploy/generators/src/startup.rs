@@ -1,4 +1,5 @@
-//! Collects the objects that kube-apiserver creates when it starts. Those of an installer or a user are left out.
+//! Collects the objects that kube-apiserver creates when it starts.
+//! Those of an installer or a user are left out.
 
 use crate::server::{BUILT_IN_SERVICES, Server};
 use anyhow::{Context as _, ensure};

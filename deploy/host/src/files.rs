@@ -56,8 +56,8 @@ pub fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Creates a temporary file at `path` and unlinks it at once. `path` must not be in use. The content disappears when
-/// the process exits, even after a crash.
+/// Creates a temporary file at `path` and unlinks it at once. `path` must not be in use.
+/// The content disappears when the process exits, even after a crash.
 pub fn nameless(path: &Path) -> anyhow::Result<File> {
     remove(path)?;
     let mut options = OpenOptions::new();
@@ -100,7 +100,8 @@ pub fn read_if_present(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
+/// Creates an empty file that only the owner may read.
+/// An existing file is replaced, because it would keep its mode.
 pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     let attempt = || {
         if path.symlink_metadata().is_ok_and(|found| found.is_file()) {
@@ -117,8 +118,8 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// Creates a directory that only the owner may read, with its parents. An existing directory is made private too. Its
-/// mode is left alone if it belongs to another user, is read-only, or is shared like `/tmp`.
+/// Creates a directory that only the owner may read, with its parents. An existing directory is made private
+/// too. Its mode is left alone if it belongs to another user, is read-only, or is shared like `/tmp`.
 pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
         let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 /// Mount point of the cgroup file system. With cgroup v1, each hierarchy is a subdirectory.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Removes a top-level cgroup and its children after their processes have exited. A cgroup that the kernel refuses to
-/// remove is left in place, which is harmless if it is empty.
+/// Removes a top-level cgroup and its children after their processes have exited.
+/// A cgroup that the kernel refuses to remove is left in place, which is harmless if it is empty.
 pub fn remove_cgroups(name: &str) {
     groups(name).iter().for_each(|group| remove_group(group));
 }

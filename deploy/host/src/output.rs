@@ -8,11 +8,11 @@ use std::process;
 /// The exit status that a shell reports for a program killed by SIGPIPE.
 const READER_GONE: i32 = 141;
 
-/// Makes the command exit quietly when its standard output is closed, as in `trireme image list | head`. Other
-/// failures to write, such as a full disk, are reported as errors.
+/// Makes the command exit quietly when its standard output is closed, as in `trireme image list | head`.
+/// Other failures to write, such as a full disk, are reported as errors.
 ///
-/// Rust programs ignore SIGPIPE, so `println!` panics on a closed pipe. This function handles that panic, because
-/// restoring the default signal action would need unsafe code.
+/// Rust programs ignore SIGPIPE, so `println!` panics on a closed pipe.
+/// This function handles that panic, because restoring the default signal action would need unsafe code.
 pub fn end_with_reader() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -40,8 +40,8 @@ pub fn print_json(value: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes text from a cluster safe for one line of a terminal. Colours are removed, and other characters that could
-/// move the cursor or reorder the line are escaped.
+/// Makes text from a cluster safe for one line of a terminal.
+/// Colours are removed, and other characters that could move the cursor or reorder the line are escaped.
 pub fn printable(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     let mut characters = text.chars();

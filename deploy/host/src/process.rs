@@ -1,9 +1,9 @@
 //! Starts, finds and stops the background processes of a cluster.
 //!
-//! - A process is identified by its pid *and* its start time, so that a reused pid isn't mistaken for it. Signals are
-//!   sent through a pidfd, and the start time is checked after the pidfd is opened.
-//! - Processes are never selected by name. The remaining processes of a node (runtime, shims, containers) are found by
-//!   their network namespace and their parents.
+//! - A process is identified by its pid *and* its start time, so that a reused pid isn't mistaken for it.
+//!   Signals are sent through a pidfd, and the start time is checked after the pidfd is opened.
+//! - Processes are never selected by name. The remaining processes of a node (runtime, shims, containers) are
+//!   found by their network namespace and their parents.
 //! - Each process has one log file, which is rotated when it is large.
 
 use crate::files;
@@ -68,7 +68,8 @@ impl Identity {
         }
     }
 
-    /// Opens a pidfd for this process. The identity is checked afterwards, so the pidfd can't refer to a reused pid.
+    /// Opens a pidfd for this process. The identity is checked afterwards, so the pidfd can't
+    /// refer to a reused pid.
     fn open(self) -> Option<OwnedFd> {
         let fd = pidfd_open(Pid::from_raw(self.pid)?, PidfdFlags::empty()).ok()?;
         self.is_alive().then_some(fd)
@@ -94,7 +95,8 @@ impl Stat {
         // The command name may contain spaces and parentheses, so split at the last `)`.
         let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
         let state = *fields.first()?;
-        // The state is that of the main thread. The others keep the process's files, locks and ports until they exit.
+        // The state is that of the main thread. The others keep the process's files, locks and
+        // ports until they exit.
         let threads: u32 = fields.get(17)?.parse().ok()?;
         Some(Self {
             ended: matches!(state, "Z" | "X") && threads <= 1,
@@ -161,8 +163,8 @@ impl Processes {
         files::private_directory(&self.logs)?;
         let log = self.open_log(launch.name)?;
         allow_many_open_files();
-        // setsid and nsenter both exec the next program, so the pid stays the same. `ip netns exec` isn't used, because
-        // it would also change the mount namespace and hide the cgroups.
+        // setsid and nsenter both exec the next program, so the pid stays the same.
+        // `ip netns exec` isn't used, because it would also change the mount namespace and hide the cgroups.
         let mut command = Command::new("setsid");
         if !launch.entrance.is_empty() {
             command.arg("nsenter").args(&launch.entrance).arg("--");
@@ -171,8 +173,8 @@ impl Processes {
             .arg(launch.program)
             .args(&launch.args)
             .envs(launch.environment.iter().map(|(name, value)| (name, value)))
-            // This variable selects a cluster for the user's commands. Processes inside the cluster must not inherit
-            // it.
+            // This variable selects a cluster for the user's commands.
+            // Processes inside the cluster must not inherit it.
             .env_remove("TRIREME_PROFILE")
             .current_dir("/")
             .stdin(Stdio::null())
@@ -257,8 +259,8 @@ impl Processes {
     }
 }
 
-/// Raises the limit on open files of this process and its future children, as far as the hard limit allows. A shell's
-/// usual 1,024 are too few for a server, which has a connection to each node.
+/// Raises the limit on open files of this process and its future children, as far as the hard limit allows.
+/// A shell's usual 1,024 are too few for a server, which has a connection to each node.
 pub fn allow_many_open_files() {
     let mut limit = getrlimit(Resource::Nofile);
     let most = limit.maximum.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
@@ -307,8 +309,8 @@ async fn gone(processes: &[Identity], time_limit: Duration) -> bool {
     true
 }
 
-/// Returns every process in the named network namespace and all their descendants: a node's agent, its container
-/// runtime, the shims and the containers.
+/// Returns every process in the named network namespace and all their descendants: a node's agent, its
+/// container runtime, the shims and the containers.
 pub fn namespace_processes(namespace: &str) -> Vec<Identity> {
     let Ok(inode) = std::fs::metadata(format!("/run/netns/{namespace}")).map(|m| m.ino()) else {
         return Vec::new();

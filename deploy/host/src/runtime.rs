@@ -22,9 +22,11 @@ pub fn multi_threaded() -> anyhow::Result<Runtime> {
     runtime.context("failed to start the async runtime")
 }
 
-/// Builds the runtime of a node agent, which leaves the machine to its pods. Each thread keeps memory of its own.
+/// Builds the runtime of a node agent, which leaves the machine to its pods.
+/// Each thread keeps memory of its own.
 pub fn for_agent() -> anyhow::Result<Runtime> {
-    // Blocking threads take turns. With tokio's 10 s, the periodic checks would keep all threads of a burst alive.
+    // Blocking threads take turns. With tokio's 10 s, the periodic checks would keep all threads
+    // of a burst alive.
     const THREAD_IDLE_TIMEOUT: Duration = Duration::from_millis(600);
     let runtime = Builder::new_multi_thread()
         .thread_keep_alive(THREAD_IDLE_TIMEOUT)

@@ -93,8 +93,8 @@ pub async fn until<T>(
     }
 }
 
-/// Paces a retry loop. Once the loop has run for a while, prints why it is still waiting, and prints again whenever
-/// that reason changes.
+/// Paces a retry loop. Once the loop has run for a while, prints why it is still waiting, and prints again
+/// whenever that reason changes.
 pub struct Waiting {
     start: Instant,
     time_limit: Duration,

@@ -24,7 +24,8 @@ pub fn user() -> Option<Owner> {
 /// Returns the home directory of the user who invoked `sudo`, if it exists.
 pub fn home() -> Option<PathBuf> {
     let uid = user()?.uid.to_string();
-    // Only recent versions of sudo set `SUDO_HOME`. The fallback, `getent`, also finds users from a directory service.
+    // Only recent versions of sudo set `SUDO_HOME`.
+    // The fallback, `getent`, also finds users from a directory service.
     let listed = || {
         Some(
             command::run("getent", &["passwd", &uid])
@@ -38,7 +39,8 @@ pub fn home() -> Option<PathBuf> {
     home.filter(|home| home.is_dir())
 }
 
-/// Returns a hint to use sudo if a user other than root got a permission error, and otherwise an empty string.
+/// Returns a hint to use sudo if a user other than root got a permission error, and otherwise an
+/// empty string.
 pub fn hint(error: &anyhow::Error) -> &'static str {
     let mut causes = error
         .chain()

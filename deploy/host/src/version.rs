@@ -1,7 +1,7 @@
 //! The version of the running program.
 //!
-//! Only the binary's crate knows the commit, so that a new commit doesn't rebuild the libraries. It passes the version
-//! here when the program starts.
+//! Only the binary's crate knows the commit, so that a new commit doesn't rebuild the libraries.
+//! It passes the version here when the program starts.
 
 use std::sync::OnceLock;
 

@@ -1,5 +1,5 @@
-//! Edits a user's YAML file. Untouched entries keep their meaning; in block style, they also keep their formatting and
-//! comments.
+//! Edits a user's YAML file. Untouched entries keep their meaning; in block style, they also keep their
+//! formatting and comments.
 
 mod splice;
 
@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 use std::path::Path;
 use yaml::{Content, Document, Node};
 
-/// Loads the top-level map of a file, with aliases and merge keys resolved. A missing file yields an empty map.
+/// Loads the top-level map of a file, with aliases and merge keys resolved.
+/// A missing file yields an empty map.
 ///
 /// An unquoted `no` or `0123` stays a string, except below keys for which `is_typed` returns true.
 ///

@@ -1,4 +1,5 @@
-//! Freezes a file system, or shuts it down as a power failure would. Follows Linux's `fs/ioctl.c` and `fs/ext4/ioctl.c`.
+//! Freezes a file system, or shuts it down as a power failure would.
+//! Follows Linux's `fs/ioctl.c` and `fs/ext4/ioctl.c`.
 
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, Opcode, Setter, ioctl, opcode};
@@ -35,8 +36,8 @@ pub fn thaw(directory: &File) -> io::Result<()> {
     }
 }
 
-/// Makes the file system of `directory` write nothing more to its device, not even its journal. What wasn't synced is
-/// lost, and all further calls fail until it is mounted again.
+/// Makes the file system of `directory` write nothing more to its device, not even its journal.
+/// What wasn't synced is lost, and all further calls fail until it is mounted again.
 ///
 /// # Errors
 /// Without `CAP_SYS_ADMIN`, or if the file system can't be shut down.

@@ -1,7 +1,7 @@
 //! Opens a TAP device: a network interface whose Ethernet frames a program reads and writes.
 //!
-//! Each `read` returns one frame, and each `write` takes one. The device has no offloads, so the kernel splits large
-//! segments and completes checksums before it hands a frame over.
+//! Each `read` returns one frame, and each `write` takes one. The device has no offloads, so the kernel
+//! splits large segments and completes checksums before it hands a frame over.
 //!
 //! Follows `Documentation/networking/tuntap.rst` of Linux.
 
@@ -26,8 +26,8 @@ struct InterfaceRequest {
 
 const _: () = assert!(size_of::<InterfaceRequest>() == 40);
 
-/// Attaches to the TAP device with this name in the calling thread's network namespace. If there is none, creates one,
-/// which disappears when the file is closed.
+/// Attaches to the TAP device with this name in the calling thread's network namespace.
+/// If there is none, creates one, which disappears when the file is closed.
 ///
 /// # Errors
 /// When the name is too long, the kernel has no TAP devices, or another program has attached to this one.
@@ -45,8 +45,9 @@ pub fn open(name: &str) -> io::Result<File> {
     };
     request.name[..name.len()].copy_from_slice(name.as_bytes());
     let file = File::options().read(true).write(true).open("/dev/net/tun")?;
-    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, which has 40 bytes at most. `request` has that size and layout,
-    // all its bytes are initialized, and any bytes are valid for it. The kernel keeps no pointer to it.
+    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, which has 40 bytes at most.
+    // `request` has that size and layout, all its bytes are initialized, and any bytes are valid
+    // for it. The kernel keeps no pointer to it.
     unsafe { ioctl(&file, Updater::<TUNSETIFF, InterfaceRequest>::new(&mut request)) }?;
     Ok(file)
 }

@@ -25,8 +25,8 @@ pub fn open(target: &Target) -> anyhow::Result<Access> {
     }
 }
 
-/// Selects the cluster that the flags name. Falls back to kubectl's current context, and then to this machine's
-/// cluster.
+/// Selects the cluster that the flags name. Falls back to kubectl's current context, and then to this
+/// machine's cluster.
 ///
 /// # Errors
 /// When there is no such cluster or context, or a selected local cluster isn't running.
@@ -65,8 +65,8 @@ pub fn as_user(target: &Target, context: Option<&str>) -> anyhow::Result<Selecti
     })
 }
 
-/// Connects to a selected cluster with its keys, if they are on this machine and readable. They give access to the
-/// store's members while no API server responds.
+/// Connects to a selected cluster with its keys, if they are on this machine and readable.
+/// They give access to the store's members while no API server responds.
 ///
 /// # Errors
 /// When it is a local cluster that isn't running.

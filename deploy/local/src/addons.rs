@@ -1,5 +1,5 @@
-//! `trireme addons`: installs other projects' programs into any cluster, from the manifests in `deploy/addons`.
-//! It also turns built-in parts off and on.
+//! `trireme addons`: installs other projects' programs into any cluster, from the manifests in
+//! `deploy/addons`. It also turns built-in parts off and on.
 
 mod catalog;
 mod cluster_dns;

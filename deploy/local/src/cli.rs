@@ -30,7 +30,8 @@ pub enum Command {
     Start(Up),
     /// Stop a local cluster and keep its state
     Stop(Selected),
-    /// Show the state of a cluster; exits with 0 if healthy, 3 if stopped, 4 if unhealthy, 5 if it doesn't exist
+    /// Show the state of a cluster; exits with 0 if healthy, 3 if stopped, 4 if unhealthy, 5 if
+    /// it doesn't exist
     Status(Status),
     /// Delete a local cluster with all its data
     Delete(Selected),
@@ -108,10 +109,12 @@ pub struct Up {
     /// A cluster file to reproduce as a local cluster, or a YAML file with these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
+    /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region;
+    /// `all-in-one`: 0 in addition to the server]
     #[arg(short, long, value_parser = clap::value_parser!(u8).range(1..=i64::from(profile::MAX_NODES)))]
     pub nodes: Option<u8>,
-    /// Number of additional nodes that run no containers, for tests at scale; an existing cluster grows or shrinks
+    /// Number of additional nodes that run no containers, for tests at scale; an existing cluster
+    /// grows or shrinks
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(MAX_SIMULATED_NODES)))]
     pub simulated_nodes: Option<u16>,
     /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
@@ -129,7 +132,8 @@ pub struct Up {
     /// Round-trip time between two regions [default: 80ms]
     #[arg(long, value_name = "DURATION", value_parser = regions::round_trip)]
     pub region_rtt: Option<Duration>,
-    /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow down; such as 2Gi
+    /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow
+    /// down; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub store_disk: Option<u32>,
     /// Give each node of a new cluster a disk for its persistent volumes, for disk faults; such as 2Gi
@@ -167,7 +171,8 @@ pub struct Up {
     /// Enable add-ons once the cluster runs; `trireme addons list` lists them
     #[arg(long, value_name = "NAME,NAME,...", value_delimiter = ',')]
     pub addons: Vec<String>,
-    /// Turn built-in parts off: load-balancer, network-policy, service-proxy, dns, default-storage-class, metrics
+    /// Turn built-in parts off: load-balancer, network-policy, service-proxy, dns,
+    /// default-storage-class, metrics
     #[arg(long, value_name = "PART,PART,...", value_delimiter = ',')]
     pub disable: Vec<Part>,
     /// Give pods and Services of a new cluster IPv6 addresses as well
@@ -254,7 +259,8 @@ pub struct Service {
 
 #[derive(Debug, Subcommand)]
 pub enum Image {
-    /// Load an image archive (OCI layout or `docker save`), or an image of Docker or Podman, into all nodes of a cluster
+    /// Load an image archive (OCI layout or `docker save`), or an image of Docker or Podman, into
+    /// all nodes of a cluster
     Load {
         #[command(flatten)]
         target: Target,

@@ -1,9 +1,10 @@
 //! The lifecycle of a local cluster: up, start, stop, delete, and adding and removing nodes.
 //!
 //! - Every command is idempotent and holds the profile's lock.
-//! - Nothing is rolled back after a failure, so that the cause can be examined. Running the command again resumes the
-//!   work.
-//! - If a process exits while a command waits for it, the command fails and prints the process's last log lines.
+//! - Nothing is rolled back after a failure, so that the cause can be examined.
+//!   Running the command again resumes the work.
+//! - If a process exits while a command waits for it, the command fails and prints the process's
+//!   last log lines.
 
 mod command_line;
 pub mod disk;
@@ -49,7 +50,8 @@ use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
 use trireme_machines::setup::wait_for_serving_certificate;
 
-/// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as that of `init` and `join`.
+/// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as
+/// that of `init` and `join`.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(300);
@@ -74,7 +76,8 @@ impl Cluster {
         Self {
             processes: Processes::new(&profile.run_directory(), &profile.logs()),
             profile,
-            // `current_exe` fails only if `/proc` isn't mounted, and local clusters can't work without `/proc` anyway.
+            // `current_exe` fails only if `/proc` isn't mounted, and local clusters can't work
+            // without `/proc` anyway.
             program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
             source: None,
             network_plugin: None,
@@ -101,8 +104,8 @@ impl Cluster {
         &self.program
     }
 
-    /// Checks that the cluster is started. Call this before connecting: while the cluster is stopped, packets for its
-    /// addresses would leave by the host's default route.
+    /// Checks that the cluster is started. Call this before connecting: while the cluster is stopped, packets
+    /// for its addresses would leave by the host's default route.
     pub fn ensure_started(&self) -> anyhow::Result<()> {
         ensure!(
             network::exists(&self.profile),
@@ -112,8 +115,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that the cluster is neither stopped nor paused. Call this before sending API requests, which would get no
-    /// response.
+    /// Checks that the cluster is neither stopped nor paused.
+    /// Call this before sending API requests, which would get no response.
     pub fn ensure_serving(&self) -> anyhow::Result<()> {
         self.ensure_started()?;
         ensure!(
@@ -187,7 +190,8 @@ impl Cluster {
         self.launch_in(&steps).await
     }
 
-    /// Like [`Self::launch`], for a cluster that is started. Its steps aren't printed, because most have nothing to do.
+    /// Like [`Self::launch`], for a cluster that is started.
+    /// Its steps aren't printed, because most have nothing to do.
     async fn recover(&self) -> anyhow::Result<()> {
         let title = format!("waiting for cluster `{}` to be ready", self.profile.name);
         self.launch_in(&Steps::begin_quietly(&title)).await
@@ -214,7 +218,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the named machine's process again, for example after a fault killed it. Does nothing if it is running.
+    /// Starts the named machine's process again, for example after a fault killed it.
+    /// Does nothing if it is running.
     pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
         let machine = self.profile.all_machines().find(|machine| machine.name == name);
         let machine = machine.with_context(|| format!("the cluster has no machine `{name}`"))?;
@@ -243,8 +248,8 @@ impl Cluster {
         context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
-    /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
-    /// can't become ready, so it only has to register.
+    /// Installs the CNI plugin, if one was given, and waits until all nodes are ready.
+    /// A node without a pod network can't become ready, so it only has to register.
     async fn wait_for_nodes(
         &self,
         steps: &Steps,
@@ -360,7 +365,8 @@ impl Cluster {
     }
 }
 
-/// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that aren't running.
+/// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that
+/// aren't running.
 ///
 /// # Errors
 /// When a step fails. If a component failed, the error includes its last log lines.
@@ -420,8 +426,8 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     })
 }
 
-/// Applies `--cni`, which can't change the pod network of an existing cluster. Returns the manifest of the plugin to
-/// install.
+/// Applies `--cni`, which can't change the pod network of an existing cluster.
+/// Returns the manifest of the plugin to install.
 fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Result<Option<PathBuf>> {
     let (cni, manifest) = match asked {
         None => return Ok(None),
@@ -446,7 +452,8 @@ fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Resul
     Ok(manifest)
 }
 
-/// Sets the regions and store disks of a new cluster. Only the round-trip time between regions can be changed later.
+/// Sets the regions and store disks of a new cluster.
+/// Only the round-trip time between regions can be changed later.
 fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     let known_regions = profile.regions.as_ref().map(|regions| &regions.names);
     let new_regions = options

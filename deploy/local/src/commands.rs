@@ -70,14 +70,16 @@ pub fn run(mut command: Command) -> anyhow::Result<ExitCode> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Selects the default local cluster, if there is one, even on a server. Released commands have always meant that one.
+/// Selects the default local cluster, if there is one, even on a server.
+/// Released commands have always meant that one.
 fn prefer_local(target: &mut Target, has_default: bool) {
     if has_default && target.kubeconfig.is_none() && target.pki == Path::new(DEFAULT_PKI) {
         target.profile.get_or_insert_with(|| DEFAULT_PROFILE.to_owned());
     }
 }
 
-/// Returns the local cluster of a command that needs machines or containers. Most would ask for root before they open it.
+/// Returns the local cluster of a command that needs machines or containers.
+/// Most would ask for root before they open it.
 fn needing_machines(command: &Command) -> Option<String> {
     let local = |target: &Target| match target.cluster() {
         Which::Local(name) => Some(name),
@@ -153,7 +155,8 @@ async fn snapshots(command: &Snapshot) -> anyhow::Result<()> {
     snapshot::run(&cluster::Cluster::open(name)?, command).await
 }
 
-/// The whole content of `path`, or of standard input for `-`. If there is no such file, the image with that name.
+/// The whole content of `path`, or of standard input for `-`.
+/// If there is no such file, the image with that name.
 fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if path == Path::new("-") {

@@ -18,7 +18,8 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
         .try_for_each(|path| kubeconfig::add(path, &entry))
 }
 
-/// Removes the cluster's context. Root's and a user's cluster may have the same name, so one that leads elsewhere stays.
+/// Removes the cluster's context. Root's and a user's cluster may have the same name, so one that leads
+/// elsewhere stays.
 pub fn remove(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     for path in kubeconfig::paths()? {
         if !is_of_another(&path, name, server, pki) {

@@ -1,7 +1,7 @@
 //! Runs local clusters inside a user namespace or a container.
 //!
-//! An enclosure is a place in which a user is root, with one cluster in it. The commands run there as they do for the
-//! machine's root.
+//! An enclosure is a place in which a user is root, with one cluster in it.
+//! The commands run there as they do for the machine's root.
 //!
 //! ```text
 //!   trireme status ── arguments, standard streams, signals ──► holder ──► trireme status
@@ -11,8 +11,8 @@
 //! - The **keeper** runs outside. It starts the enclosure, and relays ports into it.
 //! - The **holder** runs inside. It ends with the keeper, and all processes of the enclosure end with it.
 //! - Both listen in a directory that only the user may enter.
-//! - A command opens the enclosure if necessary. The last command closes it unless the cluster runs, and removes it if
-//!   it has no files.
+//! - A command opens the enclosure if necessary. The last command closes it unless the cluster runs, and
+//!   removes it if it has no files.
 
 mod container;
 mod holder;
@@ -73,7 +73,8 @@ pub fn run(command: &Command) -> anyhow::Result<()> {
     }
 }
 
-/// Runs the command in its cluster's enclosure, and returns its exit code. Returns `None` if it is to run here.
+/// Runs the command in its cluster's enclosure, and returns its exit code.
+/// Returns `None` if it is to run here.
 pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
     match run_inside(invocation) {
         // The usual exit code of an error would be a verdict.
@@ -128,8 +129,8 @@ pub(crate) fn api_address(profile: &Profile) -> String {
         .unwrap_or_else(|| profile.api_address())
 }
 
-/// Loads an image archive into an enclosed cluster. The archive is read or built outside, where the user's Docker or
-/// Podman works.
+/// Loads an image archive into an enclosed cluster.
+/// The archive is read or built outside, where the user's Docker or Podman works.
 pub(crate) fn load_image(name: &str, archive: &[u8]) -> anyhow::Result<()> {
     let mut input = memory_file()?;
     input.write_all(archive).context("failed to buffer the archive")?;

@@ -1,5 +1,5 @@
-//! Lets a local cluster's packets through a host firewall that drops forwarded traffic by default, as Docker configures
-//! it. Each rule has a comment that identifies its cluster.
+//! Lets a local cluster's packets through a host firewall that drops forwarded traffic by default, as Docker
+//! configures it. Each rule has a comment that identifies its cluster.
 
 use trireme_host::command::run;
 
@@ -16,7 +16,8 @@ pub fn close(tag: &str) -> anyhow::Result<()> {
     change(&present(&listing(), tag))
 }
 
-/// Returns the output of `iptables -S`. If the command fails, the host is assumed to have no iptables firewall.
+/// Returns the output of `iptables -S`. If the command fails, the host is assumed to have no
+/// iptables firewall.
 fn listing() -> String {
     run("iptables", &["-w", "-S"]).unwrap_or_default()
 }

@@ -63,8 +63,8 @@ pub fn remove(socket: &Path, listed: &[Listed], names: &BTreeSet<String>) -> any
     })
 }
 
-/// Returns the names, and the IDs and digests of the images that lose their last tag. Those would keep the layers.
-/// A name with a digest also goes if its own repository loses the last tag of that image.
+/// Returns the names, and the IDs and digests of the images that lose their last tag. Those would keep the
+/// layers. A name with a digest also goes if its own repository loses the last tag of that image.
 fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str> {
     let (named, others): (Vec<&Listed>, Vec<&Listed>) =
         listed.iter().partition(|image| names.contains(&image.name));
@@ -82,7 +82,8 @@ fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str
     removed.map(|image| image.name.as_str()).collect()
 }
 
-/// Returns the names of the images in an archive: those in its OCI index, and those in the manifest of `docker save`.
+/// Returns the names of the images in an archive: those in its OCI index, and those in the
+/// manifest of `docker save`.
 pub fn names_in(archive: &Path) -> BTreeSet<String> {
     let read = |member: &str| {
         // An archive may have only one of the two files.
@@ -97,7 +98,8 @@ pub fn names_in(archive: &Path) -> BTreeSet<String> {
     names_of(&index, &manifest)
 }
 
-/// Names the images as containerd's images/archive/reference.go does. It completes only the names of `docker save`.
+/// Names the images as containerd's images/archive/reference.go does.
+/// It completes only the names of `docker save`.
 fn names_of(index: &Value, manifest: &Value) -> BTreeSet<String> {
     let annotated = index["manifests"].as_array().into_iter().flatten();
     let annotated = annotated.filter_map(|image| {

@@ -1,5 +1,5 @@
-//! Local clusters and their chaos tests. Each node is a network namespace on this machine, and each component is a
-//! background process.
+//! Local clusters and their chaos tests. Each node is a network namespace on this machine, and each component
+//! is a background process.
 
 pub mod access;
 pub mod addons;

@@ -1,7 +1,8 @@
-//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, kubelet and CNI directories, and mounts.
+//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, kubelet and CNI
+//! directories, and mounts.
 //!
-//! - Each node has a mount and a UTS namespace in addition to its network namespace. Bind-mounted files keep them
-//!   alive, so that a restarted agent finds the mounts that its containers use.
+//! - Each node has a mount and a UTS namespace in addition to its network namespace.
+//!   Bind-mounted files keep them alive, so that a restarted agent finds the mounts that its containers use.
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
@@ -29,7 +30,8 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/containers",
     "/var/log/pods",
 ];
-/// The data of add-ons. A node of an earlier release goes on sharing these with the host, where its data may be.
+/// The data of add-ons. A node of an earlier release goes on sharing these with the host, where
+/// its data may be.
 pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
@@ -40,10 +42,10 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
 /// The `f_type` of a file that pins a namespace (statfs(2), `NSFS_MAGIC`).
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
-/// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of each bind
-/// mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network namespaces alive.
-/// The directories in `/run` hold the namespaces of pods and the sockets of add-ons. In a user namespace, only
-/// the system call sets the host name.
+/// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of
+/// each bind mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network
+/// namespaces alive. The directories in `/run` hold the namespaces of pods and the sockets of add-ons. In a
+/// user namespace, only the system call sets the host name.
 const SET_UP: &str = "\
     echo \"$1\" > /proc/sys/kernel/hostname || hostname \"$1\"; shift\n\
     mount --make-rshared /\n\
@@ -115,9 +117,9 @@ pub fn has_network_plugin(profile: &Profile, node: &Machine) -> bool {
     std::fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Runs `unshare`, and after a failure retries it pinned to each CPU in turn. The kernel only lets a mount namespace be
-/// bind-mounted inside an older namespace. Linux 6.18 compares namespace ids to decide which is older, but each CPU
-/// allocates ids separately, so the new namespace can look older on some CPUs.
+/// Runs `unshare`, and after a failure retries it pinned to each CPU in turn. The kernel only lets a mount
+/// namespace be bind-mounted inside an older namespace. Linux 6.18 compares namespace ids to decide which is
+/// older, but each CPU allocates ids separately, so the new namespace can look older on some CPUs.
 fn unshare(args: &[&str]) -> anyhow::Result<()> {
     let mut done = run("unshare", args).map(drop);
     for processor in 0..std::thread::available_parallelism()?.get() {
@@ -168,8 +170,8 @@ impl Files {
         }
     }
 
-    /// Creates the files in a private mount. A mount namespace can only be pinned under a mount that doesn't propagate
-    /// to other namespaces (mount_namespaces(7)).
+    /// Creates the files in a private mount. A mount namespace can only be pinned under a mount that doesn't
+    /// propagate to other namespaces (mount_namespaces(7)).
     fn prepare(&self) -> anyhow::Result<()> {
         self.remove()?;
         files::private_directory(&self.directory)?;
@@ -193,8 +195,8 @@ fn own(directory: &Path, path: &str) -> PathBuf {
     directory.join("root").join(path.trim_start_matches('/'))
 }
 
-/// Returns the resolv.conf(5) for a node. If the host's resolv.conf points to a local stub resolver, uses the upstream
-/// servers of systemd-resolved instead.
+/// Returns the resolv.conf(5) for a node. If the host's resolv.conf points to a local stub resolver, uses the
+/// upstream servers of systemd-resolved instead.
 fn name_servers() -> String {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let own = read(RESOLV_CONF);

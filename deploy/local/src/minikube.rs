@@ -130,8 +130,8 @@ pub enum Config {
     View(Format),
 }
 
-/// Supports `-p NAME` before the subcommand, as minikube does. In that case, re-executes this program with the name in
-/// `TRIREME_PROFILE`.
+/// Supports `-p NAME` before the subcommand, as minikube does.
+/// In that case, re-executes this program with the name in `TRIREME_PROFILE`.
 pub fn accept_leading_profile() -> anyhow::Result<()> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let Some((name, rest)) = leading_profile(&arguments) else {

@@ -1,5 +1,5 @@
-//! The network of a local cluster: one namespace for each machine, and a `lan` namespace with the bridge (the "switch")
-//! that connects them and holds the API endpoint's address.
+//! The network of a local cluster: one namespace for each machine, and a `lan` namespace with the bridge (the
+//! "switch") that connects them and holds the API endpoint's address.
 //!
 //! ```text
 //!   host ─ trireme<slot> ═ veth ═ host ┐
@@ -10,8 +10,8 @@
 //! - Creating and removing are idempotent: what exists is kept, and what is missing is added.
 //! - The host reaches every address of the subnet; nodes reach the outside through the host, which
 //!   masquerades them in a table of its own.
-//! - To disconnect a node by hand, bring down its port `nN` in the `lan` namespace. Bringing down the node's `eth0`
-//!   would remove its routes.
+//! - To disconnect a node by hand, bring down its port `nN` in the `lan` namespace.
+//!   Bringing down the node's `eth0` would remove its routes.
 
 use crate::profile::{Machine, Profile, Role};
 use crate::{firewall, machine};
@@ -32,8 +32,8 @@ pub struct Device {
 }
 
 impl Device {
-    /// Returns the interface through which a machine sends its traffic. If no machine has this name, returns the
-    /// bridge, which processes in the switch's namespace send through.
+    /// Returns the interface through which a machine sends its traffic. If no machine has this name, returns
+    /// the bridge, which processes in the switch's namespace send through.
     pub fn of_machine(profile: &Profile, name: &str) -> Self {
         match profile.machine(name) {
             Some(machine) => Self {
@@ -111,8 +111,8 @@ pub fn exists(profile: &Profile) -> bool {
 /// Removes one node's namespace with everything in it.
 pub fn remove_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     remove_namespace(&profile.namespace_of(node))?;
-    // Delete the port explicitly: a process that is still in the namespace would keep the veth pair, and its name,
-    // alive for a while.
+    // Delete the port explicitly: a process that is still in the namespace would keep the veth pair, and its
+    // name, alive for a while.
     if namespace_exists(&profile.lan_namespace()) {
         remove_interface(Some(&profile.lan_namespace()), &port(node))?;
     }
@@ -263,8 +263,8 @@ pub fn interface_exists(namespace: Option<&str>, interface: &str) -> bool {
     link(namespace, &["show", "dev", interface]).is_ok()
 }
 
-/// Removes an interface if it still exists. The kernel may remove it concurrently, some time after its peer's namespace
-/// was deleted.
+/// Removes an interface if it still exists. The kernel may remove it concurrently, some time after its peer's
+/// namespace was deleted.
 fn remove_interface(namespace: Option<&str>, interface: &str) -> anyhow::Result<()> {
     if interface_exists(namespace, interface)
         && let Err(error) = link(namespace, &["delete", interface])

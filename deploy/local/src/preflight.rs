@@ -3,7 +3,8 @@
 use trireme_host::sudo::require_root;
 
 /// # Errors
-/// When this machine can't run a local cluster. The error lists everything that is missing, and how to install it.
+/// When this machine can't run a local cluster. The error lists everything that is missing, and
+/// how to install it.
 pub fn check() -> anyhow::Result<()> {
     require_root()?;
     trireme_machines::doctor::require_for_local_clusters()

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - State that must survive a reboot is under `/var/lib/trireme/<profile>`. State that must not is under
 //!   `/run/trireme/<profile>`.
-//! - Each profile has its own slot, a number that selects its subnet. Slots are assigned under a machine-wide lock.
+//! - Each profile has its own slot, a number that selects its subnet.
+//!   Slots are assigned under a machine-wide lock.
 //! - Only one command at a time changes a profile, and holds the [`Guard`] while it does.
 //! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
@@ -42,13 +43,13 @@ use trireme_machines::cli::DEFAULT_PROFILE;
 const BESIDE_SWITCH: u32 = 1;
 /// The format version of profiles with a topology, whose servers and store members have their own machines.
 const FOUNDED: u32 = 2;
-/// The format version of profiles with regions or store disks. It makes earlier releases reject such a profile, because
-/// those releases would start the store members without their data.
+/// The format version of profiles with regions or store disks. It makes earlier releases reject such a
+/// profile, because those releases would start the store members without their data.
 const PLACED: u32 = 3;
 /// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
 const SIMULATING: u32 = 4;
-/// The format version of profiles with API faults, volume disks or a size for their nodes. Earlier releases would drop
-/// them.
+/// The format version of profiles with API faults, volume disks or a size for their nodes.
+/// Earlier releases would drop them.
 const FORMAT: u32 = 5;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
@@ -184,8 +185,8 @@ impl Profile {
         files::private_directory(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
-        // Take the lowest free subnet number, so that the first cluster gets the addresses that the documentation
-        // shows.
+        // Take the lowest free subnet number, so that the first cluster gets the addresses that the
+        // documentation shows.
         let slot = (0..SLOTS)
             .find(|slot| !taken.contains(slot))
             .context("all 255 subnets are taken by other local clusters")?;

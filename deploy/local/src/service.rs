@@ -24,8 +24,8 @@ use trireme_machines::cli::{DEFAULT_PROFILE, Output};
 /// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits until a node forwards connections to a ready endpoint, then prints the URL of each port on that node. On a
-/// desktop, also opens the first URL in the browser.
+/// Waits until a node forwards connections to a ready endpoint, then prints the URL of each port on that
+/// node. On a desktop, also opens the first URL in the browser.
 ///
 /// # Errors
 /// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
@@ -96,7 +96,8 @@ impl Way {
         }
     }
 
-    /// Returns the URL of each port. Only TCP is relayed into an enclosure, so other ports keep the node's address.
+    /// Returns the URL of each port. Only TCP is relayed into an enclosure, so other ports keep
+    /// the node's address.
     async fn urls(&self, ports: &[NodePort], node: Ipv4Addr) -> anyhow::Result<Vec<String>> {
         let mut urls = Vec::new();
         for port in ports {
@@ -169,8 +170,8 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
     Ok(())
 }
 
-/// Connects to the local cluster. If the default local cluster doesn't exist, connects to the cluster that kubectl
-/// uses.
+/// Connects to the local cluster. If the default local cluster doesn't exist, connects to the
+/// cluster that kubectl uses.
 fn connect(name: &str) -> anyhow::Result<kube::Client> {
     if let Some(visitor) = UserAccess::of(name)? {
         return Ok(visitor.access()?.client);
@@ -191,8 +192,9 @@ struct PortClosed {
     port: u16,
 }
 
-/// Returns the first node that accepts connections to the port. Not every node does: nodes learn of a new endpoint with
-/// a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's pods accept connections.
+/// Returns the first node that accepts connections to the port. Not every node does: nodes learn of a new
+/// endpoint with a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's
+/// pods accept connections.
 async fn answering(way: &Way, nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, PortClosed> {
     for node in nodes {
         if let Ok(true) = timeout(CONNECT_TIMEOUT, way.connects(SocketAddrV4::new(*node, port))).await {

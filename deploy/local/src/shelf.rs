@@ -1,8 +1,8 @@
 //! Keeps the snapshots of one cluster in the subdirectory `snapshots` of its directory.
 //!
 //! - A snapshot is a directory with `snapshot.json`. It gets its name when it is complete and on disk.
-//! - A restore changes nothing until a complete copy has the name `.incoming`. From then on it only renames, and
-//!   [`Shelf::finish_restore`] can continue it from any point.
+//! - A restore changes nothing until a complete copy has the name `.incoming`.
+//!   From then on it only renames, and [`Shelf::finish_restore`] can continue it from any point.
 //! - The caller holds the cluster's lock.
 
 use anyhow::{Context as _, ensure};
@@ -44,7 +44,8 @@ impl Shelf {
             .try_for_each(|path| Self::ensure_plain(&path))
     }
 
-    /// Fails if a user has put a link or a disk at `path`. A snapshot would lack its data, or a restore would detach it.
+    /// Fails if a user has put a link or a disk at `path`.
+    /// A snapshot would lack its data, or a restore would detach it.
     pub fn ensure_plain(path: &Path) -> anyhow::Result<()> {
         ensure!(
             !(path.is_symlink() || (path.is_dir() && disk::is_mount_point(path)?)),
@@ -172,8 +173,8 @@ impl Shelf {
                 .chain([target.clone()])
                 .map(|path| path.to_string_lossy().into_owned()),
         );
-        // One `cp` copies all entries, because hard links join them. It keeps holes and whiteouts. With `--archive` alone,
-        // it would lose extended attributes without a word.
+        // One `cp` copies all entries, because hard links join them. It keeps holes and whiteouts.
+        // With `--archive` alone, it would lose extended attributes without a word.
         let flags = ["--archive", "--preserve=xattr", "--reflink=auto", "--"];
         let arguments = Vec::from_iter(flags.into_iter().chain(paths.iter().map(String::as_str)));
         let copied =
@@ -187,7 +188,8 @@ impl Shelf {
             .map(|()| target)
     }
 
-    /// Creates a directory with a name of its own, because the `cp` of a killed command may still write to an earlier one.
+    /// Creates a directory with a name of its own, because the `cp` of a killed command may still
+    /// write to an earlier one.
     fn new_scratch_directory(&self) -> anyhow::Result<PathBuf> {
         let path = self
             .directory()

@@ -1,7 +1,7 @@
 //! Clusters of the driver `simulated`: one background process with a control plane and simulated nodes.
 //!
-//! They need no privilege. Each user has their own, in `$XDG_STATE_HOME/trireme/simulated`. Such a cluster hides one of
-//! another driver with the same name.
+//! They need no privilege. Each user has their own, in `$XDG_STATE_HOME/trireme/simulated`.
+//! Such a cluster hides one of another driver with the same name.
 
 mod lifecycle;
 mod settings;

@@ -1,7 +1,7 @@
 //! `trireme up --config FILE`: a local cluster with the shape and the settings of a cluster file.
 //!
-//! A twin must not touch what belongs to the real cluster. So it has its own addresses and store, saves no backups, and
-//! sends no traces.
+//! A twin must not touch what belongs to the real cluster.
+//! So it has its own addresses and store, saves no backups, and sends no traces.
 
 use crate::cli::Up;
 use crate::cli::minikube::Driver;
@@ -86,7 +86,8 @@ pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a Node what a real machine sets when it registers. A twin's nodes have registered before they get the settings.
+/// Gives a Node what a real machine sets when it registers.
+/// A twin's nodes have registered before they get the settings.
 async fn register(client: &kube::Client, name: &str, flags: &Flags) -> anyhow::Result<()> {
     let taints = values(flags, "register-with-taints").flat_map(|taints| taints.split(','));
     let taints = node_taints(&Vec::from_iter(taints)).context("register-with-taints")?;

@@ -1,5 +1,5 @@
-//! `trireme upgrade`. For a local cluster, it upgrades all machines one by one; otherwise it upgrades only this
-//! machine.
+//! `trireme upgrade`. For a local cluster, it upgrades all machines one by one; otherwise it
+//! upgrades only this machine.
 
 use crate::cluster::Cluster;
 use crate::profile::{self, Machine, Role};
@@ -41,8 +41,8 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     let target = &options.target;
     let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {
-        // On a worker node, `cluster()` returns `Local`, because there is no admin kubeconfig. So also check whether
-        // this machine has a server or agent configuration.
+        // On a worker node, `cluster()` returns `Local`, because there is no admin kubeconfig.
+        // So also check whether this machine has a server or agent configuration.
         Which::Local(name)
             if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
         {
@@ -82,8 +82,9 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Restarts a process of a local cluster from the new binary, and rolls back to its previous binary if that fails. If
-/// the binary has changed, the first restarted process of each kind is watched for crashes for a while.
+/// Restarts a process of a local cluster from the new binary, and rolls back to its previous
+/// binary if that fails. If the binary has changed, the first restarted process of each kind is
+/// watched for crashes for a while.
 async fn replace(
     cluster: &Cluster,
     steps: &Steps,
@@ -215,8 +216,8 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until the store and the API would stay available without the machine at this address. A cluster that is too
-/// small to tolerate any failure isn't waited for.
+/// Waits until the store and the API would stay available without the machine at this address.
+/// A cluster that is too small to tolerate any failure isn't waited for.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
     api::wait_for(TURN_TIMEOUT, || async {
         let overview = Overview::of_control_plane(access).await.0;

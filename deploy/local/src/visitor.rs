@@ -1,5 +1,5 @@
-//! Access to a local cluster for non-root users, through the context that `sudo trireme up` added to their kubeconfig.
-//! Outside of its enclosure, a cluster is reached in the same way.
+//! Access to a local cluster for non-root users, through the context that `sudo trireme up` added to their
+//! kubeconfig. Outside of its enclosure, a cluster is reached in the same way.
 
 use crate::enclosure::Enclosure;
 use crate::{network, profile};
@@ -21,8 +21,8 @@ pub struct UserAccess {
 }
 
 impl UserAccess {
-    /// Reads the cluster's context from the user's kubeconfig. Returns `None` if the user may read the cluster's own
-    /// files.
+    /// Reads the cluster's context from the user's kubeconfig.
+    /// Returns `None` if the user may read the cluster's own files.
     ///
     /// # Errors
     /// When the user's kubeconfig has no context for the cluster.

@@ -1,4 +1,5 @@
-//! Administrator access to a cluster: a local cluster, this machine's cluster, or any cluster with a kubeconfig.
+//! Administrator access to a cluster: a local cluster, this machine's cluster, or any cluster
+//! with a kubeconfig.
 
 use anyhow::Context as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -28,8 +29,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// Creates access with the administrator's certificate in `keys`. If that directory has no server configuration,
-    /// the store is taken to have a single member at `store`.
+    /// Creates access with the administrator's certificate in `keys`.
+    /// If that directory has no server configuration, the store is taken to have a single member at `store`.
     pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
         let env = Env::production();
         let pki = Pki::new(keys);
@@ -51,7 +52,8 @@ impl Access {
         })
     }
 
-    /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys are used too.
+    /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys
+    /// are used too.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
         let remote = Self::remote(&kubeconfig::Selection::of_file(file)?.access)?;
         let directory = file.parent().unwrap_or(Path::new("."));
@@ -100,7 +102,8 @@ impl Access {
         )
     }
 
-    /// Returns a client for store membership, or `None` if the store is external or its keys aren't on this machine.
+    /// Returns a client for store membership, or `None` if the store is external or its keys
+    /// aren't on this machine.
     pub fn members(&self) -> anyhow::Result<Option<Members>> {
         match &self.keys {
             Some(keys) if !self.stores.is_empty() => {
@@ -132,8 +135,8 @@ impl Access {
     }
 }
 
-/// Returns the store endpoints known to the server whose PKI directory is `keys`. The list is empty for a third-party
-/// store. Returns `None` if the directory has no server configuration.
+/// Returns the store endpoints known to the server whose PKI directory is `keys`.
+/// The list is empty for a third-party store. Returns `None` if the directory has no server configuration.
 fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
     let Some(server) = saved_server(keys)? else {
         return Ok(None);

@@ -1,8 +1,8 @@
 //! The address of this machine, and what happens when it changes.
 //!
-//! - A worker whose address was auto-detected switches to a new address by itself. A separate file records that the
-//!   address was auto-detected, so that earlier releases can still read the configuration. An address that the user has
-//!   set or edited is never changed.
+//! - A worker whose address was auto-detected switches to a new address by itself. A separate file records
+//!   that the address was auto-detected, so that earlier releases can still read the configuration. An
+//!   address that the user has set or edited is never changed.
 //! - A server's address changes only through `init` or `join` with `--address`.
 
 use crate::restart::Restart;
@@ -24,7 +24,8 @@ use trireme_host::ip::is_local;
 use trireme_host::output::explain;
 use trireme_host::{files, yaml_edit};
 
-/// File that records the auto-detected address. During a change, it holds the old and the new address, one per line.
+/// File that records the auto-detected address. During a change, it holds the old and the new
+/// address, one per line.
 const DETECTED: &str = "detected-address";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,8 +48,8 @@ pub fn is_detected(pki: &Path, address: IpAddr) -> bool {
     noted.lines().any(|line| line.parse() == Ok(address))
 }
 
-/// Whether the agent's auto-detected address is no longer assigned to this machine. The agent must then wait for
-/// [`follow`] before it starts.
+/// Whether the agent's auto-detected address is no longer assigned to this machine.
+/// The agent must then wait for [`follow`] before it starts.
 pub fn is_lost(agent: &Agent) -> bool {
     followed_in(agent).is_some() && !is_local(agent.address)
 }
@@ -98,8 +99,8 @@ async fn change(pki: &Path, agent: &Agent) -> anyhow::Result<IpAddr> {
     Ok(address)
 }
 
-/// Returns the source address of a successful connection to a server. A route lookup isn't enough, because the route
-/// may use a link that doesn't reach the server.
+/// Returns the source address of a successful connection to a server.
+/// A route lookup isn't enough, because the route may use a link that doesn't reach the server.
 async fn source(agent: &Agent) -> Option<IpAddr> {
     let network = &agent.network;
     for server in api_servers(agent) {
@@ -119,8 +120,8 @@ pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
     files::remove(&CertificatePurpose::Serving.file(&agent.directories.data))
 }
 
-/// Issues a server's certificates for its new address and endpoints. The `former` address is dropped from them, because
-/// another machine may get it.
+/// Issues a server's certificates for its new address and endpoints.
+/// The `former` address is dropped from them, because another machine may get it.
 ///
 /// # Errors
 /// Fails if the CA keys are missing, or a file can't be written.

@@ -1,8 +1,8 @@
 //! `trireme backup save`: writes a cluster's state, keys and settings to one encrypted file.
 //!
 //! - The file is renamed into place only after it is complete, synced and read back.
-//! - The snapshot comes from a member that can reach a quorum. Any other backup needs `--allow-stale` and is marked as
-//!   stale.
+//! - The snapshot comes from a member that can reach a quorum.
+//!   Any other backup needs `--allow-stale` and is marked as stale.
 //! - The unencrypted snapshot is only written to an unlinked file.
 //! - The time and path of the last backup are recorded in the cluster.
 
@@ -50,7 +50,8 @@ use trireme_host::steps::Steps;
 
 /// How long to wait for a quorum. This is long enough for an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a trial of new settings. This covers the server's restart, and its wait for readiness.
+/// How long to wait for a trial of new settings. This covers the server's restart, and its wait
+/// for readiness.
 const TRIAL_WAIT_TIMEOUT: Duration = TRIAL_TIMEOUT.saturating_add(Duration::from_secs(60));
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// What a backup leaves free on the store's disk.
@@ -82,8 +83,8 @@ pub struct Record {
 /// Saves a backup of the cluster. `open` is the function that connects to the cluster.
 ///
 /// # Errors
-/// Fails if the store has no quorum, keys are missing, or the file can't be written. An existing file is then left
-/// unchanged.
+/// Fails if the store has no quorum, keys are missing, or the file can't be written.
+/// An existing file is then left unchanged.
 pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     files::ensure_replaceable(&options.file, "a backup", 0, sealed::MAGIC)?;
     let passphrase = options.passphrase.read(true)?;
@@ -183,8 +184,8 @@ pub async fn write(
     })
 }
 
-/// Reads the server's keys and settings, but waits for the end of a trial. A restored server might not start with settings
-/// that are being tried.
+/// Reads the server's keys and settings, but waits for the end of a trial.
+/// A restored server might not start with settings that are being tried.
 async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Contents> {
     let local = Local::new(keys, Part::Server);
     let deadline = Instant::now() + TRIAL_WAIT_TIMEOUT;

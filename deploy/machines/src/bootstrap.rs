@@ -1,5 +1,5 @@
-//! The commands `init`, `join`, `leave` and `token`. Only `trireme init` bootstraps a cluster; `trireme join` never
-//! does.
+//! The commands `init`, `join`, `leave` and `token`.
+//! Only `trireme init` bootstraps a cluster; `trireme join` never does.
 
 mod admission;
 mod call_back;
@@ -74,8 +74,8 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
         .unwrap_or(if right == TokenRole::Node { 24 } else { 1 });
     let client = administrator(target, local)?;
     let hash = match target.cluster() {
-        // The token needs no CA hash: a local cluster is only reachable from this machine, and its nodes already have
-        // the CA.
+        // The token needs no CA hash: a local cluster is only reachable from this machine, and its nodes
+        // already have the CA.
         Cluster::Local(_) => String::new(),
         Cluster::Any(file) => authority_hash(&kubeconfig::read(&file)?.ca_pem)?,
     };

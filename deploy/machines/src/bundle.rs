@@ -1,4 +1,5 @@
-//! Transfers the files that all servers share to a joining server, encrypted with a key that is part of the token.
+//! Transfers the files that all servers share to a joining server, encrypted with a key that is
+//! part of the token.
 
 use crate::named_files::NamedFiles;
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};

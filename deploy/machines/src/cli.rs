@@ -73,7 +73,8 @@ pub struct Machine {
     /// Name of this machine and its node [default: the host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// Address at which other machines reach this one [default: the source address of its connections to them]
+    /// Address at which other machines reach this one [default: the source address of its
+    /// connections to them]
     #[arg(long)]
     pub address: Option<IpAddr>,
     /// Run no pods on this server
@@ -107,7 +108,8 @@ impl Machine {
         Ok(name)
     }
 
-    /// Builds the configuration of this machine's agent, without a token file. `server` is its first API server.
+    /// Builds the configuration of this machine's agent, without a token file.
+    /// `server` is its first API server.
     pub(crate) fn agent(
         &self,
         name: &str,
@@ -179,8 +181,8 @@ pub struct Init {
 
 #[derive(Debug, Clone, Args)]
 pub struct Join {
-    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT` [default: the servers in the
-    /// cluster file]
+    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT` [default: the
+    /// servers in the cluster file]
     #[arg(value_name = "ADDRESS", required_unless_present = "config")]
     pub server: Option<String>,
     /// Wait this long for the cluster to exist and to accept the token [default: 1h with a cluster file]
@@ -206,7 +208,8 @@ pub struct Leave {
     /// Leave even if this machine may have the only copy of the cluster's data
     #[arg(long)]
     pub delete_cluster: bool,
-    /// Leave without telling the cluster, for example because it has no quorum or was recovered without this machine
+    /// Leave without telling the cluster, for example because it has no quorum or was recovered
+    /// without this machine
     #[arg(long)]
     pub force: bool,
     /// Keep the directories of the node's persistent volumes
@@ -283,8 +286,8 @@ impl Target {
         match (&self.kubeconfig, &self.profile) {
             (Some(file), _) => Cluster::Any(file.clone()),
             (None, Some(profile)) => Cluster::Local(profile.clone()),
-            // If we can't tell whether `admin.conf` exists, assume that it does. The user then gets a permission error,
-            // and not a misleading error about a missing local cluster.
+            // If we can't tell whether `admin.conf` exists, assume that it does. The user then gets a
+            // permission error, and not a misleading error about a missing local cluster.
             (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
             (None, None) => Cluster::Local(DEFAULT_PROFILE.to_owned()),
         }

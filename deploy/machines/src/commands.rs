@@ -1,4 +1,5 @@
-//! The async commands that other crates run. They are boxed, so that what they share is compiled only in this crate.
+//! The async commands that other crates run. They are boxed, so that what they share is compiled
+//! only in this crate.
 
 use crate::access::Access;
 use crate::cli::Target;

@@ -1,5 +1,5 @@
-//! Runs a component, such as a server, an agent or a scheduler, in the foreground until a signal stops it. For servers
-//! and agents, it also runs the machine's background tasks.
+//! Runs a component, such as a server, an agent or a scheduler, in the foreground until a signal stops it.
+//! For servers and agents, it also runs the machine's background tasks.
 
 mod huge_pages;
 mod readiness;
@@ -48,8 +48,8 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Server(ServerRole::Run(server)) => Some(server.file.clone()),
         _ => None,
     };
-    // A process keeps its sandbox when it re-executes itself. So if new settings change the unit, it leaves the restart
-    // to systemd.
+    // A process keeps its sandbox when it re-executes itself.
+    // So if new settings change the unit, it leaves the restart to systemd.
     let restart = || match &of_server {
         Some(file) if readiness::refresh_unit(machine::Part::Server, file) => Ok(ExitCode::SUCCESS),
         _ => Err(restart()),
@@ -172,7 +172,8 @@ where
     telemetry::init(telemetry::Format::Text);
     support::panics::install_hook();
     let _inside = runtime.enter();
-    // This guard must be dropped before the runtime, because sending the last spans to the collector needs the runtime.
+    // This guard must be dropped before the runtime, because sending the last spans to the
+    // collector needs the runtime.
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
@@ -202,8 +203,8 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         let member = Member::new(configuration::member(&options)?, components::env());
         store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
-            // The store member failed to open, so start no other component. The API server would connect to the saved
-            // member addresses, which may now belong to another cluster.
+            // The store member failed to open, so start no other component. The API server would connect to
+            // the saved member addresses, which may now belong to another cluster.
             return member.map(drop).context("store");
         }
         let server = options.clone();
@@ -221,8 +222,8 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         supervisor.start("API server", |stop| {
             components::apiserver(api, store, metrics.clone(), schedule::metrics, stop)
         });
-        // The scheduler and the controllers wait for this token, because the API server rejects their requests until
-        // its bootstrap objects exist.
+        // The scheduler and the controllers wait for this token, because the API server rejects their
+        // requests until its bootstrap objects exist.
         let ready = CancellationToken::new();
         let server = options.clone();
         let signal = ready.clone();
@@ -282,7 +283,8 @@ async fn once(
     }
 }
 
-/// Runs a server's store member. If the store moves to dedicated machines, the server continues without a member.
+/// Runs a server's store member. If the store moves to dedicated machines, the server continues
+/// without a member.
 async fn own_member(
     server: Server,
     member: Result<Member, MemberError>,

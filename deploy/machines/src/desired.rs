@@ -1,4 +1,5 @@
-//! The cluster's desired state: its settings, kept in the store with a revision, and what machines report about it.
+//! The cluster's desired state: its settings, kept in the store with a revision, and what
+//! machines report about it.
 //!
 //! [`crate::convergence`] makes the machines follow it.
 

@@ -1,7 +1,9 @@
-//! CA discovery: a joining machine knows only the hash of the cluster's CA, and gets the CA certificate from a server.
+//! CA discovery: a joining machine knows only the hash of the cluster's CA, and gets the CA
+//! certificate from a server.
 //!
-//! API servers send the CA certificate after their own. It is accepted only if it matches the hash in the token and has
-//! signed an API server certificate. No secret is sent before that. The user may address the server by any name.
+//! API servers send the CA certificate after their own. It is accepted only if it matches the hash in the
+//! token and has signed an API server certificate. No secret is sent before that. The user may address the
+//! server by any name.
 
 use crate::token::{Token, hash_of};
 use anyhow::{Context as _, bail};
@@ -85,7 +87,8 @@ impl UnverifiedServer {
         trireme_config::pki::names_in(&certificate).unwrap_or_default()
     }
 
-    /// Like [`UnverifiedServer::authority`], for the CA that a token names, or that the server proves to a prepared one.
+    /// Like [`UnverifiedServer::authority`], for the CA that a token names, or that the server
+    /// proves to a prepared one.
     pub fn authority_for(&self, token: &Token) -> anyhow::Result<String> {
         let names = self.names();
         let mut hashes = self.chain.iter().filter_map(|der| hash_of(der).ok());
@@ -118,8 +121,8 @@ impl UnverifiedServer {
         }
     }
 
-    /// Verifies that the server is an API server of the cluster with these CAs. Returns a `host:port` for which its
-    /// certificate is valid: the one that the user gave, or else one of the server's IP addresses.
+    /// Verifies that the server is an API server of the cluster with these CAs. Returns a `host:port` for
+    /// which its certificate is valid: the one that the user gave, or else one of the server's IP addresses.
     ///
     /// # Errors
     /// Fails if the server isn't such an API server, or its certificate isn't currently valid.

@@ -1,8 +1,8 @@
-//! `trireme doctor`: checks a machine and its cluster, and says how to repair each problem. `init`, `join` and `restore` run the
-//! same checks before they change anything.
+//! `trireme doctor`: checks a machine and its cluster, and says how to repair each problem.
+//! `init`, `join` and `restore` run the same checks before they change anything.
 //!
-//! Each module gathers facts and evaluates them with pure functions. Nothing is changed. Whatever can't be determined
-//! is reported as unknown.
+//! Each module gathers facts and evaluates them with pure functions. Nothing is changed.
+//! Whatever can't be determined is reported as unknown.
 
 mod cluster;
 mod disks;
@@ -219,7 +219,8 @@ pub async fn require_except_ports(subject: &Subject) -> anyhow::Result<()> {
     enforce(&findings)
 }
 
-/// Runs only the checks that are essential for starting. A full disk or an unreachable server must not prevent a start.
+/// Runs only the checks that are essential for starting.
+/// A full disk or an unreachable server must not prevent a start.
 ///
 /// # Errors
 /// Fails in the same cases as [`require`].

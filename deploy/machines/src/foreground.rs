@@ -29,8 +29,8 @@ struct Running {
 }
 
 impl Children {
-    /// Starts the server and agent processes in `parts`. Until [`Children::stop`] is called, any that exits is
-    /// restarted.
+    /// Starts the server and agent processes in `parts`.
+    /// Until [`Children::stop`] is called, any that exits is restarted.
     pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("failed to find the path of the running executable")?;
         let supervise = |part: &Part| {
@@ -116,7 +116,8 @@ async fn end(child: &mut Child, agent_run: &Path) {
     }
 }
 
-/// Makes a child of [`Children`] receive SIGTERM when its parent exits for any reason. Every process calls this first.
+/// Makes a child of [`Children`] receive SIGTERM when its parent exits for any reason.
+/// Every process calls this first.
 ///
 /// # Errors
 /// Fails if the parent has already exited.

@@ -1,7 +1,7 @@
 //! Applies the flags of a repeated `init` or `join` to the saved configuration.
 //!
-//! A flag maps to the key of the same name in `server.yaml` and `agent.yaml`, so new flags need no code here. A changed
-//! flag is applied or rejected. An omitted flag keeps its saved value.
+//! A flag maps to the key of the same name in `server.yaml` and `agent.yaml`, so new flags need no code here.
+//! A changed flag is applied or rejected. An omitted flag keeps its saved value.
 
 use anyhow::bail;
 use clap::parser::ValueSource;
@@ -28,15 +28,18 @@ const OF_COMMAND: [&str; 11] = [
     "token-hours",
     "wait",
 ];
-/// Flags of `join` that aren't saved as settings. The server and the agent have unrelated flags with the same names.
+/// Flags of `join` that aren't saved as settings. The server and the agent have unrelated flags
+/// with the same names.
 const OF_JOIN: [&str; 2] = ["server", "store"];
-/// Flags that are saved under a different key: the flag, whose file has the key (server or agent), and the key.
+/// Flags that are saved under a different key: the flag, whose file has the key (server or
+/// agent), and the key.
 const RENAMED: [(&str, Part, &str); 3] = [
     ("server-data", Part::Server, "data"),
     ("agent-data", Part::Agent, "data"),
     ("agent-run", Part::Agent, "run"),
 ];
-/// New values of this flag are appended to the saved values, because certificates and clients still use the old ones.
+/// New values of this flag are appended to the saved values, because certificates and clients
+/// still use the old ones.
 const ADDED: &str = "endpoint";
 
 /// The settings that the user gave on the command line or with `--config`, by flag name.
@@ -125,7 +128,8 @@ impl GivenFlags {
     /// Applies the flags to the text of `server.yaml` or `agent.yaml`, preserving comments and other keys.
     ///
     /// # Errors
-    /// Fails if the text is invalid, or flags would change immutable settings. The error lists all such flags.
+    /// Fails if the text is invalid, or flags would change immutable settings.
+    /// The error lists all such flags.
     pub fn apply(&self, part: Part, saved: &str) -> anyhow::Result<Applied> {
         let role = role(part);
         let before = settings(part, saved)?;
@@ -139,8 +143,8 @@ impl GivenFlags {
                     let new = new.iter().filter(|value| !old.contains(value));
                     old.iter().chain(new).cloned().collect()
                 }
-                // A dedicated store member's name is saved with a prefix. Don't treat the same name without the prefix
-                // as a change.
+                // A dedicated store member's name is saved with a prefix.
+                // Don't treat the same name without the prefix as a change.
                 ("name", Value::String(name), Some(Value::String(old)))
                     if old.strip_prefix(trireme_config::members::DEDICATED) == Some(name) =>
                 {
@@ -236,7 +240,8 @@ pub(crate) fn is_switch(role: &Command, key: &str) -> bool {
     })
 }
 
-/// Returns the key for `flag` in the server's or the agent's configuration file, or `None` if there is no such key.
+/// Returns the key for `flag` in the server's or the agent's configuration file, or `None` if
+/// there is no such key.
 fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
         Some((_, owner, key)) => (*owner == part).then_some(key),

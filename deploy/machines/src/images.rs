@@ -1,7 +1,7 @@
 //! `trireme image load`, `list` and `rm` for any cluster.
 //!
-//! Each node's agent imports a loaded archive and keeps it. The cluster records the loads ([`catalog`]), and servers
-//! bring nodes that were down or join later to that record ([`spread`]).
+//! Each node's agent imports a loaded archive and keeps it. The cluster records the loads ([`catalog`]), and
+//! servers bring nodes that were down or join later to that record ([`spread`]).
 
 mod agent;
 mod catalog;
@@ -25,12 +25,14 @@ use trireme_host::output::explain;
 /// Sends an image archive to every reachable node. Returns the image names.
 ///
 /// # Errors
-/// Fails if a runtime rejects the archive, or neither a node nor this machine keeps it. All nodes are tried first.
+/// Fails if a runtime rejects the archive, or neither a node nor this machine keeps it.
+/// All nodes are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes = nodes(access).await?;
     let file = file_name(archive);
     let now = access.env.clock.now().as_second();
-    // The record comes first. Otherwise a server would delete the archive if an earlier load of it is outdated.
+    // The record comes first. Otherwise a server would delete the archive if an earlier load of
+    // it is outdated.
     Catalog::change(&access.client, |catalog| catalog.load(&file, now)).await?;
     let kept = access
         .own_server()?
@@ -130,8 +132,8 @@ pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
     })
 }
 
-/// Removes images from all nodes, and returns their names. `choose` picks them from the names that the cluster has.
-/// A node that is down loses those that were loaded when it returns.
+/// Removes images from all nodes, and returns their names. `choose` picks them from the names that the
+/// cluster has. A node that is down loses those that were loaded when it returns.
 pub async fn remove(
     access: &Access,
     choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,

@@ -1,4 +1,5 @@
-//! Checks a server's files before it writes anything, so that it refuses to start instead of replacing what is lost.
+//! Checks a server's files before it writes anything, so that it refuses to start instead of
+//! replacing what is lost.
 //!
 //! The store checks its own files when it opens.
 
@@ -17,7 +18,8 @@ use trireme_config::members;
 use trireme_config::pki::{ENCRYPTION_KEY, Holder, MEMBERS, Pki};
 use trireme_host::files;
 
-/// Hashes of the keys with which a server has last started. An encryption key has no structure that would show damage.
+/// Hashes of the keys with which a server has last started.
+/// An encryption key has no structure that would show damage.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fingerprints {
     ca: String,
@@ -25,7 +27,8 @@ struct Fingerprints {
     encryption: Vec<String>,
 }
 
-/// Checks a server that is about to be started, and renews its outdated certificates before any client reads them.
+/// Checks a server that is about to be started, and renews its outdated certificates before any
+/// client reads them.
 pub fn prepare(server: &Server) -> anyhow::Result<()> {
     // The server finishes a rotation itself, and checks its files afterwards.
     if !rotation::machine::is_unfinished(&server.keys.pki) {
@@ -35,8 +38,8 @@ pub fn prepare(server: &Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks the keys and the store of a server. Returns whether it may still found a store. If all else is intact, a
-/// certificate that has lost its key is reissued.
+/// Checks the keys and the store of a server. Returns whether it may still found a store.
+/// If all else is intact, a certificate that has lost its key is reissued.
 ///
 /// # Errors
 /// Names the file that is missing or damaged, and the remedy.
@@ -117,8 +120,8 @@ pub fn check_before_bootstrap(pki: &Path, data: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a server has run here with settings that `init` must not choose again. A single server that has run from flags
-/// doesn't count, because `init` may take it over.
+/// Whether a server has run here with settings that `init` must not choose again.
+/// A single server that has run from flags doesn't count, because `init` may take it over.
 pub(crate) fn has_been_set_up(directories: &Directories) -> anyhow::Result<bool> {
     Ok(match members::known(&directories.pki)?.len() {
         0 => false,
@@ -127,7 +130,8 @@ pub(crate) fn has_been_set_up(directories: &Directories) -> anyhow::Result<bool>
     })
 }
 
-/// Records the keys of a server whose store has opened. A failure is only logged, because the disk may be full.
+/// Records the keys of a server whose store has opened.
+/// A failure is only logged, because the disk may be full.
 pub(crate) fn record(server: &Server) {
     let attempt = || {
         let file = fingerprints(server);
@@ -167,8 +171,8 @@ impl Fingerprints {
         })
     }
 
-    /// A step of a rotation adds a key, reorders them, or drops one that no longer encrypts. With another CA nothing can
-    /// be said, because an earlier release may have rotated all keys without recording them.
+    /// A step of a rotation adds a key, reorders them, or drops one that no longer encrypts. With another CA
+    /// nothing can be said, because an earlier release may have rotated all keys without recording them.
     fn may_follow(&self, last: &Self) -> bool {
         let has = |key: &String| self.encryption.contains(key);
         let only_drops = self.encryption.iter().all(|key| last.encryption.contains(key));

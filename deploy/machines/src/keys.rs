@@ -1,5 +1,5 @@
-//! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that are configured
-//! by hand.
+//! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that
+//! are configured by hand.
 
 use crate::cli::Output;
 use crate::cli::operations::{KeyCommand, Keys, MakeKeys};
@@ -21,7 +21,8 @@ const SOON_DAYS: i64 = 30;
 /// Where a machine keeps its keys by default.
 pub const DIRECTORY: &str = "/etc/trireme";
 
-/// Returns the directory with the keys of a local cluster, if the profile and this machine's directory select one.
+/// Returns the directory with the keys of a local cluster, if the profile and this machine's
+/// directory select one.
 pub type LocalKeys = fn(Option<&str>, &Path) -> anyhow::Result<Option<PathBuf>>;
 
 /// Runs the subcommand.

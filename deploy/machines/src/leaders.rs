@@ -1,6 +1,7 @@
 //! Reports the elected leaders of the scheduler and the controllers, and whether they are healthy.
 //!
-//! The API server decides whether a lease has expired, so the clock of the administrator's machine doesn't matter.
+//! The API server decides whether a lease has expired, so the clock of the administrator's
+//! machine doesn't matter.
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::coordination::v1::Lease;

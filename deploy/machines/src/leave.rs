@@ -1,11 +1,11 @@
 //! `trireme leave`: removes this machine from its cluster.
 //!
-//! 1. All checks that can reject the command run first ([`verdict`]), followed by the member's removal from the store.
-//!    A rejection changes nothing.
-//! 2. A marker file is written. From here on, the command doesn't depend on the cluster, and `init` and `join` refuse
-//!    to run.
-//! 3. The machine's server, agent and pods are stopped. Only then is the Node deleted, because a running agent would
-//!    register it again.
+//! 1. All checks that can reject the command run first ([`verdict`]), followed by the member's removal from
+//!    the store. A rejection changes nothing.
+//! 2. A marker file is written. From here on, the command doesn't depend on the cluster, and `init` and
+//!    `join` refuse to run.
+//! 3. The machine's server, agent and pods are stopped.
+//!    Only then is the Node deleted, because a running agent would register it again.
 //! 4. Trireme's own files are removed ([`removal`]), the configuration and the marker last.
 
 mod removal;
@@ -168,12 +168,13 @@ impl Leaving {
         })
     }
 
-    /// Determines whether other machines have the cluster's data. With `--force`, the member list isn't requested.
+    /// Determines whether other machines have the cluster's data.
+    /// With `--force`, the member list isn't requested.
     async fn copies(&self, options: &Leave) -> Copies {
         let has_store = holds_store(&self.directories.server_data);
         let Some(server) = &self.server else {
-            // On a worker, a store in the server data directory belongs to this cluster only if `init` or `join
-            // --server` was attempted here. Such an attempt leaves the store CA's key behind.
+            // On a worker, a store in the server data directory belongs to this cluster only if `init` or
+            // `join --server` was attempted here. Such an attempt leaves the store CA's key behind.
             let was_server = self.directories.pki.join("store-ca.key").exists();
             return Copies::unasked(has_store && was_server);
         };
@@ -263,7 +264,8 @@ impl Leaving {
         traces::end_pods(&self.directories, self.agent.as_ref()).await
     }
 
-    /// Deletes the Node and the server's record. Failures are only printed, so that the machine is still cleaned up.
+    /// Deletes the Node and the server's record. Failures are only printed, so that the machine
+    /// is still cleaned up.
     async fn tell_cluster(&self, steps: &Steps) {
         if let Some(agent) = &self.agent {
             let is_removed = match &self.server {
@@ -278,8 +280,8 @@ impl Leaving {
                 // A node isn't authorized to delete itself.
                 None => false,
             };
-            // A machine that never got a certificate has no Node object, so a Node with the same name is another
-            // machine's.
+            // A machine that never got a certificate has no Node object, so a Node with the same name is
+            // another machine's.
             let is_admitted = !matches!(crate::setup::as_node(&self.env, agent), Ok(None));
             if !is_removed && is_admitted {
                 println!(
@@ -328,8 +330,8 @@ impl Leaving {
             places.extend(OF_NODE);
             places.extend((!keep_volumes).then_some(Place::Volumes));
         }
-        // Delete the store before the keys. After an interruption, the keys are what shows that the store must be
-        // deleted.
+        // Delete the store before the keys. After an interruption, the keys are what shows that the store
+        // must be deleted.
         if directories.config(Part::Server).exists() || pki.join("store-ca.key").exists() {
             places.push(Place::Server);
         }

@@ -1,7 +1,8 @@
 //! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, import and export,
 //! upgrade, key rotation and `doctor`.
 //!
-//! This crate doesn't depend on local clusters. Commands that also support them take a function that opens one.
+//! This crate doesn't depend on local clusters. Commands that also support them take a function
+//! that opens one.
 
 pub mod access;
 mod address;

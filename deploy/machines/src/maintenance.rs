@@ -21,8 +21,8 @@ const UNIT: &str = "background task";
 /// Runs the background tasks until cancelled.
 ///
 /// # Errors
-/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated, or
-/// for new settings.
+/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been
+/// rotated, or for new settings.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {

@@ -1,9 +1,9 @@
-//! The files that a server's settings refer to, such as an audit policy or a webhook's kubeconfig. They are copied with
-//! the settings into backups and to joining servers.
+//! The files that a server's settings refer to, such as an audit policy or a webhook's kubeconfig.
+//! They are copied with the settings into backups and to joining servers.
 //!
 //! - Every `trireme server` flag with a `FILE` value is included, so a new flag needs no change here.
-//! - Files are restored to their original paths, because they may refer to each other. An existing file is never
-//!   replaced.
+//! - Files are restored to their original paths, because they may refer to each other.
+//!   An existing file is never replaced.
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -26,7 +26,8 @@ const NAMING: [&str; 5] = [
     "tokenFile",
     "kubeConfigFile",
 ];
-/// Larger files aren't copied, because joining servers get these files in a Secret, which is limited to 1 MiB.
+/// Larger files aren't copied, because joining servers get these files in a Secret, which is
+/// limited to 1 MiB.
 const LARGEST_BYTES: u64 = 384 << 10;
 
 /// Files by their paths. They may hold credentials, so this doesn't implement `Debug`.
@@ -41,7 +42,8 @@ struct NamedFile {
     content: Option<String>,
 }
 
-/// A server setting that names a file which wasn't copied into [`NamedFiles`] and doesn't exist on this machine.
+/// A server setting that names a file which wasn't copied into [`NamedFiles`] and doesn't exist
+/// on this machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Missing {
     pub setting: String,
@@ -49,8 +51,8 @@ pub struct Missing {
 }
 
 impl NamedFiles {
-    /// Reads the files that the settings of `server` refer to. `root` is the root directory of its machine, which isn't
-    /// `/` in a local cluster.
+    /// Reads the files that the settings of `server` refer to.
+    /// `root` is the root directory of its machine, which isn't `/` in a local cluster.
     pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
         let mut named = Self::default();
         for (setting, path) in settings(server)? {
@@ -107,8 +109,8 @@ impl NamedFiles {
         Ok(missing.collect())
     }
 
-    /// Writes the files that this machine lacks, and creates the directories for the server's output files. Returns a
-    /// notice for each file that already exists with different content.
+    /// Writes the files that this machine lacks, and creates the directories for the server's output files.
+    /// Returns a notice for each file that already exists with different content.
     pub fn put_back(&self, server: &Server) -> anyhow::Result<Vec<String>> {
         let mut remarks = Vec::new();
         for (path, file) in &self.0 {
@@ -139,8 +141,8 @@ pub fn make_output_directories(server: &Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the settings of `server` that name a file. The external store's TLS files are excluded, because they are
-/// copied together with the keys that all servers share.
+/// Returns the settings of `server` that name a file. The external store's TLS files are excluded, because
+/// they are copied together with the keys that all servers share.
 fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let values = serde_json::to_value(Server {
         external: ExternalStore::default(),
@@ -164,8 +166,8 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(settings)
 }
 
-/// Reads a file below `root`. Returns `None` if it is unreadable or too large, or if the path is relative and so
-/// depends on the server's working directory.
+/// Reads a file below `root`. Returns `None` if it is unreadable or too large, or if the path is relative and
+/// so depends on the server's working directory.
 fn read(path: &Path, root: &Path) -> Option<Vec<u8>> {
     // A machine in a local cluster has only some directories of its own, and shares the rest with the host.
     let own = root.join(path.strip_prefix("/").ok()?);
@@ -195,7 +197,8 @@ fn named_in(value: &Value) -> Vec<&str> {
     }
 }
 
-/// Creates a missing parent directory as private. An existing one keeps its mode, because it may have other uses.
+/// Creates a missing parent directory as private. An existing one keeps its mode, because it may
+/// have other uses.
 pub fn make_parent(path: &Path) -> anyhow::Result<()> {
     match path.parent() {
         Some(parent) if path.is_absolute() && !parent.exists() => files::private_directory(parent),

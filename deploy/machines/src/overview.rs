@@ -1,8 +1,9 @@
-//! The state of a cluster: store with quorum, leader and lag, API servers, leaders, nodes, certificates, the last backup.
+//! The state of a cluster: store with quorum, leader and lag, API servers, leaders, nodes,
+//! certificates, the last backup.
 //!
-//! Each component is queried directly, so that an unreachable one is shown as such. Whatever can't be determined is
-//! recorded as unknown. [`problems`] adds this to the API server's diagnosis, [`verdict`] and [`regions`] evaluate the
-//! result, and [`text`] formats it.
+//! Each component is queried directly, so that an unreachable one is shown as such. Whatever can't be
+//! determined is recorded as unknown. [`problems`] adds this to the API server's diagnosis, [`verdict`] and
+//! [`regions`] evaluate the result, and [`text`] formats it.
 
 mod problems;
 mod regions;
@@ -63,8 +64,8 @@ pub struct Overview {
     pub round_trips: Vec<round_trips::RoundTrip>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<regions::Region>,
-    /// The cluster's desired state, and how far each machine has come. Only [`Overview::for_status`] on a server fills
-    /// this field.
+    /// The cluster's desired state, and how far each machine has come.
+    /// Only [`Overview::for_status`] on a server fills this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<Rollout>,
     /// The certificates on this machine, sorted by expiry.
@@ -78,8 +79,8 @@ pub struct Overview {
     /// [`Overview::seen_from`] fills this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlisted_server: Option<String>,
-    /// The API server's diagnosis, with the problems that were seen from here. Only [`Overview::for_status`] includes
-    /// workloads.
+    /// The API server's diagnosis, with the problems that were seen from here.
+    /// Only [`Overview::for_status`] includes workloads.
     pub diagnosis: Report,
     /// The sections that couldn't be determined, each with the reason. Their fields are empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -147,12 +148,14 @@ pub struct Certificate {
 }
 
 impl Overview {
-    /// Queries all components. `keys` lists the PKI directories of additional servers whose certificates are checked.
+    /// Queries all components. `keys` lists the PKI directories of additional servers whose
+    /// certificates are checked.
     pub fn of<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
         Box::pin(Self::examine(access, keys, Depth::Cluster))
     }
 
-    /// Also diagnoses the workloads, measures round-trip times between members, and evaluates the loss of each region.
+    /// Also diagnoses the workloads, measures round-trip times between members, and evaluates the
+    /// loss of each region.
     pub fn for_status<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
         Box::pin(Self::examine(access, keys, Depth::Status))
     }
@@ -220,8 +223,8 @@ impl Overview {
         (overview, client)
     }
 
-    /// Queries only the store and the API servers. Also returns a client for a working API server, or the reason why
-    /// there is none.
+    /// Queries only the store and the API servers.
+    /// Also returns a client for a working API server, or the reason why there is none.
     pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, ApiUnavailable>)> {
         Box::pin(async move {
             let mut overview = Self::default();

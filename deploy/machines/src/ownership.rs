@@ -1,7 +1,9 @@
-//! Tells Trireme's files from those of others. A flag may name any directory, so no directory is ours as a whole.
+//! Tells Trireme's files from those of others. A flag may name any directory, so no directory is
+//! ours as a whole.
 //!
-//! A path is ours if it has one of our [`names`], and wasn't there before this machine was set up. A [`Claim`] records
-//! which were. Earlier releases recorded none; on their machines, the names and the form of the keys decide.
+//! A path is ours if it has one of our [`names`], and wasn't there before this machine was set up. A
+//! [`Claim`] records which were. Earlier releases recorded none; on their machines, the names and the form of
+//! the keys decide.
 
 pub mod names;
 
@@ -133,8 +135,9 @@ impl Ownership {
             .is_none_or(|claim| !claim.foreign.iter().any(is_foreign))
     }
 
-    /// Copies the CAs and the signing key to a new directory, unless a claim shows whose they are. Keys that a user has made
-    /// with `trireme keys` look like those of `init`. Returns the directory, if anything was copied.
+    /// Copies the CAs and the signing key to a new directory, unless a claim shows whose they
+    /// are. Keys that a user has made with `trireme keys` look like those of `init`. Returns the
+    /// directory, if anything was copied.
     pub fn copy_unproven_keys(&self, now: Timestamp) -> anyhow::Result<Option<PathBuf>> {
         if self.claim_of(Place::Keys).is_some() {
             return Ok(None);

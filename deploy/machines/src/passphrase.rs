@@ -18,8 +18,8 @@ pub struct Passphrase {
 }
 
 impl Passphrase {
-    /// Reads the passphrase from the key file, or prompts for it. With `new`, it prompts twice, because a backup with a
-    /// mistyped passphrase can't be opened.
+    /// Reads the passphrase from the key file, or prompts for it.
+    /// With `new`, it prompts twice, because a backup with a mistyped passphrase can't be opened.
     ///
     /// # Errors
     /// Fails if the passphrase is empty or missing, the two entries differ, or the file can't be read.

@@ -84,7 +84,8 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
                 "the cluster doesn't know the token yet, or it has expired or was revoked; `trireme token create` creates another one"
             )
         }
-        // A missing ConfigMap can also cause a 403, because the Role that allows reading it is then missing too.
+        // A missing ConfigMap can also cause a 403, because the Role that allows reading it is
+        // then missing too.
         Err(error) if is_status(&error, 404) || is_status(&error, 403) => {
             return Ok(Settings {
                 network: ClusterNetwork::default(),
@@ -137,7 +138,8 @@ pub async fn grant_role(
     create::<RoleBinding>(&Api::namespaced(client.clone(), SYSTEM), binding).await
 }
 
-/// Writes `data` to a ConfigMap in `kube-system` that all nodes can read, unless it has that. Returns whether it is new.
+/// Writes `data` to a ConfigMap in `kube-system` that all nodes can read, unless it has that.
+/// Returns whether it is new.
 pub async fn show_to_nodes(
     admin: &kube::Client,
     name: &str,

@@ -1,7 +1,8 @@
-//! Finds and stops the processes that `init`, `join`, `import`, `restore` or `server rejoin` have started on this machine.
+//! Finds and stops the processes that `init`, `join`, `import`, `restore` or `server rejoin` have
+//! started on this machine.
 //!
-//! In a local cluster, machines are namespaces, so other machines' processes are visible too. Only processes in our own
-//! network and mount namespaces count.
+//! In a local cluster, machines are namespaces, so other machines' processes are visible too.
+//! Only processes in our own network and mount namespaces count.
 
 use crate::cli::operations::Command as Operation;
 use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
@@ -42,7 +43,8 @@ impl Running {
         })
     }
 
-    /// Returns the path `/proc/PID/exe`, through which the running binary can be read even after its file was replaced.
+    /// Returns the path `/proc/PID/exe`, through which the running binary can be read even after
+    /// its file was replaced.
     pub fn image(&self) -> PathBuf {
         self.entry("exe")
     }
@@ -83,8 +85,8 @@ impl Running {
         parent.trim().parse().ok()
     }
 
-    /// Whether this is a child between `fork` and `exec`, which still has its parent's command line. Once pids have
-    /// wrapped around, it is listed before its parent.
+    /// Whether this is a child between `fork` and `exec`, which still has its parent's command line.
+    /// Once pids have wrapped around, it is listed before its parent.
     fn is_fork(&self) -> bool {
         let parent = self.parent().and_then(Self::of);
         parent.is_some_and(|parent| parent.words == self.words)

@@ -14,8 +14,8 @@ const TAKEN: &str = "/registry/trireme/store";
 /// The prefix of the servers' reports on their settings. An address follows it.
 pub const REPORTS: &str = "/registry/trireme/reports/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
-/// machines, and after a restore deletes it.
+/// Interval between checks of this machine's record. The record must be rewritten after the store migrates to
+/// dedicated machines, and after a restore deletes it.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps this machine's record up to date, until dropped.
@@ -111,8 +111,8 @@ pub async fn remove(store: &StoreClient, address: &str) -> anyhow::Result<()> {
     store.remove(&format!("{MACHINES}{address}"), false).await
 }
 
-/// Removes this machine's record after it has stopped. Does nothing if the machine has a store member, because such a
-/// machine leaves the cluster by removing its member.
+/// Removes this machine's record after it has stopped. Does nothing if the machine has a store member,
+/// because such a machine leaves the cluster by removing its member.
 pub async fn withdraw(env: &Env, server: &Server) {
     if server.external.urls.is_empty() {
         return;

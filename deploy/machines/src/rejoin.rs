@@ -1,4 +1,5 @@
-//! `trireme server rejoin`: sets this machine's store aside, and starts its server with the data of the other members.
+//! `trireme server rejoin`: sets this machine's store aside, and starts its server with the data
+//! of the other members.
 
 use crate::foreground::Children;
 use crate::{integrity, processes, quorum, setup, systemd, unfinished};

@@ -1,4 +1,5 @@
-//! `trireme server reset-quorum`: turns this machine's member into a new single-member cluster with the same data.
+//! `trireme server reset-quorum`: turns this machine's member into a new single-member cluster
+//! with the same data.
 
 use crate::{processes, quorum, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};

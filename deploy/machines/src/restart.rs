@@ -5,7 +5,8 @@ use std::fmt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The error with which the server or the agent exits when it must restart to use new keys, settings or a new address.
+/// The error with which the server or the agent exits when it must restart to use new keys,
+/// settings or a new address.
 #[derive(Debug)]
 pub struct Restart;
 
@@ -17,7 +18,8 @@ impl fmt::Display for Restart {
 
 impl std::error::Error for Restart {}
 
-/// Re-executes this program with the same arguments. The process id stays the same, so systemd sees no restart.
+/// Re-executes this program with the same arguments.
+/// The process id stays the same, so systemd sees no restart.
 ///
 /// Returns only on failure.
 pub fn restart() -> anyhow::Error {

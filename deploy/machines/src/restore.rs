@@ -1,9 +1,11 @@
 //! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
-//! - The backup is first restored into staging directories. Until that has succeeded, nothing on the machine is stopped
-//!   or changed.
-//! - The machine's previous keys and store are set aside, never deleted. The node's pods, images and volumes are kept.
-//! - The restored store gets a new cluster id, and a revision that is higher than any earlier one ([`recover_store`]).
+//! - The backup is first restored into staging directories.
+//!   Until that has succeeded, nothing on the machine is stopped or changed.
+//! - The machine's previous keys and store are set aside, never deleted.
+//!   The node's pods, images and volumes are kept.
+//! - The restored store gets a new cluster id, and a revision that is higher than any earlier one
+//!   ([`recover_store`]).
 //! - After an interruption, the server refuses to start until the command is run again.
 
 mod exchange;
@@ -36,8 +38,8 @@ use trireme_roles::member::{Nodes, bootstrap_store, recover_store};
 /// Restores a backup and starts the server.
 ///
 /// # Errors
-/// Fails if the restore would replace a cluster without `--replace`, the backup can't be used, or the server doesn't
-/// become ready.
+/// Fails if the restore would replace a cluster without `--replace`, the backup can't be used, or the server
+/// doesn't become ready.
 pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     sudo::require_root()?;
     unfinished::reject_if_leaving(&options.machine.directories.pki)?;
@@ -169,9 +171,9 @@ pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> any
     pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())
 }
 
-/// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one of its
-/// servers. Returns an empty list if the backup is restored as a copy at another address, because that doesn't affect
-/// the original cluster.
+/// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one
+/// of its servers. Returns an empty list if the backup is restored as a copy at another address, because that
+/// doesn't affect the original cluster.
 fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyhow::Result<Vec<String>> {
     let own = server.peer_url();
     let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
@@ -206,7 +208,8 @@ async fn refuse_if_quorum(
     let present = Pki::new(&server.keys.pki);
     let (with_saved, with_present) = tokio::join!(
         quorum::find(env, &saved, others),
-        // Also try to connect with the machine's current keys, because the keys may have been rotated since the backup.
+        // Also try to connect with the machine's current keys, because the keys may have been
+        // rotated since the backup.
         quorum::find(env, &present, others)
     );
     let (current, notices) = match (with_saved?, with_present.unwrap_or_default()) {

@@ -1,4 +1,5 @@
-//! `trireme keys revoke | revoked | unrevoke`: changes the list of revoked certificates, which every API server follows.
+//! `trireme keys revoke | revoked | unrevoke`: changes the list of revoked certificates, which
+//! every API server follows.
 //!
 //! The commands use the store and not the API. So they work with a revoked `admin.conf`.
 
@@ -156,7 +157,8 @@ impl Selection {
     }
 }
 
-/// Returns the first certificate of a file in PEM, or the client certificate of a kubeconfig's current context.
+/// Returns the first certificate of a file in PEM, or the client certificate of a kubeconfig's
+/// current context.
 fn certificate_in(file: &Path) -> anyhow::Result<String> {
     let text = files::read(file)?;
     if let Some(start) = text.find("-----BEGIN CERTIFICATE-----") {

@@ -2,15 +2,16 @@
 //!
 //! There are three steps. Each one begins when every machine has finished the one before:
 //!
-//! 1. [`Trust`](authorities::Step::Trust): every machine trusts the new CAs as well as the old ones, which still issue
-//!    certificates.
-//! 2. [`Use`](authorities::Step::Use): the new CAs issue certificates, and all existing certificates are replaced. API
-//!    servers encrypt with the new key, and stored Secrets are re-encrypted ([`secrets`]).
+//! 1. [`Trust`](authorities::Step::Trust): every machine trusts the new CAs as well as the old ones, which
+//!    still issue certificates.
+//! 2. [`Use`](authorities::Step::Use): the new CAs issue certificates, and all existing certificates are
+//!    replaced. API servers encrypt with the new key, and stored Secrets are re-encrypted ([`secrets`]).
 //! 3. [`Forget`](authorities::Step::Forget): no machine trusts the old CAs.
 //!
-//! The command writes the current step, and the machine whose turn it is, to the store ([`board`]). Servers and store
-//! members poll that record, write their new files and restart, one machine at a time ([`machine`]). Nodes poll a
-//! ConfigMap ([`node`]). Running the command again, on any server, resumes an interrupted rotation.
+//! The command writes the current step, and the machine whose turn it is, to the store ([`board`]). Servers
+//! and store members poll that record, write their new files and restart, one machine at a time
+//! ([`machine`]). Nodes poll a ConfigMap ([`node`]). Running the command again, on any server, resumes an
+//! interrupted rotation.
 
 mod authorities;
 mod board;

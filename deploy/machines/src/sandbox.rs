@@ -1,13 +1,15 @@
 //! The settings with which systemd confines a hardened server.
 //!
-//! The server stays root, and can write wherever its settings or a backup schedule may point. It loses the privileges and
-//! the kernel's interfaces that it doesn't need. An agent isn't confined, because containers would inherit that.
+//! The server stays root, and can write wherever its settings or a backup schedule may point. It loses the
+//! privileges and the kernel's interfaces that it doesn't need. An agent isn't confined, because containers
+//! would inherit that.
 
 use std::path::Path;
 use trireme_config::machine::Part;
 use trireme_config::saved::server_of;
 
-/// The capabilities are for routes and the virtual IP, for ports below 1024, for files of other users, and for the OOM score.
+/// The capabilities are for routes and the virtual IP, for ports below 1024, for files of other users, and
+/// for the OOM score.
 const SETTINGS: &str = "\
 NoNewPrivileges=yes
 CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW CAP_NET_BIND_SERVICE CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER CAP_SYS_RESOURCE

@@ -1,7 +1,7 @@
 //! Chooses the store's directory for `--server-data`, and for a server's `--data`.
 //!
-//! The store makes its directory private, because RocksDB's files aren't. That would lock other users out of their files,
-//! so in a shared directory a new server gets a subdirectory.
+//! The store makes its directory private, because RocksDB's files aren't.
+//! That would lock other users out of their files, so in a shared directory a new server gets a subdirectory.
 
 use crate::cli::Machine;
 use kvstore_server::{holds_store, is_store_entry};
@@ -16,7 +16,8 @@ const SUBDIRECTORY: &str = "trireme-store";
 const BESIDE_STORE: [&str; 4] = ["history", "images", "trireme-keys.json", "lost+found"];
 const FLAG: &str = "server-data";
 
-/// Replaces the named directory by the subdirectory, if this machine uses or needs that. A store is never moved.
+/// Replaces the named directory by the subdirectory, if this machine uses or needs that.
+/// A store is never moved.
 pub fn resolve(directories: &mut Directories) -> anyhow::Result<()> {
     let named = &directories.server_data;
     let inner = named.join(SUBDIRECTORY);
@@ -42,7 +43,8 @@ pub fn resolve_flag(machine: &mut Machine) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Like [`resolve`], for a server that runs from flags. One that has run before stays, even if it has lost its store.
+/// Like [`resolve`], for a server that runs from flags.
+/// One that has run before stays, even if it has lost its store.
 pub fn of_flags(named: &Path, pki: &Path) -> anyhow::Result<PathBuf> {
     let inner = named.join(SUBDIRECTORY);
     if holds_store(named) {

@@ -198,7 +198,8 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         store.remove(member.id).await?;
         println!("{name} has left the store");
     } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
-        // Check that the API server is down: unlike a store member, an API server doesn't notice that it was removed.
+        // Check that the API server is down: unlike a store member, an API server doesn't notice
+        // that it was removed.
         ensure!(
             !matches!(timeout(CONNECT_TIMEOUT, env.net.connect(api)).await, Ok(Ok(_))),
             "{name} is still running; run `trireme leave` on it"

@@ -1,4 +1,5 @@
-//! The last part of `init` and `join`: prepares the machine's server and agent, and waits until they are ready.
+//! The last part of `init` and `join`: prepares the machine's server and agent, and waits until
+//! they are ready.
 
 use crate::cli::Machine;
 use crate::foreground::Children;
@@ -37,8 +38,8 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// Waits for `ready`, and then supervises the `children` until a signal arrives. If a signal interrupts the wait, the
-/// error calls the machine `what`.
+/// Waits for `ready`, and then supervises the `children` until a signal arrives.
+/// If a signal interrupts the wait, the error calls the machine `what`.
 pub(crate) async fn supervise_children(
     children: Option<Children>,
     what: &str,
@@ -65,8 +66,8 @@ pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent)
     machine.directories.write(Part::Agent, agent)
 }
 
-/// Issues the client certificate of a server's agent if it has none, or one that has expired while the machine was off.
-/// That agent has no token to request one with.
+/// Issues the client certificate of a server's agent if it has none, or one that has expired while the
+/// machine was off. That agent has no token to request one with.
 pub fn certify_node_of_server(server: &Server, name: &str, data: &Path) -> anyhow::Result<()> {
     let file = CertificatePurpose::Client.file(data);
     if !file.exists() || has_expired(&file) {
@@ -137,8 +138,8 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     // The list from the time of joining has this member without a name, so it isn't found at another address.
     let has_moved = saved.map_or(!known.is_empty(), |member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {
-        // After an address change, ask the other members too. They can't reach this machine's member at its new address
-        // yet, so that member has no quorum.
+        // After an address change, ask the other members too.
+        // They can't reach this machine's member at its new address yet, so that member has no quorum.
         let store = if has_moved { &all } else { &itself };
         let members = store.list().await?;
         let own = store.own(server, &known).await;
@@ -175,16 +176,17 @@ pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Times
     steps.step(&what, ready).await
 }
 
-/// Prints a node's message at once if the node has tried a pod in vain. The wait goes on, because the cause may pass or
-/// be repaired.
+/// Prints a node's message at once if the node has tried a pod in vain.
+/// The wait goes on, because the cause may pass or be repaired.
 pub fn tell_if_no_pod_starts(steps: &Steps, message: &str) {
     if message.starts_with(NO_POD_STARTS) {
         steps.tell(message);
     }
 }
 
-/// Waits briefly until an agent has its serving certificate. A node can be ready before that, but logs, exec and
-/// `image load` fail until then. A timeout is no error, because the CSR may need an administrator's approval.
+/// Waits briefly until an agent has its serving certificate. A node can be ready before that, but
+/// logs, exec and `image load` fail until then. A timeout is no error, because the CSR may need
+/// an administrator's approval.
 pub async fn wait_for_serving_certificate(data: &Path, ca_file: &Path) {
     let stored = api::wait_for(CERTIFICATE_TIMEOUT, || async {
         let ca_pem = read_trusted(ca_file)?;
@@ -225,8 +227,8 @@ pub async fn node_is_ready(
     .await
 }
 
-/// Waits until the agent's node is ready. A condition from before `since` is ignored, because an earlier agent process
-/// wrote it.
+/// Waits until the agent's node is ready. A condition from before `since` is ignored, because an earlier
+/// agent process wrote it.
 pub async fn node_reports(
     env: &Env,
     agent: &Agent,
@@ -258,8 +260,8 @@ pub async fn node_reports(
                 if let Some((steps, message)) = steps.zip(condition.message.as_ref()) {
                     tell_if_no_pod_starts(steps, message);
                 }
-                // With an external CNI plugin, accept any status report, ready or not: the node only becomes ready once
-                // the user has installed the plugin.
+                // With an external CNI plugin, accept any status report, ready or not: the node only becomes
+                // ready once the user has installed the plugin.
                 if agent.network.cni.is_built_in() {
                     api::is_true(condition)
                 } else {
@@ -288,8 +290,8 @@ pub(crate) fn as_node_at(
     api::client(env, servers, &ca_pem, Credentials::Certificate(identity)).map(Some)
 }
 
-/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node already has the label, so
-/// that an administrator's later changes to the node are kept.
+/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node already has the
+/// label, so that an administrator's later changes to the node are kept.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     if api::with_retries(|| nodes.get(node))

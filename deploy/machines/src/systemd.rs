@@ -10,8 +10,8 @@ use trireme_roles::member::REMOVED;
 /// Number of log lines to show with an error.
 pub const LAST_LINES: usize = 20;
 const UNITS: &str = "/etc/systemd/system";
-/// The start of a unit file's first line. A digest of the remaining lines follows it, so that manual edits can be
-/// detected.
+/// The start of a unit file's first line. A digest of the remaining lines follows it, so that manual edits
+/// can be detected.
 const HEAD: &str = "# Written by trireme; change it with `systemctl edit`. ";
 
 /// Whether systemd manages this machine (`sd_booted`).
@@ -19,7 +19,8 @@ pub fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Writes and enables the unit of the server or the agent. An edited unit file is set aside. Returns whether the unit file has changed.
+/// Writes and enables the unit of the server or the agent. An edited unit file is set aside.
+/// Returns whether the unit file has changed.
 pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     if ["/tmp", "/run", "/dev/shm"]
@@ -78,8 +79,8 @@ pub fn is_installed(pki: &Path, part: Part) -> bool {
     is_running() && std::fs::read_to_string(file(part)).is_ok_and(names_config)
 }
 
-/// Updates the unit file of the running server or agent to this release's version. A manually edited file is left
-/// alone. Returns whether the file was updated.
+/// Updates the unit file of the running server or agent to this release's version.
+/// A manually edited file is left alone. Returns whether the file was updated.
 pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let Some(program) = program(pki, part) else {
         return Ok(false);
@@ -92,8 +93,8 @@ pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     }
     trireme_host::files::write(&file(part), wanted.as_bytes(), trireme_host::files::PUBLIC)?;
     command::run("systemctl", &["daemon-reload"])?;
-    // Set this process's OOM score adjustment directly, because `OOMScoreAdjust` only applies from the next start. This
-    // may fail inside a container.
+    // Set this process's OOM score adjustment directly, because `OOMScoreAdjust` only applies from the next
+    // start. This may fail inside a container.
     let _not_allowed = std::fs::write("/proc/self/oom_score_adj", oom_score(part).to_string());
     Ok(true)
 }
@@ -190,8 +191,8 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     format!("{HEAD}{}\n{body}", digest(&body))
 }
 
-/// Settings that the server's and the agent's units share. The program itself notifies systemd when it has started, and
-/// extends the stop timeout.
+/// Settings that the server's and the agent's units share.
+/// The program itself notifies systemd when it has started, and extends the stop timeout.
 const COMMON: &str = "Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\n\
                       LimitNOFILE=1048576\nLimitNPROC=infinity\nTasksMax=infinity\n";
 const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
@@ -200,7 +201,8 @@ const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
 fn unit_settings(part: Part) -> (&'static str, String) {
     match part {
         Part::Server => ("Trireme server", format!("RestartPreventExitStatus={REMOVED}\n")),
-        // Pods are child processes of the agent. They must survive its restart, after which it finds them again.
+        // Pods are child processes of the agent. They must survive its restart, after which it
+        // finds them again.
         Part::Agent => (
             "Trireme node agent",
             "KillMode=process\nDelegate=yes\n".to_owned(),
@@ -251,13 +253,14 @@ fn quoted(path: &Path) -> String {
     format!("\"{}\"", escaped.replace('%', "%%"))
 }
 
-/// Quotes a path as an argument. `$` is escaped too, because systemd expands variables in arguments but not in the
-/// program path.
+/// Quotes a path as an argument. `$` is escaped too, because systemd expands variables in arguments but not
+/// in the program path.
 fn argument(path: &Path) -> String {
     quoted(path).replace('$', "$$")
 }
 
-/// Reverses `quoted` for a program path. Backslash escapes can't occur, because systemd rejects such program paths.
+/// Reverses `quoted` for a program path. Backslash escapes can't occur, because systemd rejects
+/// such program paths.
 fn unquoted(program: &str) -> PathBuf {
     program.trim_matches('"').replace("%%", "%").into()
 }

@@ -1,10 +1,11 @@
 //! The join token: `ID.SECRET.AUTHORITY`, followed by `.KEY` for servers and store members.
 //!
 //! - `ID.SECRET` is a bootstrap token, as in kubeadm.
-//! - `AUTHORITY` is the hash of the CA's public key, as in kubeadm's `--discovery-token-ca-cert-hash`. The machine gets
-//!   the CA certificate from the server and checks it against this hash. A [`prepared`] token has a key here.
-//! - `KEY` decrypts the files that servers share. The cluster doesn't store this key, so even a user who can read all
-//!   Secrets can't read those files.
+//! - `AUTHORITY` is the hash of the CA's public key, as in kubeadm's
+//!   `--discovery-token-ca-cert-hash`. The machine gets the CA certificate from the server and
+//!   checks it against this hash. A [`prepared`] token has a key here.
+//! - `KEY` decrypts the files that servers share. The cluster doesn't store this key, so even a user who can
+//!   read all Secrets can't read those files.
 
 pub mod prepared;
 
@@ -67,7 +68,8 @@ impl FromStr for Token {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        // Strip whitespace, byte order marks and quotes, which editors, terminals and environment files may add.
+        // Strip whitespace, byte order marks and quotes, which editors, terminals and environment
+        // files may add.
         let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
         let parts: Vec<&str> = text.trim_matches(['"', '\'']).split('.').collect();
         let plain = |part: &str, length: usize| {

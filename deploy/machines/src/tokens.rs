@@ -1,8 +1,8 @@
 //! Creates, lists and revokes tokens in the cluster.
 //!
-//! A token is stored as a bootstrap token Secret, as in kubeadm. A token for a server or store member has a second
-//! Secret with the encrypted key files that such machines share. Only that token may read the second Secret, and both
-//! Secrets are deleted together.
+//! A token is stored as a bootstrap token Secret, as in kubeadm. A token for a server or store member has a
+//! second Secret with the encrypted key files that such machines share. Only that token may read the second
+//! Secret, and both Secrets are deleted together.
 
 use crate::bundle::Bundle;
 use crate::named_files::NamedFiles;

@@ -3,8 +3,8 @@
 use anyhow::ensure;
 use std::path::Path;
 
-/// Marker file in the PKI directory during a restore. It contains the name of the directories in which former files are
-/// set aside.
+/// Marker file in the PKI directory during a restore.
+/// It contains the name of the directories in which former files are set aside.
 pub const RESTORE_MARKER: &str = "restore-unfinished";
 /// Marker file in the PKI directory while `leave` cleans up the machine.
 pub const LEAVE_MARKER: &str = "leave-unfinished";

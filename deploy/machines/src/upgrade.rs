@@ -18,8 +18,8 @@ use std::time::Duration;
 pub(crate) use restarts::{Canary, Turn, restart_server};
 pub use turns::offer_to_nodes;
 
-/// How long a machine may take to become ready. After that, the upgrade stops and the remaining machines aren't
-/// changed.
+/// How long a machine may take to become ready. After that, the upgrade stops and the remaining
+/// machines aren't changed.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a machine waits for its turn, and for the cluster to become healthy again.
 pub const TURN_TIMEOUT: Duration = Duration::from_secs(1800);

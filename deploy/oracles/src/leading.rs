@@ -1,9 +1,9 @@
-//! Only one scheduler and one controller manager act: a lease changes hands only after it was released or offered, or
-//! after it wasn't renewed for its whole duration.
+//! Only one scheduler and one controller manager act: a lease changes hands only after it was released or
+//! offered, or after it wasn't renewed for its whole duration.
 //!
 //! Source: promise 3 of `ARCHITECTURE.md`; client-go `tools/leaderelection/leaderelection.go`,
-//! `tryAcquireOrRenew`. A candidate measures from when it saw the last renewal, which isn't earlier than the time in
-//! the lease as long as all clocks agree.
+//! `tryAcquireOrRenew`. A candidate measures from when it saw the last renewal, which isn't earlier than the
+//! time in the lease as long as all clocks agree.
 
 use crate::fields::{number, text};
 use crate::{Breach, Change, LEASES};

@@ -1,4 +1,5 @@
-//! The oracles that both the simulations and `trireme chaos run` use, and the clients whose records they check.
+//! The oracles that both the simulations and `trireme chaos run` use, and the clients whose
+//! records they check.
 //!
 //! An oracle is a pure function of the store's history. Each has a file that names its source. [`editor`] and
 //! [`watcher`] take time and randomness from an [`Actor`], so they also run in a simulation.

@@ -43,8 +43,8 @@ impl Object<'_> {
         let makers = self.makers()?;
         let told: Vec<Option<usize>> = self.calls.iter().map(|call| self.state_told(call)).collect();
         for (call, state) in self.calls.iter().zip(&told) {
-            // The newest state that a recorder or a user knew before the call, and the newest one that was requested
-            // before its end.
+            // The newest state that a recorder or a user knew before the call, and the newest one that was
+            // requested before its end.
             let recorded = self.changes.iter().rposition(|change| change.at < call.called);
             let earlier = self
                 .calls

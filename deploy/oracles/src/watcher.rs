@@ -1,5 +1,5 @@
-//! A watcher that behaves like an informer: it lists, watches, and lists again only if the history is gone. Its
-//! events are compared with the store's history.
+//! A watcher that behaves like an informer: it lists, watches, and lists again only if the history is gone.
+//! Its events are compared with the store's history.
 
 use crate::Actor;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -53,7 +53,8 @@ fn version(text: Option<&String>) -> i64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Watches through the API server `api` until the run ends. `prefix` is that of the objects' keys in the store.
+/// Watches through the API server `api` until the run ends.
+/// `prefix` is that of the objects' keys in the store.
 pub async fn watch<K>(user: &impl Actor, objects: Api<K>, api: &str, prefix: &str, sessions: &Sessions)
 where
     K: kube::Resource + Clone + Debug + DeserializeOwned + Send + 'static,

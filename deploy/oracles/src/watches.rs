@@ -1,5 +1,5 @@
-//! A watch reports every change after its start version in order and once, whichever API server serves it and whatever
-//! happens to the others.
+//! A watch reports every change after its start version in order and once, whichever API server serves it and
+//! whatever happens to the others.
 //!
 //! Source: `docs/reference/using-api/api-concepts` of Kubernetes, "efficient detection of changes".
 

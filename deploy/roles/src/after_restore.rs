@@ -1,5 +1,5 @@
-//! Corrects stale machine state in a restored store: API servers that may no longer exist, and nodes that look ready
-//! although they haven't reported since the backup.
+//! Corrects stale machine state in a restored store: API servers that may no longer exist, and nodes that
+//! look ready although they haven't reported since the backup.
 
 use anyhow::Context as _;
 use apiserver_server::Codec;
@@ -17,8 +17,8 @@ const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPres
 /// The taint for nodes whose `Ready` condition is `Unknown`.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a node
-/// before it has reported again. The store must have no other clients. An empty store isn't changed.
+/// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a
+/// node before it has reported again. The store must have no other clients. An empty store isn't changed.
 pub async fn forget(store: &StoreClient, codec: &Codec, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;
@@ -42,8 +42,8 @@ pub async fn forget(store: &StoreClient, codec: &Codec, now: Timestamp) -> anyho
     Ok(())
 }
 
-/// Marks a node as the node lifecycle controller does after missed heartbeats, but leaves the status of its pods
-/// unchanged.
+/// Marks a node as the node lifecycle controller does after missed heartbeats, but leaves the
+/// status of its pods unchanged.
 fn unreachable(mut node: Value, now: Timestamp) -> Value {
     let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let conditions = node["status"]["conditions"].as_array_mut();

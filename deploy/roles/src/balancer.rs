@@ -1,15 +1,17 @@
 //! A TCP load balancer for the API servers, for clients such as `kubectl` that take only one address.
 //!
 //! - TLS is passed through: clients see the API server's own certificate, and it sees theirs.
-//! - A new connection goes to a ready server. The client's bytes are buffered until the server's first byte arrives. A
-//!   server that refuses, closes or times out before that hasn't seen a request, so the balancer tries another server,
-//!   or retries for a while.
-//! - Connections are closed, so that clients reconnect, if their server stops responding, or stays unready while
-//!   another server is ready.
+//! - A new connection goes to a ready server. The client's bytes are buffered until the server's first byte
+//!   arrives. A server that refuses, closes or times out before that hasn't seen a request, so the balancer
+//!   tries another server, or retries for a while.
+//! - Connections are closed, so that clients reconnect, if their server stops responding, or stays unready
+//!   while another server is ready.
 //! - Timeouts grow with each server's measured response time.
-//! - With a kubeconfig, the balancer watches the cluster's list of API servers, and can save it for its next start.
+//! - With a kubeconfig, the balancer watches the cluster's list of API servers, and can save it
+//!   for its next start.
 //!
-//! A request fails if its server dies while handling it. The client can't know whether the request took effect.
+//! A request fails if its server dies while handling it.
+//! The client can't know whether the request took effect.
 
 mod backends;
 mod probe;
@@ -31,7 +33,8 @@ use trireme_config::flags;
 use trireme_config::kubeconfig::{self, Access};
 use trireme_host::files;
 
-/// Maximum number of concurrent connections. Each uses two file descriptors. Further clients wait to be accepted.
+/// Maximum number of concurrent connections. Each uses two file descriptors.
+/// Further clients wait to be accepted.
 const CONNECTIONS: usize = 4096;
 /// Delay after a failed accept. Errors such as running out of file descriptors may be transient.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -159,7 +162,8 @@ async fn follow(
     Ok(())
 }
 
-/// Reloads the credentials when the kubeconfig changes, as it does whenever the administrator's certificate is renewed.
+/// Reloads the credentials when the kubeconfig changes, as it does whenever the administrator's
+/// certificate is renewed.
 async fn renew(options: &flags::Balancer, handle: &ClientHandle) {
     let Some(file) = &options.kubeconfig else { return };
     let mut used = files::read(file).unwrap_or_default();

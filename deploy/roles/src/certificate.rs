@@ -1,5 +1,6 @@
-//! Reloads the API server's certificate when its file changes, and serves the expiry of all certificates as a metric.
-//! After the start, files are read on blocking threads, so that a hung disk holds no thread that serves requests.
+//! Reloads the API server's certificate when its file changes, and serves the expiry of all certificates as a
+//! metric. After the start, files are read on blocking threads, so that a hung disk holds no thread that
+//! serves requests.
 
 use std::time::Duration;
 use support::prometheus::{declare, describe, sample};
@@ -54,7 +55,8 @@ pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
         if served.as_ref() == Some(&cert_pem) {
             continue;
         }
-        // Certificate and key are replaced one after the other, so they may not match yet. The next round tries again.
+        // Certificate and key are replaced one after the other, so they may not match yet.
+        // The next round tries again.
         match tls.replace(&Identity {
             cert_pem: cert_pem.clone(),
             key_pem,

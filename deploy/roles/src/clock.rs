@@ -1,4 +1,5 @@
-//! The wall clock of a machine in a local cluster, which a fault can shift. Such machines share the host's clock.
+//! The wall clock of a machine in a local cluster, which a fault can shift.
+//! Such machines share the host's clock.
 
 use jiff::{SignedDuration, Timestamp};
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ pub const SHIFT_FILE: &str = "TRIREME_CLOCK_SHIFT_FILE";
 /// The file is read at most once in so many milliseconds.
 const RELOAD_MS: u128 = 250;
 
-/// Returns the environment of a component: the real one, with a clock that follows [`SHIFT_FILE`] if that is set.
+/// Returns the environment of a component: the real one, with a clock that follows [`SHIFT_FILE`]
+/// if that is set.
 pub fn env() -> Env {
     let mut env = Env::production();
     if let Some(file) = std::env::var_os(SHIFT_FILE) {

@@ -19,7 +19,8 @@ use trireme_config::pki::{Holder, Pki};
 
 static SHORTCUTS: LazyLock<Arc<Shortcuts>> = LazyLock::new(|| Shortcuts::new(Env::production().random));
 
-/// Returns the environment of a part of the control plane. The parts in one process reach each other through shortcuts.
+/// Returns the environment of a part of the control plane.
+/// The parts in one process reach each other through shortcuts.
 pub fn env() -> Env {
     Env {
         shortcuts: Some(Arc::clone(&SHORTCUTS)),
@@ -27,8 +28,8 @@ pub fn env() -> Env {
     }
 }
 
-/// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
-/// in-process store member.
+/// Runs an API server, which also serves `metrics` and the output of `backup_metrics`.
+/// `store` is the cluster id of the in-process store member.
 pub async fn apiserver(
     options: ApiServer,
     store: Option<u64>,
@@ -41,8 +42,8 @@ pub async fn apiserver(
     let ends = watch::Sender::new(certificate::ends(&pki));
     let mut server =
         configured(&options)?.with_metrics(more_metrics(ends.subscribe(), metrics, backup_metrics));
-    // Discover further store endpoints only from Trireme's own store: an external etcd may advertise addresses that are
-    // unreachable from here.
+    // Discover further store endpoints only from Trireme's own store: an external etcd may advertise
+    // addresses that are unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
         server = server.with_member_sync();
     }

@@ -1,6 +1,8 @@
-//! Runs the components of a cluster from their flags: store member, API server, scheduler, controllers, balancer and virtual IP.
+//! Runs the components of a cluster from their flags: store member, API server, scheduler, controllers,
+//! balancer and virtual IP.
 //!
-//! `trireme-machines` combines them with a machine's background tasks into `trireme server` and `trireme agent`.
+//! `trireme-machines` combines them with a machine's background tasks into `trireme server` and
+//! `trireme agent`.
 
 mod after_restore;
 pub mod balancer;

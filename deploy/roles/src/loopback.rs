@@ -4,8 +4,8 @@ use anyhow::Context as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::TcpSocket;
 
-/// A socket that is bound but doesn't listen. The kernel assigns its port to nobody else, but a server that asks for it
-/// with `SO_REUSEADDR` gets it (socket(7)).
+/// A socket that is bound but doesn't listen. The kernel assigns its port to nobody else, but a server that
+/// asks for it with `SO_REUSEADDR` gets it (socket(7)).
 pub struct Reservation {
     _socket: TcpSocket,
     pub address: SocketAddr,

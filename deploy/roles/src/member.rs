@@ -20,7 +20,8 @@ use trireme_config::store::StoreClient;
 pub const REMOVED: u8 = 64;
 /// The subcommand for store snapshots.
 const SNAPSHOT: &str = "snapshot";
-/// Timeout for bootstrapping. A single-member store is usually ready within a second, but a busy machine takes longer.
+/// Timeout for bootstrapping. A single-member store is usually ready within a second, but a busy
+/// machine takes longer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a store member, or the `snapshot` subcommand if that is the first argument.
@@ -51,8 +52,8 @@ pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyh
             store_state: StoreState::New,
             ..server.clone()
         })?;
-        // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier clusters on
-        // this machine.
+        // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier
+        // clusters on this machine.
         config.cluster_token = env.random.uuid();
         let forgetting = async {
             if nodes == Nodes::Current {
@@ -81,8 +82,9 @@ pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     if !kvstore_server::holds_store(&server.data) {
         bail!("{} holds no store", server.data.display());
     }
-    // If the store runs on dedicated machines, record the former cluster id too, so that the existing API servers may
-    // keep using the recovered store. API servers that ran their own member of the former store must not use it.
+    // If the store runs on dedicated machines, record the former cluster id too, so that the existing API
+    // servers may keep using the recovered store. API servers that ran their own member of the former store
+    // must not use it.
     let stamp = |ids: Succession| {
         vec![store_record(
             ids.cluster.0,

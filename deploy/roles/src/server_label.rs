@@ -1,8 +1,8 @@
-//! Labels the node of an agent that runs on an API server's machine, so that the agent can get a certificate for the IP
-//! address that it shares with the API server.
+//! Labels the node of an agent that runs on an API server's machine, so that the agent can get a certificate
+//! for the IP address that it shares with the API server.
 //!
-//! A node can't set this label itself. The agent proves that it runs on a server by using the administrator's key from
-//! the server's directory.
+//! A node can't set this label itself. The agent proves that it runs on a server by using the administrator's
+//! key from the server's directory.
 
 use controllers::API_SERVER_LABEL;
 use k8s_openapi::api::core::v1::Node;
@@ -16,8 +16,8 @@ use trireme_config::configuration::api_servers;
 use trireme_config::flags::Agent;
 use trireme_config::pki::Pki;
 
-/// The label with which a server's node registers. Any node may set it, so it grants nothing. Its only purpose is that
-/// a new server isn't mistaken for a worker before it gets the control plane label.
+/// The label with which a server's node registers. Any node may set it, so it grants nothing.
+/// Its only purpose is that a new server isn't mistaken for a worker before it gets the control plane label.
 pub const SERVER_LABEL: &str = "trireme.io/server";
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
@@ -40,7 +40,8 @@ pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
     std::future::pending().await
 }
 
-/// Returns the PKI in the directory of the agent's CA file, if its API server certificate covers the agent's address.
+/// Returns the PKI in the directory of the agent's CA file, if its API server certificate covers
+/// the agent's address.
 fn keys_of_server(agent: &Agent) -> Option<Pki> {
     let pki = Pki::new(agent.ca.parent()?);
     let names = pki.api_server_names().ok()?;

@@ -1,4 +1,5 @@
-//! Runs a whole cluster in this process: store member, API server, scheduler, controllers and simulated nodes.
+//! Runs a whole cluster in this process: store member, API server, scheduler, controllers and
+//! simulated nodes.
 //!
 //! It needs no privilege, listens only on 127.0.0.1, and changes no route or rule of the machine.
 
@@ -65,7 +66,8 @@ impl SimulatedCluster {
 
         let mut api = server.apiserver(&[])?;
         api.stores = vec![for_clients.address.to_string()];
-        // With this, the API server doesn't follow the member's published address, which at first is that of the last run.
+        // With this, the API server doesn't follow the member's published address, which at first
+        // is that of the last run.
         api.store_ca = Some(Pki::new(&self.pki).store_ca_file());
         // With this, it sets no routes to pods.
         api.network.cni = Cni::None;

@@ -14,7 +14,8 @@ use trireme_config::pki::Pki;
 use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNodes, node_name};
 use trireme_host::{process, runtime};
 
-/// The pause between two nodes. Each begins with a handshake, and the last must renew its Lease before that expires.
+/// The pause between two nodes. Each begins with a handshake, and the last must renew its Lease
+/// before that expires.
 const NODE_START_INTERVAL: Duration = Duration::from_millis(10);
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The agents' directory, which exists only in their memory.

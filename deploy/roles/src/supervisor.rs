@@ -1,5 +1,5 @@
-//! Runs several components ("roles") in one process: starts them in order and stops them in reverse order. If one
-//! exits, all are stopped.
+//! Runs several components ("roles") in one process: starts them in order and stops them in reverse order.
+//! If one exits, all are stopped.
 
 use anyhow::anyhow;
 use std::time::Duration;
@@ -23,7 +23,8 @@ struct Started {
 }
 
 impl Supervisor {
-    /// Starts a component. Components that are started later may depend on this one, so they are stopped before it.
+    /// Starts a component. Components that are started later may depend on this one, so they are
+    /// stopped before it.
     pub fn start<F>(&mut self, name: &'static str, role: impl FnOnce(CancellationToken) -> F)
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,

@@ -1,7 +1,7 @@
 //! Runs a component on threads of its own.
 //!
-//! A tokio runtime can't interrupt a task, but the kernel can interrupt a thread. So a long plan or a large list in one
-//! component never delays Raft, leases or health checks in another.
+//! A tokio runtime can't interrupt a task, but the kernel can interrupt a thread.
+//! So a long plan or a large list in one component never delays Raft, leases or health checks in another.
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
@@ -34,8 +34,8 @@ pub fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
         .build()
 }
 
-/// Returns a separate connection and a thread for the renewals of a leader's Lease. All elections of a process share
-/// that thread.
+/// Returns a separate connection and a thread for the renewals of a leader's Lease.
+/// All elections of a process share that thread.
 ///
 /// # Errors
 /// Fails if the thread can't be started, or the client's settings are invalid.
@@ -49,8 +49,8 @@ pub fn lease_lane(env: &Env, client: &ClientConfig) -> anyhow::Result<LeaseLane>
     })
 }
 
-/// Runs `role` in the runtime that `build` returns. When the role ends or the future is dropped, all tasks of that
-/// runtime are dropped first.
+/// Runs `role` in the runtime that `build` returns.
+/// When the role ends or the future is dropped, all tasks of that runtime are dropped first.
 ///
 /// # Errors
 /// Returns the role's error. Also fails if the threads can't be started.

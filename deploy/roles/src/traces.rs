@@ -1,5 +1,5 @@
-//! Configures trace export from upstream's `--tracing-config-file` flag, or else from OpenTelemetry's environment
-//! variables.
+//! Configures trace export from upstream's `--tracing-config-file` flag, or else from OpenTelemetry's
+//! environment variables.
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
@@ -26,7 +26,8 @@ fn collector() -> String {
     "localhost:4317".to_owned()
 }
 
-/// Returns the trace export settings, or `None` if tracing is off. `service` is the component's name in traces.
+/// Returns the trace export settings, or `None` if tracing is off.
+/// `service` is the component's name in traces.
 ///
 /// # Errors
 /// Fails if the file or an environment variable is invalid.

@@ -1,7 +1,8 @@
-//! A virtual IP for the API servers. The server that holds a Lease assigns the address to itself and announces it by
-//! ARP.
+//! A virtual IP for the API servers. The server that holds a Lease assigns the address to itself and
+//! announces it by ARP.
 //!
-//! - A server competes for the Lease only through its own API server, so the address is always on a working server.
+//! - A server competes for the Lease only through its own API server, so the address is always on
+//!   a working server.
 //! - A server releases the address by itself as soon as its Lease renewals are no longer stored.
 //! - The address has a lifetime in the kernel, so it also expires if the process is killed or hangs.
 
@@ -26,8 +27,8 @@ use trireme_config::flags::{Server, VirtualIp};
 const LEASE: &str = "trireme-virtual-ip";
 /// How often the address is renewed in the kernel.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval between gratuitous ARP announcements. During the first interval, a new holder announces the address at
-/// every refresh, because packets get lost and the former holder may still answer ARP requests.
+/// The interval between gratuitous ARP announcements. During the first interval, a new holder announces the
+/// address at every refresh, because packets get lost and the former holder may still answer ARP requests.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a server that failed to hold the address waits before it competes again.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Adds `-o` to `token list`, and `-o` and `-p` to `server list`. The crate that declares the latter knows no local
-//! clusters.
+//! Adds `-o` to `token list`, and `-o` and `-p` to `server list`.
+//! The crate that declares the latter knows no local clusters.
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use trireme_machines::cli::Output;

@@ -1,4 +1,5 @@
-//! Refuses a URL where a path is expected. `s3://bucket` would otherwise become a local directory named `s3:`.
+//! Refuses a URL where a path is expected. `s3://bucket` would otherwise become a local directory
+//! named `s3:`.
 
 use anyhow::bail;
 use clap::{ArgMatches, Command};

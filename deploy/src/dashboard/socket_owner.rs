@@ -1,4 +1,5 @@
-//! Finds the user of a TCP socket on this machine in the kernel's tables. `SO_PEERCRED` works only for Unix sockets.
+//! Finds the user of a TCP socket on this machine in the kernel's tables.
+//! `SO_PEERCRED` works only for Unix sockets.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,8 +1,8 @@
 //! `trireme debug bundle`: an archive for a bug report.
 //!
 //! - Everything is filtered through the [`Mask`] before it is written to the archive.
-//! - If an item can't be read, the archive contains the error instead, because the command is needed most when the
-//!   cluster doesn't respond.
+//! - If an item can't be read, the archive contains the error instead, because the command is needed most
+//!   when the cluster doesn't respond.
 
 use super::Bundle;
 use super::harmless::keep_harmless;

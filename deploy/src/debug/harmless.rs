@@ -1,7 +1,7 @@
 //! Reduces objects to what is known to be harmless.
 //!
-//! Keys, numbers and booleans stay. A string stays only in a field that is listed here, so the text of a new or unknown
-//! field is left out. Each list has names that are separated by spaces.
+//! Keys, numbers and booleans stay. A string stays only in a field that is listed here, so the text of a new
+//! or unknown field is left out. Each list has names that are separated by spaces.
 
 use serde_json::Value;
 

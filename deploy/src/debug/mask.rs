@@ -1,7 +1,8 @@
 //! Removes secrets from text that leaves the machine.
 //!
-//! There are two filters. The first replaces the values of the cluster's Secrets with the Secret's name, wherever they
-//! appear. The second removes anything that looks like a key, token or password, whether or not a Secret contains it.
+//! There are two filters. The first replaces the values of the cluster's Secrets with the Secret's name,
+//! wherever they appear. The second removes anything that looks like a key, token or password, whether or not
+//! a Secret contains it.
 
 use aho_corasick::{AhoCorasick, MatchKind};
 use anyhow::Context as _;
@@ -13,7 +14,8 @@ use std::collections::BTreeMap;
 
 /// Values shorter than this aren't masked, because they would match unrelated text.
 const SHORTEST: usize = 6;
-/// Long Secret values are split into pieces of at most this size, which keeps the Aho-Corasick automaton small.
+/// Long Secret values are split into pieces of at most this size, which keeps the Aho-Corasick
+/// automaton small.
 const PIECE: usize = 64;
 /// For each type of Secret, the data keys whose values are public and so aren't masked.
 const PUBLIC: &[(&str, &[&str])] = &[
@@ -31,7 +33,8 @@ const PUBLIC: &[(&str, &[&str])] = &[
         ],
     ),
 ];
-/// Patterns for private keys, JWTs, join tokens, HTTP credentials, and flags and headers whose name suggests a secret.
+/// Patterns for private keys, JWTs, join tokens, HTTP credentials, and flags and headers whose
+/// name suggests a secret.
 const PATTERNS: [&str; 6] = [
     r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
     r"\beyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
@@ -40,7 +43,8 @@ const PATTERNS: [&str; 6] = [
     r#"(?i)-*\b[\w-]*(?:password|passwd|passphrase|pwd|token|secret|credentials?|(?:api|access|secret)[_-]?key)=(?:'[^'"\n]*'|\\"[^"\n]*\\"|[^\s"',;&]+)"#,
     r#"(?i)\b(?:authorization|cookie|api-?key|x-[\w-]*(?:key|token|secret)): *[^"'\\\n]+"#,
 ];
-/// Matches the user and password in a URL or in a Go MySQL DSN. The user is masked too, because it may be a token.
+/// Matches the user and password in a URL or in a Go MySQL DSN.
+/// The user is masked too, because it may be a token.
 const USER_INFO: &str =
     r#"(?<scheme>://)(?:[^\s"/:@]*:[^\s"]*|[^\s"/]+)@|[\w.-]+:[^\s"]+@(?<network>(?:tcp|unix)\()"#;
 const WITHOUT_USER_INFO: &str = "${scheme}(removed)@${network}";
@@ -98,7 +102,8 @@ impl Mask {
     }
 }
 
-/// Returns the byte strings to search for: each line of the value, both raw and JSON-escaped, and the value in base64.
+/// Returns the byte strings to search for: each line of the value, both raw and JSON-escaped, and
+/// the value in base64.
 fn forms(value: &[u8]) -> Vec<Vec<u8>> {
     let mut forms = Vec::new();
     if let Ok(text) = std::str::from_utf8(value) {

@@ -8,7 +8,8 @@ use trireme_config::config_file;
 
 /// The subcommand whose arguments aren't checked, because it passes them on unparsed.
 const UNCHECKED: &str = "kvstore";
-/// Each entry is a first line that marks a YAML block as a configuration file, and the subcommand that reads the file.
+/// Each entry is a first line that marks a YAML block as a configuration file, and the subcommand
+/// that reads the file.
 const CONFIGURATIONS: [(&str, &str); 2] = [
     ("# /etc/trireme/server.yaml", "server"),
     ("# /etc/trireme/agent.yaml", "agent"),
@@ -86,8 +87,8 @@ fn code(page: &str) -> Vec<String> {
     spans.map(|span| span.replace('\n', " ")).collect()
 }
 
-/// Returns the first word in `trireme ...` that is neither a command nor a flag. Placeholders and alternatives are
-/// allowed.
+/// Returns the first word in `trireme ...` that is neither a command nor a flag.
+/// Placeholders and alternatives are allowed.
 fn unknown_word(program: &Command, span: &str) -> Option<String> {
     let mut command = program;
     let words = span.split(|c: char| c.is_whitespace() || "[]|\\,".contains(c));
@@ -105,7 +106,8 @@ fn unknown_word(program: &Command, span: &str) -> Option<String> {
             command = found;
             true
         } else {
-            // If subcommands are expected here, only an uppercase placeholder is valid. Otherwise the word is a value.
+            // If subcommands are expected here, only an uppercase placeholder is valid.
+            // Otherwise the word is a value.
             command.get_subcommands().next().is_none() || word.chars().all(char::is_uppercase)
         };
         if !is_known {

@@ -160,8 +160,9 @@ impl Aim {
     }
 }
 
-/// Picks from an object's changes, which come newest first. If the object was deleted, that is the request for its
-/// deletion, whoever made it. So it is if it has only been created again, so that a repeated undo goes on with its work.
+/// Picks from an object's changes, which come newest first. If the object was deleted, that is the request
+/// for its deletion, whoever made it. So it is if it has only been created again, so that a repeated undo
+/// goes on with its work.
 fn last_change(changes: &[Entry]) -> Option<&Entry> {
     let is = |entry: &Entry, r#type| entry.change.r#type == r#type;
     let mut rest = changes

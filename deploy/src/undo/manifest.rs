@@ -24,7 +24,8 @@ const CONTROLLER_ANNOTATIONS: [&str; 7] = [
     "volume.kubernetes.io/storage-provisioner",
     "volume.beta.kubernetes.io/storage-provisioner",
 ];
-/// The ConfigMaps and Secrets in `kube-system` to which servers copy their settings, authorities and revocations.
+/// The ConfigMaps and Secrets in `kube-system` to which servers copy their settings, authorities
+/// and revocations.
 const OWN_RECORDS: [&str; 5] = [
     "trireme-authorities",
     "trireme-nodes",
@@ -138,8 +139,8 @@ pub fn for_update(object: &Value) -> Value {
     manifest
 }
 
-/// Removes those of a Service's addresses and node ports that `refusal` says it can't have, so that it gets new ones.
-/// Returns what was given up.
+/// Removes those of a Service's addresses and node ports that `refusal` says it can't have, so that it gets
+/// new ones. Returns what was given up.
 pub fn release(service: &mut Value, refusal: &str) -> Option<String> {
     let spec = &mut service["spec"];
     if refusal.contains("spec.clusterIP") && !matches!(text(&spec["clusterIP"]), "" | "None") {

@@ -11,7 +11,8 @@ use crate::subject::{items, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// What others need comes first. A quota refuses everything until its controller has counted, so it comes last.
+/// What others need comes first. A quota refuses everything until its controller has counted, so
+/// it comes last.
 const FIRST_KINDS: [&str; 10] = [
     "Namespace",
     "LimitRange",

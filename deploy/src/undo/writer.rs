@@ -75,7 +75,8 @@ async fn send(client: &kube::Client, method: Method, path: &str, body: &Value) -
     )?)
 }
 
-/// Gives each owner reference the UID that its owner has now. With any other, the garbage collector would delete the object.
+/// Gives each owner reference the UID that its owner has now.
+/// With any other, the garbage collector would delete the object.
 async fn repair_owners(
     client: &kube::Client,
     catalog: &Catalog,
@@ -161,7 +162,8 @@ async fn update(client: &kube::Client, step: &Step, previewed: &Value, object: &
     bail!("it keeps changing")
 }
 
-/// Gives a created object's fields back to their earlier managers. Otherwise their next server-side apply would conflict.
+/// Gives a created object's fields back to their earlier managers.
+/// Otherwise their next server-side apply would conflict.
 async fn return_fields(client: &kube::Client, step: &Step, created: &Value) -> anyhow::Result<()> {
     let entries = items(&step.earlier["metadata"]["managedFields"]);
     let entries = Vec::from_iter(entries.filter(|entry| entry["subresource"] != "status"));

@@ -21,7 +21,8 @@ fn involved(problem: &Problem) -> impl Iterator<Item = &Reference> {
     problem.about.iter().chain(&problem.depends_on)
 }
 
-/// Returns the changes newest first. A diagnosis is complete without them, so a server that has no history adds none.
+/// Returns the changes newest first. A diagnosis is complete without them, so a server that has
+/// no history adds none.
 pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> {
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for object in problems.iter().take(MOST_PROBLEMS).flat_map(involved) {

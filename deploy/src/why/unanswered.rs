@@ -6,7 +6,8 @@ use trireme_machines::access::Access;
 use trireme_machines::diagnosis::{self, Error};
 use trireme_machines::overview::Overview;
 
-/// `error` is why `server` gave no report. With the cluster's keys, its members and other servers are asked directly.
+/// `error` is why `server` gave no report. With the cluster's keys, its members and other servers
+/// are asked directly.
 pub async fn examine(access: &Access, server: &str, subject: &Subject, error: &Error) -> Report {
     let mut report = match access.keys {
         Some(_) => Overview::of(access, &[]).await.diagnosis,

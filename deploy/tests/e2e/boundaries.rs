@@ -1,10 +1,13 @@
-//! Puts boundary values into every number, quantity, time and duration of every served schema and query parameter.
+//! Puts boundary values into every number, quantity, time and duration of every served schema and
+//! query parameter.
 //!
-//! The cases come from the cluster's own OpenAPI documents, so a new field is swept without a change here. A seed deals them
-//! into rounds. After each round, the server and the agent restart with its objects in place. No process may end, nothing may
-//! panic, and a Deployment in another namespace must roll out before and after the restart.
+//! The cases come from the cluster's own OpenAPI documents, so a new field is swept without a change here. A
+//! seed deals them into rounds. After each round, the server and the agent restart with its objects in place.
+//! No process may end, nothing may panic, and a Deployment in another namespace must roll out before and
+//! after the restart.
 //!
-//! As a test, it runs half a round. `cargo xtask sweep` runs all of them on the packaged binary, in 2 GiB of memory.
+//! As a test, it runs half a round. `cargo xtask sweep` runs all of them on the packaged binary,
+//! in 2 GiB of memory.
 
 mod api;
 mod cases;
@@ -88,8 +91,8 @@ async fn no_boundary_value_stops_the_cluster() {
     );
 }
 
-/// Other tests and builds share the disk. If it stalls for the store's request timeout, writes rightly get status 500, which
-/// the sweep would blame on their values.
+/// Other tests and builds share the disk. If it stalls for the store's request timeout, writes rightly get
+/// status 500, which the sweep would blame on their values.
 fn up_with_store_in_memory() -> World {
     let world = World::existing(&format!("e2e-sweep-{}", std::process::id()));
     let store = world.state().join("store");
@@ -113,7 +116,8 @@ async fn documents(api: &Api) -> Vec<Document> {
     documents
 }
 
-/// All cases, shuffled within each place and sort of request, so that every round gets an equal share of each.
+/// All cases, shuffled within each place and sort of request, so that every round gets an equal
+/// share of each.
 fn cases(documents: &[Document], seed: u64) -> Vec<Case> {
     let mut cases: Vec<Case> = documents.iter().flat_map(Document::body_cases).collect();
     cases.extend(documents.iter().flat_map(Document::query_cases));

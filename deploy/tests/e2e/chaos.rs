@@ -1,4 +1,5 @@
-//! `trireme chaos run` on a cluster in three regions. One cluster serves all checks, because starting it takes longest.
+//! `trireme chaos run` on a cluster in three regions.
+//! One cluster serves all checks, because starting it takes longest.
 
 mod fleets;
 mod workloads;

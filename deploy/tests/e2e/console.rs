@@ -13,7 +13,8 @@ const IMAGES: &str =
 
 #[test]
 fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_leader_replaced() {
-    // A browser drops its connections whenever it sees a network interface come or go, as with every other cluster.
+    // A browser drops its connections whenever it sees a network interface come or go, as with
+    // every other cluster.
     namespaces::empty(visit);
 }
 

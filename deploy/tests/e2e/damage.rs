@@ -10,7 +10,8 @@ fn a_local_cluster_replaces_nothing_that_is_lost_and_deletes_only_its_own_files(
     world.kubectl(&["create", "secret", "generic", "kept", "--from-literal=key=value"]);
     world.trireme(&["stop"]);
     let state = Path::new("/var/lib/trireme").join(&world.profile);
-    // The lock on subnets isn't held here, so `profile.json` stays: another test's cluster could take the subnet.
+    // The lock on subnets isn't held here, so `profile.json` stays: another test's cluster could
+    // take the subnet.
     for name in ["store", "pki", "pki/encryption.key", "pki/sa.key"] {
         let path = state.join(name);
         let aside = state.join("aside");

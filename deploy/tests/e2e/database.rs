@@ -1,5 +1,5 @@
-//! PostgreSQL from Debian's packages as a StatefulSet with a claim. All confirmed data must exist after its pod, its
-//! agent and the whole cluster were killed.
+//! PostgreSQL from Debian's packages as a StatefulSet with a claim.
+//! All confirmed data must exist after its pod, its agent and the whole cluster were killed.
 
 use crate::images::Image;
 use crate::restart::kill_everything;
@@ -150,8 +150,8 @@ fn image(programs: &Path) -> Image {
         image.copy_linked(&programs.join(program));
     }
     let base = programs.parent().expect("a folder above");
-    // Procedural languages and text search, which initdb sets up. The just-in-time compiler is a large package of its
-    // own.
+    // Procedural languages and text search, which initdb sets up.
+    // The just-in-time compiler is a large package of its own.
     for library in ["plpgsql.so", "dict_snowball.so"] {
         image.copy_linked(&base.join("lib").join(library));
     }

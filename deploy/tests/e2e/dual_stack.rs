@@ -45,7 +45,8 @@ fn clients_that_speak_ipv6_only_reach_pods_and_services() {
     world.apply(PODS, &[]);
     world.kubectl(&["rollout", "status", "daemonset/web", "--timeout=180s"]);
 
-    // From a pod to itself, to the one on the other node, and to the Service through the second address of its name.
+    // From a pod to itself, to the one on the other node, and to the Service through the second
+    // address of its name.
     let path = "jsonpath={range .items[*]}{.metadata.name} {.status.podIPs[1].ip}{'\\n'}{end}";
     let pods = world.kubectl(&["get", "pods", "-l", "app=web", "-o", path]);
     let pods: Vec<(&str, &str)> = pods.lines().filter_map(|line| line.split_once(' ')).collect();

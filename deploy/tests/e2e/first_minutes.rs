@@ -1,5 +1,5 @@
-//! The first commands of a new user, in order, on one cluster, because starting a cluster takes longer than all
-//! checks.
+//! The first commands of a new user, in order, on one cluster, because starting a cluster takes
+//! longer than all checks.
 
 use crate::world::{Callers, World, get, has_words, text, wait};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -92,7 +92,8 @@ fn a_deployment_says_hello(world: &World) {
     ]);
 }
 
-/// Adds a readiness probe: without one, requests are sent to a container whose process has started but doesn't listen yet.
+/// Adds a readiness probe: without one, requests are sent to a container whose process has started but
+/// doesn't listen yet.
 const PROBE: &str = r#"{"spec": {"template": {"spec": {"containers": [
     {"name": "hello", "readinessProbe": {"httpGet": {"path": "/healthz", "port": 80}, "periodSeconds": 1}}
 ]}}}}"#;

@@ -1,4 +1,5 @@
-//! A node whose disk is full to the last byte heals by itself: the pod that fills it has to go, and a critical pod starts.
+//! A node whose disk is full to the last byte heals by itself: the pod that fills it has to go, and a
+//! critical pod starts.
 
 use crate::images::{BUSYBOX, Image};
 use crate::world::{World, succeed};

@@ -1,5 +1,5 @@
-//! A scheduler, or the controllers, killed while they lead: others act instead. Seconds are printed as a measurement,
-//! with some tenths for the `kubectl` calls in them; what is asserted is only that it happens.
+//! A scheduler, or the controllers, killed while they lead: others act instead. Seconds are printed as a
+//! measurement, with some tenths for the `kubectl` calls in them; what is asserted is only that it happens.
 
 use crate::roles::{Running, make_keys, trireme};
 use crate::world::{exists, kubectl, succeed, wait};
@@ -34,7 +34,8 @@ fn when_the_leading_scheduler_or_controllers_are_killed_others_act() {
     });
 }
 
-/// `acts` gets a name for an object and a fault. It returns how long after the fault the role has done its work.
+/// `acts` gets a name for an object and a fault. It returns how long after the fault the role has
+/// done its work.
 fn kill_leaders(plane: &Plane, role: &'static str, acts: impl Fn(&str, &mut dyn FnMut()) -> Duration) {
     let mut candidates = Candidates::start(plane, role);
     acts("first", &mut || {});

@@ -1,4 +1,5 @@
-//! No stored object keeps the scheduler, the controllers or a node from working, and a leader that doesn't work shows.
+//! No stored object keeps the scheduler, the controllers or a node from working, and a leader
+//! that doesn't work shows.
 
 use crate::world::{World, text, wait};
 

@@ -1,4 +1,5 @@
-//! Dashboards and alert rules in `deploy/monitoring` name metrics: each one must be served by a running cluster.
+//! Dashboards and alert rules in `deploy/monitoring` name metrics: each one must be served by a
+//! running cluster.
 
 mod mixin;
 
@@ -94,7 +95,8 @@ fn strings(value: &Value, key: &str) -> Vec<String> {
     }
 }
 
-/// The metrics of a PromQL expression: names that are neither functions, nor labels, nor words of the language.
+/// The metrics of a PromQL expression: names that are neither functions, nor labels, nor words of
+/// the language.
 fn metrics(expression: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let mut rest = expression;

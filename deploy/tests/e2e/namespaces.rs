@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
-/// Set in the process that is inside of the namespaces. It names a file that the process creates when its test has passed.
+/// Set in the process that is inside of the namespaces.
+/// It names a file that the process creates when its test has passed.
 const INSIDE: &str = "TRIREME_TEST_INSIDE";
 const SET_UP: &str = "\
     ip link set lo up\n\

@@ -1,4 +1,5 @@
-//! A cluster whose pods are connected by a network plugin that its user installs, as Calico or Flannel would be.
+//! A cluster whose pods are connected by a network plugin that its user installs, as Calico or
+//! Flannel would be.
 
 use crate::images::Image;
 use crate::world::{World, get, wait};

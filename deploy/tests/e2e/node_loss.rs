@@ -1,5 +1,5 @@
-//! Lost nodes: the pods of ReplicaSets are replaced once on other nodes, all others stay, and a node that returns late does
-//! no harm. The duration is printed, and only the result is checked.
+//! Lost nodes: the pods of ReplicaSets are replaced once on other nodes, all others stay, and a node that
+//! returns late does no harm. The duration is printed, and only the result is checked.
 
 use crate::world::{Callers, World, text, wait};
 use serde_json::{Value, json};

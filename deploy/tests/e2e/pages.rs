@@ -287,7 +287,8 @@ fn manifests() -> Vec<(String, String)> {
     found
 }
 
-/// The `console` blocks of a section. Lines with a prompt that names a pod are typed into the command before them.
+/// The `console` blocks of a section. Lines with a prompt that names a pod are typed into the
+/// command before them.
 fn commands(page: &str, heading: &str) -> Vec<Typed> {
     let section = section(page, heading);
     let mut commands: Vec<Typed> = Vec::new();

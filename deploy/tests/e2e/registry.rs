@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn a_pod_runs_an_image_that_its_node_pulled_from_a_registry() {
-    // The mirror's address depends on the cluster's, so the cluster is created first and gets the mirror later.
+    // The mirror's address depends on the cluster's, so the cluster is created first and gets the
+    // mirror later.
     let world = World::up("registry", 1);
     let host = host_address(&world);
     let directory = tempfile::tempdir().expect("a folder");
@@ -45,7 +46,8 @@ fn a_pod_runs_an_image_that_its_node_pulled_from_a_registry() {
     succeed(ctr(&["rm", &pushed]));
 
     world.trireme(&["stop"]);
-    // Stopping the cluster removes its network and with it the registry's address, which returns with the cluster.
+    // Stopping the cluster removes its network and with it the registry's address, which returns
+    // with the cluster.
     world.trireme(&[
         "up",
         "--registry-mirror",

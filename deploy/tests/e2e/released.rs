@@ -1,7 +1,7 @@
 //! Clusters, stores and backups that released versions have written open with this one, and keep everything.
 //!
-//! The clusters' names and addresses are those of a user's own default cluster, so they get network and mount namespaces of their
-//! own, which end with the test.
+//! The clusters' names and addresses are those of a user's own default cluster, so they get network and mount
+//! namespaces of their own, which end with the test.
 
 use crate::certificates::mode;
 use crate::namespaces::{self, run_inside};

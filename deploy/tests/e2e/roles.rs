@@ -191,8 +191,8 @@ fn the_api_server_runs_on_a_stock_etcd() {
     assert!(text(&gone.stderr).contains("NotFound"), "{}", text(&gone.stderr));
 }
 
-/// Starts both programs as controller-runtime's envtest does: with its flags, a certificate as the public key of tokens,
-/// and no capabilities.
+/// Starts both programs as controller-runtime's envtest does: with its flags, a certificate as the public key
+/// of tokens, and no capabilities.
 #[test]
 fn links_named_etcd_and_kube_apiserver_serve_envtest() {
     let directory = tempfile::tempdir().expect("a folder");

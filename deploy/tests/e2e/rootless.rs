@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-/// Gives `nobody` subordinate ids and a usable `/dev/net/tun` in a private mount namespace, and runs the check as that
-/// user. The arguments are a directory, the binary and the check. The user may have no access to their directories.
+/// Gives `nobody` subordinate ids and a usable `/dev/net/tun` in a private mount namespace, and runs the
+/// check as that user. The arguments are a directory, the binary and the check. The user may have no access
+/// to their directories.
 const AS_USER: &str = r#"
 cd "$1"
 chmod 755 .

@@ -1,5 +1,6 @@
-//! Every topology of `trireme up --topology`, whose machines are set up by `trireme init` and `trireme join`. One highly
-//! available cluster is used for several checks in a row, because starting another one takes longer than all of them.
+//! Every topology of `trireme up --topology`, whose machines are set up by `trireme init` and `trireme join`.
+//! One highly available cluster is used for several checks in a row, because starting another one takes
+//! longer than all of them.
 
 use crate::world::{World, get, kubectl, text, wait};
 use crate::{certificates, monitoring};

@@ -58,7 +58,8 @@ pub fn explains_broken_workloads(world: &World) {
     says(world, "why --context tenant nodes", 1, &["forbidden"]);
 }
 
-/// The cluster must have the objects of `console/failures.yaml`. A node reports a closed port after 30 s, so call this late.
+/// The cluster must have the objects of `console/failures.yaml`.
+/// A node reports a closed port after 30 s, so call this late.
 pub fn explains_a_closed_port(world: &World) {
     let texts = ["FAILING Service till/till", "targetPort 8080", "it listens on "];
     says(world, "why deploy/till -n till", 4, &texts);

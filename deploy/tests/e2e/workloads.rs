@@ -134,7 +134,8 @@ fn a_policy_is_felt(world: &World) {
     assert!(reaches("friend"));
 }
 
-/// The ConfigMap of kube-dns contains a mistake. The agent reports it, which shows that it reads the ConfigMap.
+/// The ConfigMap of kube-dns contains a mistake. The agent reports it, which shows that it reads
+/// the ConfigMap.
 fn resolvers_are_read_from_the_cluster(world: &World) {
     world.kubectl(&[
         "create",

@@ -133,8 +133,8 @@ impl World {
         self.trireme(&["service", service, "--url"]).trim().to_owned()
     }
 
-    /// The pid that `trireme` has recorded for a running component. A search by command line would also find its children
-    /// between `fork` and `exec`.
+    /// The pid that `trireme` has recorded for a running component.
+    /// A search by command line would also find its children between `fork` and `exec`.
     pub fn pid(&self, component: &str) -> Pid {
         let run = Path::new("/run/trireme").join(&self.profile);
         let found = Processes::new(&run, &self.state().join("logs")).find(component);

@@ -1,4 +1,5 @@
-//! Backups in the bucket of a real S3 server. `cargo xtask bucket` installs one and runs these tests; CI doesn't.
+//! Backups in the bucket of a real S3 server. `cargo xtask bucket` installs one and runs these
+//! tests; CI doesn't.
 
 mod load;
 

@@ -153,7 +153,8 @@ fn apply(server: &Machine, file: &str, intact: &[u8], damage: Damage) -> bool {
     true
 }
 
-/// Starts the server once. Returns whether it has refused, which it must do with the name of the damaged file.
+/// Starts the server once. Returns whether it has refused, which it must do with the name of the
+/// damaged file.
 fn refuses_or_serves(server: &Machine, name: &str) -> bool {
     let before = contents(server);
     let log = server.path("/var/log/start");

@@ -6,7 +6,8 @@ use test_machines::operations::{Report, day_two, grow_released};
 use test_machines::run;
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
-/// Without a pause, the two writers' kubectl takes two cores. With it, they still write several times during each restart.
+/// Without a pause, the two writers' kubectl takes two cores.
+/// With it, they still write several times during each restart.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 
 fn check(report: &Report) {

@@ -68,7 +68,8 @@ pub fn tell(what: &str, since: Instant) {
     println!("{what}: {:.1} s", since.elapsed().as_secs_f64());
 }
 
-/// Waits until `trireme status` with these flags exits with `code` and prints all `texts`. Gives what it printed.
+/// Waits until `trireme status` with these flags exits with `code` and prints all `texts`.
+/// Gives what it printed.
 pub fn status_says(server: &Machine, flags: &[&str], code: i32, texts: &[&str]) -> String {
     let mut said = String::new();
     wait(&format!("status {code} with {texts:?}"), || {

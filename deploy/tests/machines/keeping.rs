@@ -189,7 +189,8 @@ fn ctr(machine: &Machine, words: &[&str]) -> String {
     machine.run("ctr", &[&socket[..], words].concat())
 }
 
-/// Waits for a scheduled backup that is newer than `last`. Returns its content too, because the next one removes it.
+/// Waits for a scheduled backup that is newer than `last`.
+/// Returns its content too, because the next one removes it.
 fn backup(server: &Machine, last: Option<&PathBuf>) -> (PathBuf, Vec<u8>) {
     let mut found = None;
     wait("a scheduled backup", || {

@@ -1,5 +1,5 @@
-//! Each directory that a flag can name is shared with foreign files, and is a link, a mount, a bind mount or plain.
-//! Those files, a provided CA, backups and volumes survive everything that an operator does.
+//! Each directory that a flag can name is shared with foreign files, and is a link, a mount, a bind mount or
+//! plain. Those files, a provided CA, backups and volumes survive everything that an operator does.
 
 use crate::founding::{is_full_matrix, lan};
 use std::fs;

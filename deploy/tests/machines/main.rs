@@ -1,7 +1,7 @@
 //! `trireme init` and `trireme join` on several machines, as an operator types them.
 //!
-//! A machine here is a set of namespaces (see `test-machines`). Needs root, and what `cargo xtask setup` installs; without
-//! them these tests fail.
+//! A machine here is a set of namespaces (see `test-machines`).
+//! Needs root, and what `cargo xtask setup` installs; without them these tests fail.
 
 mod bucket;
 mod changes;

@@ -28,7 +28,8 @@ impl Drop for ControlPlane {
 }
 
 impl ControlPlane {
-    /// Gives the machine the sample's manifests, and a member of an etcd without TLS that has the sample's data.
+    /// Gives the machine the sample's manifests, and a member of an etcd without TLS that has the
+    /// sample's data.
     fn start(machine: Machine, name: &str) -> Self {
         unpack(&machine);
         let address = &machine.address;

@@ -1,5 +1,6 @@
-//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. Only placeholders are filled in.
-//! These machines have no systemd, so a signal stands for `systemctl stop`, and the tests are root without `sudo`.
+//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. Only
+//! placeholders are filled in. These machines have no systemd, so a signal stands for `systemctl stop`, and
+//! the tests are root without `sudo`.
 
 use crate::founding::{Tokens, init, lan};
 use std::collections::BTreeMap;

@@ -35,7 +35,8 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
     let servers = machines[2].trireme("server list");
     assert_eq!(servers.matches("serving").count(), 3, "{servers}");
 
-    // The first server loses its power and its data. The others continue, and it returns with the same command.
+    // The first server loses its power and its data.
+    // The others continue, and it returns with the same command.
     let began = Instant::now();
     machines[0].kill();
     machines[1].kubectl_until("create configmap while-away", |_| true);

@@ -5,7 +5,8 @@ use crate::case::{Application, Case, PROBE, SERVE};
 const POD: &str = "pod:app=app";
 const NODE: &str = "node-of:pod:app=app";
 
-/// Returns a script that serves `/cgi-bin/run`, which runs `body`, and answers with its output if it succeeds.
+/// Returns a script that serves `/cgi-bin/run`, which runs `body`, and answers with its output if
+/// it succeeds.
 fn handler(body: &str) -> String {
     format!(
         "mkdir -p /www/cgi-bin; cat > /www/cgi-bin/run <<'END'\n#!/bin/sh\n\

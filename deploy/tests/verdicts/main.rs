@@ -1,5 +1,5 @@
-//! Proves the verdicts of `trireme chaos`: what is broken on purpose must fail for the right reason, and its repaired twin
-//! must pass. `cargo xtask verdicts` runs these tests. They need root.
+//! Proves the verdicts of `trireme chaos`: what is broken on purpose must fail for the right reason, and its
+//! repaired twin must pass. `cargo xtask verdicts` runs these tests. They need root.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

@@ -1,4 +1,5 @@
-//! The tutorial of `docs/chaos-databases.md`, with an image that is made from Debian's packages without an engine.
+//! The tutorial of `docs/chaos-databases.md`, with an image that is made from Debian's packages
+//! without an engine.
 
 use crate::case::Case;
 use crate::images::pack_layer;

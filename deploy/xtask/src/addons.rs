@@ -6,10 +6,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Debian has no Traefik or CoreDNS, and its Prometheus can't discover the targets of a cluster. These versions are
-/// independent of those that the add-ons pin.
+/// Debian has no Traefik or CoreDNS, and its Prometheus can't discover the targets of a cluster.
+/// These versions are independent of those that the add-ons pin.
 const FROM_CONDA_FORGE: [&str; 3] = ["traefik=3.7.1", "prometheus=2.34.0", "coredns=1.8.4"];
-/// syslog-ng and its libraries. They are unpacked, not installed, because that would replace the machine's logger.
+/// syslog-ng and its libraries. They are unpacked, not installed, because that would replace the
+/// machine's logger.
 const FROM_DEBIAN: [&str; 7] = [
     "syslog-ng-core",
     "libglib2.0-0",

@@ -7,7 +7,8 @@ use std::process::Command;
 
 const CLIENT: &str = "chaos-bench";
 
-/// Passes `arguments` to the client. Without a benchmark's name, measures the footprint of this clone's build.
+/// Passes `arguments` to the client. Without a benchmark's name, measures the footprint of this
+/// clone's build.
 ///
 /// # Errors
 /// When a build or the benchmark fails.

@@ -1,5 +1,5 @@
-//! The bill of materials, in the CycloneDX format: every crate that is compiled into the binary, with version, licence and
-//! checksum. Crates for tests and build scripts aren't part of it.
+//! The bill of materials, in the CycloneDX format: every crate that is compiled into the binary, with
+//! version, licence and checksum. Crates for tests and build scripts aren't part of it.
 
 use crate::platform::Platform;
 use crate::shell;
@@ -85,7 +85,8 @@ fn bill(
     }))
 }
 
-/// Returns the ids of the program's package and its transitive dependencies, without dev and build dependencies.
+/// Returns the ids of the program's package and its transitive dependencies, without dev and
+/// build dependencies.
 fn compiled_in(metadata: &Value, program: &str) -> anyhow::Result<BTreeSet<String>> {
     let nodes = metadata["resolve"]["nodes"]
         .as_array()
@@ -103,7 +104,8 @@ fn compiled_in(metadata: &Value, program: &str) -> anyhow::Result<BTreeSet<Strin
         let dependencies = nodes.get(id).and_then(|node| node["deps"].as_array());
         for dependency in dependencies.into_iter().flatten() {
             let kinds = dependency["dep_kinds"].as_array();
-            // The kind `null` is a normal dependency. Build and dev dependencies aren't linked into the program.
+            // The kind `null` is a normal dependency.
+            // Build and dev dependencies aren't linked into the program.
             let normal = kinds.into_iter().flatten().any(|kind| kind["kind"].is_null());
             open.extend(dependency["pkg"].as_str().filter(|_| normal));
         }

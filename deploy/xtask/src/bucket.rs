@@ -20,7 +20,8 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     )
 }
 
-/// Returns the path of MinIO. If it isn't named or on the PATH, the first call installs it into the cache directory.
+/// Returns the path of MinIO. If it isn't named or on the PATH, the first call installs it into
+/// the cache directory.
 pub fn server() -> anyhow::Result<PathBuf> {
     if let Some(server) = std::env::var_os("TRIREME_S3_SERVER") {
         return Ok(server.into());

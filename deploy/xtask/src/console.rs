@@ -1,5 +1,5 @@
-//! Checks that the web console's committed build output matches its source. The output is committed so that building
-//! Trireme needs only Rust.
+//! Checks that the web console's committed build output matches its source.
+//! The output is committed so that building Trireme needs only Rust.
 
 use crate::shell;
 use anyhow::{Context as _, bail};

@@ -2,7 +2,8 @@
 //!
 //! These rules apply between the top-level directories, and include dev dependencies:
 //! - `proto` depends on nothing, and `lib` only on `proto`;
-//! - a component depends only on itself, `lib` and `proto`. [`TEST_EXCEPTIONS`] lists the exceptions for tests;
+//! - a component depends only on itself, `lib` and `proto`.
+//!   [`TEST_EXCEPTIONS`] lists the exceptions for tests;
 //! - the crates of [`DEPLOY`] depend only on those before them.
 //!
 //! These rules apply to normal and build dependencies:
@@ -20,7 +21,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The directories of the components. They talk to each other only through the etcd API and the Kubernetes API.
+/// The directories of the components. They talk to each other only through the etcd API and the
+/// Kubernetes API.
 const COMPONENTS: &[&str] = &["kvstore", "apiserver", "scheduler", "controllers", "nodeagent"];
 /// The crates that make up the binary, lowest first.
 const DEPLOY: &[&str] = &[
@@ -493,8 +495,8 @@ fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option
     (!is_allowed).then_some(rule)
 }
 
-/// Checks that the binary has no injected bugs or other code for tests. That is behind the feature `simulation`, or in
-/// crates whose names begin with `test-`.
+/// Checks that the binary has no injected bugs or other code for tests.
+/// That is behind the feature `simulation`, or in crates whose names begin with `test-`.
 fn check_release(root: &Path) -> anyhow::Result<()> {
     let mut tree = shell::cargo(root);
     tree.args([

@@ -16,7 +16,8 @@ const TARGETS: [&str; 8] = [
     "snapshot-files",
 ];
 
-/// Runs the targets that `arguments` name, or all, one after the other. Corpora and failing inputs stay in `target/fuzz`.
+/// Runs the targets that `arguments` name, or all, one after the other.
+/// Corpora and failing inputs stay in `target/fuzz`.
 ///
 /// # Errors
 /// When an argument is unknown, or an input makes a target crash, hang or use more than 2 GiB.

@@ -1,7 +1,7 @@
 //! Project automation, run as `cargo xtask <task>`.
 //!
-//! `verify` changes no source file; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
-//! runs on a fresh clone.
+//! `verify` changes no source file; `fix` applies automatic fixes.
+//! Nothing here depends on RocksDB, so that the task that builds it runs on a fresh clone.
 
 mod addons;
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! `cargo xtask package`: a Debian package, an archive for other distributions with an installer, a bill of materials,
-//! and a container image.
+//! `cargo xtask package`: a Debian package, an archive for other distributions with an installer, a bill of
+//! materials, and a container image.
 //!
-//! Packages are reproducible: the same commit and toolchain give the same bytes on every machine. The binary contains no
-//! path of the machine (see [`Paths`]); packed files are sorted, belong to root and have the time of the last commit.
+//! Packages are reproducible: the same commit and toolchain give the same bytes on every machine. The binary
+//! contains no path of the machine (see [`Paths`]); packed files are sorted, belong to root and have the time
+//! of the last commit.
 
 pub mod image;
 
@@ -19,7 +20,8 @@ const DESCRIPTION: &str = "highly available Kubernetes in one program
  Control plane, node agent and replicated store of a Kubernetes cluster.
  `trireme up` starts a cluster on this machine, `trireme init` and
  `trireme join` make one of several machines.";
-/// The packages that nodes and clusters without root need. Machines that only run a store member don't need them.
+/// The packages that nodes and clusters without root need.
+/// Machines that only run a store member don't need them.
 const RECOMMENDS: &str =
     "containerd, runc, containernetworking-plugins, iptables, kubernetes-client, uidmap, slirp4netns";
 const DEPENDS: &str = "iproute2, mount, nftables, procps, util-linux";
@@ -131,7 +133,8 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
     build_program(root, "trireme", is_release, platform)
 }
 
-/// Builds the program of a crate with the flags and features of the binary, so that both share their dependencies.
+/// Builds the program of a crate with the flags and features of the binary, so that both share
+/// their dependencies.
 pub fn build_program(
     root: &Path,
     name: &str,
@@ -140,16 +143,16 @@ pub fn build_program(
 ) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
     let target = shell::target_dir(root)?;
-    // Use a separate target directory: the flags differ from other builds', so each would invalidate the other's
-    // artifacts.
+    // Use a separate target directory: the flags differ from other builds', so each would invalidate the
+    // other's artifacts.
     let built = target.join("package-build");
     let mut build = shell::cargo(root);
     build.args(["build", "--locked", "-p", "trireme", "-p", name, "--bin", name]);
     build.env("CARGO_TARGET_DIR", &built);
     build.env("CARGO_BUILD_BUILD_DIR", &built);
     build.env("ROCKSDB_LIB_DIR", library);
-    // mimalloc embeds its build time. Use a constant instead of the commit time, because cargo doesn't rebuild mimalloc
-    // for each commit.
+    // mimalloc embeds its build time. Use a constant instead of the commit time, because cargo doesn't
+    // rebuild mimalloc for each commit.
     build.env("SOURCE_DATE_EPOCH", "0");
     platform.select(&mut build);
     if is_release {
@@ -215,8 +218,8 @@ fn maintainer(environment: impl Fn(&str) -> Option<String>) -> String {
     }
 }
 
-/// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
-/// platform.
+/// Parses the options. Returns whether to make a release build (the default, unless `--debug` is
+/// given), and the platform.
 fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
     let mut is_release = true;
     let mut platform = None;
@@ -249,8 +252,8 @@ impl Release {
         Ok(name)
     }
 
-    /// Writes the program, its documentation and its systemd units under `prefix`. `installed` is the prefix on the
-    /// target machine, which the units refer to.
+    /// Writes the program, its documentation and its systemd units under `prefix`.
+    /// `installed` is the prefix on the target machine, which the units refer to.
     fn stage(&self, root: &Path, bill: &str, prefix: &Path, installed: &str) -> anyhow::Result<()> {
         let program = prefix.join("bin/trireme");
         fs::create_dir_all(prefix.join("bin"))?;
@@ -324,8 +327,8 @@ impl Release {
         compress(&self.directory, &name, &self.time)
     }
 
-    /// Writes the script that installs this archive. The script contains the archive's checksum and rejects any other
-    /// file.
+    /// Writes the script that installs this archive.
+    /// The script contains the archive's checksum and rejects any other file.
     fn installer(&self, root: &Path, archive: &str) -> anyhow::Result<String> {
         let sum = shell::output(Command::new("sha256sum").arg(self.directory.join(archive)))?;
         let sum = sum.split_whitespace().next().context("sha256sum prints a sum")?;
@@ -376,8 +379,8 @@ fn readable_by_all(directory: &Path) -> anyhow::Result<()> {
     shell::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(directory))
 }
 
-/// Returns the installed size as dpkg counts it, independent of the file system: each file is rounded up to whole KiB,
-/// and each directory counts as one.
+/// Returns the installed size as dpkg counts it, independent of the file system: each file is rounded up to
+/// whole KiB, and each directory counts as one.
 fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
     let mut sum = 1;
     for entry in fs::read_dir(directory)? {
@@ -391,8 +394,8 @@ fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
     Ok(sum)
 }
 
-/// Returns `SOURCE_DATE_EPOCH`, or else the time of the program's commit, so that packages don't depend on when they are
-/// built.
+/// Returns `SOURCE_DATE_EPOCH`, or else the time of the program's commit, so that packages don't depend on
+/// when they are built.
 fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
     if let Ok(time) = std::env::var("SOURCE_DATE_EPOCH") {
         return Ok(time);
@@ -403,7 +406,8 @@ fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
         .to_string())
 }
 
-/// Returns the newest glibc symbol version that the program uses, which is the oldest glibc that it runs with.
+/// Returns the newest glibc symbol version that the program uses, which is the oldest glibc that
+/// it runs with.
 fn newest_symbol(program: &Path) -> anyhow::Result<String> {
     let symbols = shell::output(
         Command::new("readelf")

@@ -5,7 +5,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The directories of a build, each with the path that replaces it in the output. Later entries take precedence.
+/// The directories of a build, each with the path that replaces it in the output.
+/// Later entries take precedence.
 pub struct Paths(Vec<(PathBuf, &'static str)>);
 
 impl Paths {

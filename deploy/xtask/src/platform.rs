@@ -1,5 +1,5 @@
-//! The architectures that packages are built for. A foreign architecture needs a cross compiler, and QEMU to run the
-//! built program, which generates its manual pages and completions.
+//! The architectures that packages are built for. A foreign architecture needs a cross compiler, and QEMU to
+//! run the built program, which generates its manual pages and completions.
 //!
 //! Only x86-64 is tested and released. The entry for aarch64 lets people try a build from source.
 

@@ -1,4 +1,5 @@
-//! Lints and type-checks the Python packages `apidiff` and `nodediff`. The settings are in `setup.cfg` beside them.
+//! Lints and type-checks the Python packages `apidiff` and `nodediff`.
+//! The settings are in `setup.cfg` beside them.
 
 use crate::shell;
 use std::path::Path;

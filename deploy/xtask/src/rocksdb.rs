@@ -1,13 +1,14 @@
 //! Builds `librocksdb.a` once, as a unity build, outside of any target directory.
 //!
 //! The crate `librocksdb-sys` would compile some 340 C++ files one by one, about 30 CPU minutes, again
-//! for every profile and target directory. This module includes the files that the store needs from a few generated ones,
-//! and optimises only those on its hot paths. The crate then links the library through `ROCKSDB_LIB_DIR`, which
-//! `.cargo/config.toml` points at the link `.build/rocksdb` that this module makes.
+//! for every profile and target directory. This module includes the files that the store needs from a few
+//! generated ones, and optimises only those on its hot paths. The crate then links the library through
+//! `ROCKSDB_LIB_DIR`, which `.cargo/config.toml` points at the link `.build/rocksdb` that this module makes.
 //!
-//! - The library is cached by crate version, compiler, flags and levels. A change of any of them builds a new one, and
-//!   clones share the cache.
-//! - The library appears in the cache atomically: it is built in a temporary directory, which is then renamed.
+//! - The library is cached by crate version, compiler, flags and levels.
+//!   A change of any of them builds a new one, and clones share the cache.
+//! - The library appears in the cache atomically: it is built in a temporary directory, which is
+//!   then renamed.
 //! - `CXX` names another compiler. Packages for another machine are built with a cross compiler.
 //! - Sources and defines follow the crate's own `build.rs` and `rocksdb_lib_sources.txt`.
 
@@ -64,8 +65,8 @@ pub fn ensure(root: &Path) -> anyhow::Result<()> {
     link(root, &library(root, None)?)
 }
 
-/// Returns the directory that holds `librocksdb.a`, and builds the library if it is missing. `compiler` defaults to
-/// `$CXX`, then to `g++`.
+/// Returns the directory that holds `librocksdb.a`, and builds the library if it is missing.
+/// `compiler` defaults to `$CXX`, then to `g++`.
 ///
 /// # Errors
 /// When the sources can't be fetched or the compiler fails.
@@ -195,11 +196,13 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
         sources.version,
         parts.len()
     );
-    // Keep this out of `flags`, which are part of the cache key: the location of the sources doesn't affect the result.
+    // Keep this out of `flags`, which are part of the cache key: the location of the sources
+    // doesn't affect the result.
     let neutral = paths::c_flag_of_libraries()?;
     let objects = work.join("objects");
     std::fs::create_dir_all(&objects)?;
-    // Several parts have copies of the same inline function. Linking them in order keeps the most optimised copy.
+    // Several parts have copies of the same inline function.
+    // Linking them in order keeps the most optimised copy.
     let mut combine = Command::new(compiler);
     combine
         .current_dir(&objects)

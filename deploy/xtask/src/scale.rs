@@ -1,5 +1,5 @@
-//! Measures a cluster that grows by simulated nodes: latencies under churn, traffic to one agent, cores, memory and
-//! disk at each size, and finally the loss of a server and of a zone.
+//! Measures a cluster that grows by simulated nodes: latencies under churn, traffic to one agent, cores,
+//! memory and disk at each size, and finally the loss of a server and of a zone.
 
 mod api;
 mod churn;

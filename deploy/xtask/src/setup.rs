@@ -1,8 +1,9 @@
 //! Installs Debian packages that building, running and testing need.
 //!
 //! - Installed packages are left alone; a second run changes nothing.
-//! - Some packages contain services (a container runtime, a store, a registry). These are kept from starting, now and
-//!   at the next boot, because clusters start private instances. A service that was already running keeps running.
+//! - Some packages contain services (a container runtime, a store, a registry). These are kept
+//!   from starting, now and at the next boot, because clusters start private instances. A service
+//!   that was already running keeps running.
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -216,8 +217,8 @@ impl Privilege {
     }
 }
 
-/// A guard that keeps newly installed packages from starting their services (`policy-rc.d`, see `invoke-rc.d`). An
-/// administrator's existing policy is left in place.
+/// A guard that keeps newly installed packages from starting their services (`policy-rc.d`, see
+/// `invoke-rc.d`). An administrator's existing policy is left in place.
 struct QuietInstall {
     privilege: Privilege,
     policy: Option<PathBuf>,

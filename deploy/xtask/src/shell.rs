@@ -77,9 +77,9 @@ pub fn cargo(root: &Path) -> Command {
     in_workspace(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), root)
 }
 
-/// Returns a command that runs a build tool in `root`, without the variables that cargo sets for xtask's own package.
-/// Build scripts that read them (ring's does) would see a change between two builds, and half of the workspace would be
-/// rebuilt.
+/// Returns a command that runs a build tool in `root`, without the variables that cargo sets for xtask's own
+/// package. Build scripts that read them (ring's does) would see a change between two builds, and half of the
+/// workspace would be rebuilt.
 pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root);

@@ -1,5 +1,5 @@
-//! `cargo xtask sweep`: runs the full boundary-value test (`deploy/tests/e2e/boundaries.rs`) against the release
-//! binary.
+//! `cargo xtask sweep`: runs the full boundary-value test (`deploy/tests/e2e/boundaries.rs`)
+//! against the release binary.
 
 use crate::platform::Platform;
 use crate::{package, rocksdb, setup, shell};
@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The combined memory limit of the server, the agent, the container runtime and the test. Containers have their own
-/// cgroups.
+/// The combined memory limit of the server, the agent, the container runtime and the test.
+/// Containers have their own cgroups.
 const MEMORY_BYTES: u64 = 2 << 30;
 
 /// # Errors

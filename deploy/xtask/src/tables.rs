@@ -1,6 +1,8 @@
-//! `cargo xtask tables`: generates the marked parts of the README and the manual from the files in `docs/results`.
+//! `cargo xtask tables`: generates the marked parts of the README and the manual from the files
+//! in `docs/results`.
 //!
-//! A part is a comment with a template, the generated text, and a closing comment. Templates have these placeholders:
+//! A part is a comment with a template, the generated text, and a closing comment.
+//! Templates have these placeholders:
 //!
 //! | placeholder | text |
 //! |---|---|

@@ -29,9 +29,11 @@ pub fn build(root: &Path) -> anyhow::Result<()> {
 /// When a test fails.
 pub fn real_time(root: &Path) -> anyhow::Result<()> {
     require_disk_space()?;
-    // The kernel would write the build's gigabytes back during the first tests, and their stores' syncs would wait for that.
+    // The kernel would write the build's gigabytes back during the first tests, and their stores'
+    // syncs would wait for that.
     shell::run(Command::new("sync").args(["--file-system", CLUSTERS]))?;
-    // A test's cluster keeps about half of a core busy. With many more of them, they would miss their deadlines.
+    // A test's cluster keeps about half of a core busy.
+    // With many more of them, they would miss their deadlines.
     let cores = std::thread::available_parallelism()?.get();
     let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string());
     let filter = format!("not ({SIMULATIONS})");
@@ -60,7 +62,8 @@ pub fn doctests(root: &Path) -> anyhow::Result<()> {
     shell::run(shell::cargo(root).args(["test", "--locked", "--workspace", "--doc", "--quiet"]))
 }
 
-/// Fails if the nodes of the end-to-end tests would be under disk pressure. Each test would wait for its time limit.
+/// Fails if the nodes of the end-to-end tests would be under disk pressure.
+/// Each test would wait for its time limit.
 fn require_disk_space() -> anyhow::Result<()> {
     let printed = shell::quiet_output(Command::new("df").args(["--output=avail,size", "-BM", CLUSTERS]))?;
     let mut numbers = printed

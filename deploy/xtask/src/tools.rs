@@ -1,4 +1,5 @@
-//! Programs that the checks need and Debian 12 doesn't have. They are installed into the cache directory, once.
+//! Programs that the checks need and Debian 12 doesn't have.
+//! They are installed into the cache directory, once.
 
 use crate::shell;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,8 @@ pub const NEXTEST: Tool = Tool {
 };
 
 impl Tool {
-    /// Returns the program's path. If it isn't on the PATH, the first call builds it, which takes some minutes.
+    /// Returns the program's path. If it isn't on the PATH, the first call builds it, which takes
+    /// some minutes.
     ///
     /// # Errors
     /// When it can't be built.
@@ -27,8 +29,8 @@ impl Tool {
         let tools = shell::cache()?.join("tools");
         let program = shell::find(self.name).unwrap_or_else(|| tools.join("bin").join(self.name));
         if !program.is_file() {
-            // Build outside the workspace, so that its configuration and lock file don't apply. These tools do little
-            // work, so a debug build is enough.
+            // Build outside the workspace, so that its configuration and lock file don't apply.
+            // These tools do little work, so a debug build is enough.
             let mut install = shell::cargo(Path::new("/"));
             install.args([
                 "install",

@@ -25,7 +25,8 @@ const STEPS: &[Step] = &[
     ("lint", lint),
     ("build", test::build),
     (REAL_TIME, test::real_time),
-    // First of the steps in the background, because the others lock the target directory, which nextest needs to start.
+    // First of the steps in the background, because the others lock the target directory, which
+    // nextest needs to start.
     ("simulations", test::simulations),
     ("doctests", test::doctests),
     ("docs", docs),
@@ -132,8 +133,8 @@ fn overlapped(root: &Path, main: &Step, others: &[Step]) -> anyhow::Result<Vec<R
 
 /// Runs a step with the lowest priority, and collects its output.
 ///
-/// Linux applies the priority within a session or cgroup. Against pods and local clusters, which have their own, all of
-/// `verify` has the weight of one process.
+/// Linux applies the priority within a session or cgroup.
+/// Against pods and local clusters, which have their own, all of `verify` has the weight of one process.
 fn in_background(name: &'static str) -> anyhow::Result<(Row, String)> {
     let start = Instant::now();
     let (mut reader, writer) = std::io::pipe()?;
@@ -176,8 +177,8 @@ pub fn fix(root: &Path) -> anyhow::Result<()> {
     shell::run(shell::cargo(root).args(["fmt", "--all"]))
 }
 
-/// Returns a cargo command that compiles the workspace's crates with clippy, as `cargo clippy` does. rustdoc needs their
-/// metadata, and so gets that of the step `lint` instead of checking every crate again.
+/// Returns a cargo command that compiles the workspace's crates with clippy, as `cargo clippy` does.
+/// rustdoc needs their metadata, and so gets that of the step `lint` instead of checking every crate again.
 fn through_clippy(root: &Path, verb: &str) -> Command {
     let mut cargo = shell::cargo(root);
     cargo.args([verb, "--locked", "--workspace", "--all-features"]);

@@ -1,8 +1,8 @@
 //! `cargo xtask vm`: tests the Debian package on stock Debian machines under QEMU, as a user with sudo.
 //!
-//! The machines have Debian's kernel, systemd, cgroup v2, AppArmor, DHCP and systemd-resolved. They share a network
-//! namespace that has no route to the outside. Each scenario starts with new disks. With `--containers`, the same
-//! image boots as system containers on the host's kernel.
+//! The machines have Debian's kernel, systemd, cgroup v2, AppArmor, DHCP and systemd-resolved. They share a
+//! network namespace that has no route to the outside. Each scenario starts with new disks. With
+//! `--containers`, the same image boots as system containers on the host's kernel.
 
 mod bucket;
 mod container;

@@ -1,9 +1,11 @@
-//! Commands for backups: save one from a member, inspect it, and restore it into a new cluster. They correspond to
-//! `etcdctl snapshot save`, `etcdutl snapshot status|restore` and `etcdutl hashkv`, including their flags.
+//! Commands for backups: save one from a member, inspect it, and restore it into a new cluster.
+//! They correspond to `etcdctl snapshot save`, `etcdutl snapshot status|restore` and
+//! `etcdutl hashkv`, including their flags.
 //!
 //! Invariants:
 //! - A file or data directory appears under its final name only when it is complete.
-//! - A restored directory belongs to a member of a new cluster. It contains nothing of the old cluster's members.
+//! - A restored directory belongs to a member of a new cluster.
+//!   It contains nothing of the old cluster's members.
 
 mod client;
 mod command;

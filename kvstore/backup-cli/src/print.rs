@@ -101,8 +101,8 @@ fn table(header: &[&str], row: &[String]) -> String {
     )
 }
 
-/// Formats a size like go-humanize's `Bytes`: `20 kB`, `1.5 MB`. Units are powers of 1000, and values below ten have
-/// one decimal.
+/// Formats a size like go-humanize's `Bytes`: `20 kB`, `1.5 MB`.
+/// Units are powers of 1000, and values below ten have one decimal.
 fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {

@@ -9,7 +9,8 @@ use tonic::{Code, Status};
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Repeats `read` for the time of an election while the member answers `Unavailable`, but not if the connection fails.
+/// Repeats `read` for the time of an election while the member answers `Unavailable`, but not if the
+/// connection fails.
 pub async fn repeat_read<T, F>(read: impl FnMut() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<T, Status>>,

@@ -1,7 +1,7 @@
 //! Restores a backup into the data directory of a member of a new cluster.
 //!
-//! Each member of the new cluster restores the same file with the same flags, except for its name. All of them then
-//! start with the same state at the same position of a new log.
+//! Each member of the new cluster restores the same file with the same flags, except for its name.
+//! All of them then start with the same state at the same position of a new log.
 
 use disk::sync_parent;
 use kvstore_backup::{
@@ -88,8 +88,8 @@ pub struct Restored {
     pub cluster: ClusterId,
 }
 
-/// Restores a backup. A member that is started on the directory with the same name, initial cluster and token belongs
-/// to a new cluster with the backup's keys, revisions and leases.
+/// Restores a backup. A member that is started on the directory with the same name, initial cluster and token
+/// belongs to a new cluster with the backup's keys, revisions and leases.
 ///
 /// # Errors
 /// When the backup is damaged or flags contradict each other. In that case, no directory is left.
@@ -153,9 +153,9 @@ impl Target for EngineTarget {
     }
 }
 
-/// A temporary directory for a restore in progress. It is inside the data directory, because that may be a mount point.
-/// The store refuses to open while the temporary directory exists, so a partial restore never looks complete. If the
-/// restore doesn't finish, everything that it wrote is removed.
+/// A temporary directory for a restore in progress. It is inside the data directory, because that may be a
+/// mount point. The store refuses to open while the temporary directory exists, so a partial restore never
+/// looks complete. If the restore doesn't finish, everything that it wrote is removed.
 struct Unfinished {
     path: PathBuf,
     target: PathBuf,
@@ -209,7 +209,8 @@ impl Drop for Unfinished {
         if self.finished {
             return;
         }
-        // Cleanup errors are ignored in favour of the restore's error. Whatever remains is still marked as unfinished.
+        // Cleanup errors are ignored in favour of the restore's error.
+        // Whatever remains is still marked as unfinished.
         let _ = clear_unfinished(&self.target);
         if self.made {
             let _ = std::fs::remove_dir(&self.target);
@@ -217,8 +218,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// Sets a store's files aside if they lie beside the mark. An interrupted restore has probably moved them there, but
-/// another program may have made a directory with the mark's name.
+/// Sets a store's files aside if they lie beside the mark. An interrupted restore has probably moved them
+/// there, but another program may have made a directory with the mark's name.
 fn keep_earlier_files(target: &Path) -> std::io::Result<()> {
     let entries = std::fs::read_dir(target)?.collect::<Result<Vec<_>, _>>()?;
     let mut names = entries.iter().map(std::fs::DirEntry::file_name);
@@ -249,7 +250,8 @@ fn failed(path: &Path, source: std::io::Error) -> RestoreError {
     }
 }
 
-/// Checks that the data directory is empty or missing. An unfinished restore and `lost+found` don't count as content.
+/// Checks that the data directory is empty or missing.
+/// An unfinished restore and `lost+found` don't count as content.
 fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     let free = match std::fs::read_dir(dir) {
         Ok(mut entries) => {

@@ -26,8 +26,8 @@ pub enum RewriteError {
 /// [`kvstore_backup::rewrite`] for what it contains.
 ///
 /// # Errors
-/// When `from` is damaged, or `to` can't be written. A missing checksum is accepted, because a database file from a
-/// data directory has none.
+/// When `from` is damaged, or `to` can't be written.
+/// A missing checksum is accepted, because a database file from a data directory has none.
 pub fn rewrite(
     from: File,
     to: &File,

@@ -48,8 +48,8 @@ pub struct Saved {
 /// Saves a backup of the member that `client` is connected to.
 ///
 /// # Errors
-/// When the request is rejected or the file can't be written. In that case, no new file is left, and an existing one is
-/// unchanged.
+/// When the request is rejected or the file can't be written.
+/// In that case, no new file is left, and an existing one is unchanged.
 pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveError> {
     let part = Part::create(&options.file)?;
     let saved = save_into(client, &part.file, &part.path).await?;

@@ -6,7 +6,8 @@ use std::io;
 
 /// The size of the checksum that follows the database.
 pub const CHECKSUM_BYTES: u64 = 32;
-/// The size of a database is a multiple of this, which is how a trailing checksum is detected (etcd `hasChecksum`).
+/// The size of a database is a multiple of this, which is how a trailing checksum is detected
+/// (etcd `hasChecksum`).
 const SECTOR: u64 = 512;
 const READ_BYTES: usize = 1 << 20;
 

@@ -11,8 +11,8 @@ use std::io::{Seek, Write};
 
 /// The version of etcd's storage layout that is written.
 ///
-/// The cluster version and everything that is new in 3.6 are left out, so that etcd 3.4 and 3.5 can restore the file
-/// too.
+/// The cluster version and everything that is new in 3.6 are left out, so that etcd 3.4 and 3.5
+/// can restore the file too.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// Why a backup could not be written.
@@ -42,8 +42,8 @@ pub struct OriginMember {
     pub is_learner: bool,
 }
 
-/// Writes the state in `view` to `out`, without a checksum. Returns the output and the file's length. The backup has
-/// exactly the view's revision.
+/// Writes the state in `view` to `out`, without a checksum. Returns the output and the file's length.
+/// The backup has exactly the view's revision.
 ///
 /// # Errors
 /// When the store can't be read or `out` can't be written.
@@ -134,8 +134,8 @@ pub(crate) fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static 
             let done = RevisionKey::bound(meta.compaction_done).encode();
             records.push((schema::FINISHED_COMPACTION, done));
         }
-        // If the scheduled compaction revision is higher than the finished one, etcd resumes the compaction at
-        // start-up.
+        // If the scheduled compaction revision is higher than the finished one, etcd resumes the
+        // compaction at start-up.
         let bound = RevisionKey::bound(meta.compacted).encode();
         records.push((schema::SCHEDULED_COMPACTION, bound));
     }

@@ -28,13 +28,14 @@ pub enum ExtendError {
     Order { last: Revision, next: Revision },
 }
 
-/// Writes a backup, without a checksum, that has the contents of `database` and then `events`. Returns the output and
-/// the file's length.
+/// Writes a backup, without a checksum, that has the contents of `database` and then `events`.
+/// Returns the output and the file's length.
 ///
 /// A watch doesn't report grants. So a lease that only the events name gets `lease_ttl` seconds.
 ///
 /// # Errors
-/// When the database is damaged, `out` can't be written, or the events don't continue the database without a gap.
+/// When the database is damaged, `out` can't be written, or the events don't continue the
+/// database without a gap.
 pub fn extend<S: Source, W: Write + Seek>(
     database: &Database<S>,
     events: &mut dyn Iterator<Item = io::Result<Event>>,

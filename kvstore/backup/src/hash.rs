@@ -58,8 +58,8 @@ pub fn hash_history<S: Source>(
         }
         Ok::<(), StatusError>(())
     };
-    // First find the newest version of each key up to `revision`. At or below the compacted revision, only these
-    // versions are hashed.
+    // First find the newest version of each key up to `revision`.
+    // At or below the compacted revision, only these versions are hashed.
     let mut current = compacted.max(Revision::FIRST);
     let mut kept = BTreeMap::new();
     each(&mut |at, _, value| {

@@ -10,7 +10,8 @@ use prost::Message as _;
 use proto::etcdserverpb::AlarmMember;
 use proto::mvccpb::KeyValue;
 
-/// The maximum size of the keys and values in a batch. It allows efficient disk writes but needs little memory.
+/// The maximum size of the keys and values in a batch.
+/// It allows efficient disk writes but needs little memory.
 const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of records in a batch.
 const BATCH_RECORDS: usize = 10_000;
@@ -35,8 +36,9 @@ pub enum ImportError<T: std::error::Error> {
     Target(#[source] T),
 }
 
-/// Raises the revision of a restored state, so that no revision that clients may have seen is used again. All revisions
-/// up to the raised one count as compacted, so that watchers that request older events get an error.
+/// Raises the revision of a restored state, so that no revision that clients may have seen is
+/// used again. All revisions up to the raised one count as compacted, so that watchers that
+/// request older events get an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RevisionBump(pub u64);
 
@@ -59,12 +61,12 @@ pub struct Imported {
     pub leases: u64,
 }
 
-/// Writes the state in `database` to `target`. As in etcd, the old cluster's alarms are restored, but its members
-/// aren't.
+/// Writes the state in `database` to `target`. As in etcd, the old cluster's alarms are restored,
+/// but its members aren't.
 ///
 /// # Errors
-/// When the file is damaged or contains what can't be restored, or the target's disk fails. The target is incomplete
-/// then and must be removed.
+/// When the file is damaged or contains what can't be restored, or the target's disk fails.
+/// The target is incomplete then and must be removed.
 pub fn import<S: Source, T: Target>(
     database: &Database<S>,
     bump: Option<RevisionBump>,

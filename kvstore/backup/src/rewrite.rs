@@ -30,11 +30,11 @@ pub enum RewriteError {
     Collision(String),
 }
 
-/// Writes a backup, without a checksum, that has what `change` returns for each current key and value of `database`.
-/// Returns the output and the file's length.
+/// Writes a backup, without a checksum, that has what `change` returns for each current key and value of
+/// `database`. Returns the output and the file's length.
 ///
-/// Keys keep their revisions and leases. History, members, alarms, users and roles aren't copied. The store's revision
-/// is raised by `bump`, and counts as compacted.
+/// Keys keep their revisions and leases. History, members, alarms, users and roles aren't copied.
+/// The store's revision is raised by `bump`, and counts as compacted.
 ///
 /// # Errors
 /// When the database is damaged, `out` can't be written, or `change` returns a key twice.

@@ -1,5 +1,5 @@
-//! Parses arguments as Go's `flag` package does: `-name`, `--name`, `--name=value`, `--name value`. A boolean flag
-//! takes a value only after `=`. The first word that isn't a flag ends the flags.
+//! Parses arguments as Go's `flag` package does: `-name`, `--name`, `--name=value`, `--name value`.
+//! A boolean flag takes a value only after `=`. The first word that isn't a flag ends the flags.
 
 use crate::catalogue;
 use crate::settings::{Settings, Source};

@@ -1,7 +1,8 @@
-//! `--config-file`: the same settings in YAML. If it is given, all others are ignored (etcd `embed.ConfigFromFile`).
+//! `--config-file`: the same settings in YAML. If it is given, all others are ignored (etcd
+//! `embed.ConfigFromFile`).
 //!
-//! Keys are the names of flags, except for the TLS settings, which are in two groups. Durations are nanoseconds, as
-//! etcd writes them, or in the syntax of the flags. The case of keys doesn't matter.
+//! Keys are the names of flags, except for the TLS settings, which are in two groups. Durations are
+//! nanoseconds, as etcd writes them, or in the syntax of the flags. The case of keys doesn't matter.
 
 use crate::catalogue;
 use crate::flag::{Flag, Kind};
@@ -9,8 +10,8 @@ use crate::options::ConfigError;
 use crate::settings::{Settings, Source};
 use yaml::{Content, Document, Node, Scalar};
 
-/// Each key of `client-transport-security` and `peer-transport-security`, with its client flag and its peer flag. A
-/// flag is empty if that side has none.
+/// Each key of `client-transport-security` and `peer-transport-security`, with its client flag and its peer
+/// flag. A flag is empty if that side has none.
 const SECURITY: [(&str, &str, &str); 12] = [
     ("cert-file", "cert-file", "peer-cert-file"),
     ("key-file", "key-file", "peer-key-file"),

@@ -172,7 +172,8 @@ async fn run(flags: Flags) -> std::io::Result<()> {
     }
 }
 
-/// Whether a connection to `endpoint` reaches `listener`. The gateway would pass it on until no file descriptor is left.
+/// Whether a connection to `endpoint` reaches `listener`.
+/// The gateway would pass it on until no file descriptor is left.
 fn leads_to(endpoint: SocketAddr, listener: SocketAddr) -> bool {
     // Connecting a UDP socket sends nothing. It shows which addresses the kernel would use.
     let route = || {

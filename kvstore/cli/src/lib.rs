@@ -1,8 +1,8 @@
 //! etcd's command line for a member of the store: `etcd FLAGS` becomes `trireme kvstore FLAGS`.
 //!
 //! Invariants:
-//! - Every flag of etcd 3.4 to 3.8 is known. It works, or is logged as having no effect, or is rejected by name with a
-//!   reason. Nothing that matters is ignored silently.
+//! - Every flag of etcd 3.4 to 3.8 is known. It works, or is logged as having no effect, or is rejected by
+//!   name with a reason. Nothing that matters is ignored silently.
 //! - A configuration file replaces everything else. A flag takes precedence over a variable.
 //! - What etcd rejects, in whatever combination, is rejected here with the same message.
 //!

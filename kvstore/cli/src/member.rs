@@ -107,8 +107,8 @@ impl Options {
         config.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
     }
 
-    /// Sets the heartbeat interval, the election timeout and the watch progress interval. If neither of etcd's two Raft
-    /// timers is set, the store's faster defaults apply.
+    /// Sets the heartbeat interval, the election timeout and the watch progress interval.
+    /// If neither of etcd's two Raft timers is set, the store's faster defaults apply.
     fn clocks(&self, config: &mut MemberConfig) {
         let settings = &self.settings;
         if settings.is_set("heartbeat-interval") || settings.is_set("election-timeout") {
@@ -197,7 +197,8 @@ fn security(url: &Url) -> ListenerSecurity {
     }
 }
 
-/// Parses the retention like etcd's `embed.parseCompactionRetention`: a plain number means hours or revisions.
+/// Parses the retention like etcd's `embed.parseCompactionRetention`: a plain number means hours
+/// or revisions.
 fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     let text = if text.is_empty() { "0" } else { text };
     let nanoseconds = match (text.parse::<u64>(), mode) {
@@ -215,7 +216,8 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     };
     Ok(match (nanoseconds, mode) {
         (..=0, _) => AutoCompaction::Off,
-        // In `revision` mode, etcd takes a duration's number of nanoseconds as the number of revisions to keep.
+        // In `revision` mode, etcd takes a duration's number of nanoseconds as the number of
+        // revisions to keep.
         (revisions, "revision") => AutoCompaction::Revisions(revisions.unsigned_abs()),
         (nanoseconds, _) => AutoCompaction::Periodic(value::positive(nanoseconds)),
     })

@@ -28,7 +28,8 @@ pub struct Options {
     pub listen_client_http: Vec<Url>,
     pub listen_metrics: Vec<Url>,
     pub listen_peer: Vec<Url>,
-    /// The advertised client URLs. `None` if `--listen-client-urls` was given without `--advertise-client-urls`.
+    /// The advertised client URLs. `None` if `--listen-client-urls` was given without
+    /// `--advertise-client-urls`.
     pub advertise_client: Option<Vec<Url>>,
     pub advertise_peer: Vec<Url>,
     /// The peer URLs of every member by name.
@@ -62,7 +63,8 @@ impl Options {
         let listen_client = urls("listen-client-urls");
         let listen_peer = urls("listen-peer-urls");
         let advertised = |name: &str, listen: &[Url]| -> Vec<Url> {
-            // 0.0.0.0 can't be advertised, so use this machine's address (etcd `UpdateDefaultClusterFromName`).
+            // 0.0.0.0 can't be advertised, so use this machine's address (etcd
+            // `UpdateDefaultClusterFromName`).
             match (listen.first(), host) {
                 (Some(first), Some(host)) if !settings.is_set(name) && first.hostname() == "0.0.0.0" => {
                     vec![Url::new(scheme, &format!("{host}:{}", first.port()))]
@@ -126,9 +128,9 @@ impl Options {
     }
 }
 
-/// Returns the peer URLs of the initial cluster by member name. The default is this member at its advertised peer URLs.
-/// As in etcd, the flag's literal default applies instead if those URLs are set but the name is `default`, except with
-/// `--pki`.
+/// Returns the peer URLs of the initial cluster by member name. The default is this member at its advertised
+/// peer URLs. As in etcd, the flag's literal default applies instead if those URLs are set but the name is
+/// `default`, except with `--pki`.
 fn initial_cluster(
     settings: &Settings,
     name: &str,
@@ -153,7 +155,8 @@ fn initial_cluster(
     Ok(cluster)
 }
 
-/// Expands `--pki` into the flags for the files in that directory. Flags that are set explicitly take precedence.
+/// Expands `--pki` into the flags for the files in that directory.
+/// Flags that are set explicitly take precedence.
 fn expand_pki(settings: &mut Settings) -> Result<(), ConfigError> {
     if !settings.is_set("pki") {
         return Ok(());

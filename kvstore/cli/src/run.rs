@@ -60,7 +60,8 @@ pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Opti
     check(gather(settings, rest, surroundings)?, surroundings)
 }
 
-/// Adds the environment variables to the settings of the command line, or replaces both by the configuration file.
+/// Adds the environment variables to the settings of the command line, or replaces both by the
+/// configuration file.
 fn gather(
     mut settings: Settings,
     rest: &[String],
@@ -92,8 +93,8 @@ fn gather(
 fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let options = Options::new(settings, surroundings.host.as_deref())?;
     validation::validate(&options)?;
-    // The initial cluster is only checked at the first start. After that, the membership is stored in the data
-    // directory.
+    // The initial cluster is only checked at the first start.
+    // After that, the membership is stored in the data directory.
     if !kvstore_storage::holds_store(&options.data_dir) {
         validation::check_no_etcd_data(&options)?;
         validation::bootstrap(&options, |host| {
@@ -109,8 +110,8 @@ fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, Con
     Ok(options)
 }
 
-/// Runs a member in the foreground until SIGTERM or SIGINT. `program` is the name under which it was called, and
-/// `arguments` are those after it.
+/// Runs a member in the foreground until SIGTERM or SIGINT.
+/// `program` is the name under which it was called, and `arguments` are those after it.
 pub fn main(program: &str, arguments: &[String]) -> ExitCode {
     if let [command, flags @ ..] = arguments
         && command == gateway::COMMAND
@@ -148,7 +149,8 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
             ExitCode::FAILURE
         }
         Err(rejection) => {
-            // The error may have occurred before logging was initialized. Initializing it twice has no effect.
+            // The error may have occurred before logging was initialized.
+            // Initializing it twice has no effect.
             telemetry::init(telemetry::Format::Etcd);
             tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE

@@ -187,7 +187,8 @@ impl Options {
         }))
     }
 
-    /// A self-signed certificate for these listeners, created at the first start and kept in the data directory.
+    /// A self-signed certificate for these listeners, created at the first start and kept in the
+    /// data directory.
     fn made(&self, side: &str, listeners: &[&Url], env: &Env) -> Result<IdentityFiles, ConfigError> {
         let dir = self.data_dir.join("fixtures").join(side);
         let files = IdentityFiles {
@@ -236,7 +237,8 @@ fn version(text: &str) -> Option<TlsVersion> {
     }
 }
 
-/// Validates cipher suites and returns their IANA names. Go also accepts the two ChaCha20 suites without `_SHA256`.
+/// Validates cipher suites and returns their IANA names.
+/// Go also accepts the two ChaCha20 suites without `_SHA256`.
 fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
     names
         .into_iter()

@@ -123,8 +123,8 @@ impl Url {
         split_host_port(&self.host).map_or("", |(_, port)| port)
     }
 
-    /// The address to listen on: `host:port`, or `unix:` and a path. `localhost` means IPv4, as etcd's clients
-    /// expect.
+    /// The address to listen on: `host:port`, or `unix:` and a path.
+    /// `localhost` means IPv4, as etcd's clients expect.
     pub fn bind_address(&self) -> String {
         if self.is_socket() {
             format!("unix:{}", self.host)

@@ -1,5 +1,6 @@
-//! Rejects what etcd rejects before it starts, in the same order and with the same messages (`embed.Config.Validate`,
-//! `embed.configureClientListeners`, `config.ServerConfig.VerifyBootstrap`; 3.6 to 3.8).
+//! Rejects what etcd rejects before it starts, in the same order and with the same messages
+//! (`embed.Config.Validate`, `embed.configureClientListeners`,
+//! `config.ServerConfig.VerifyBootstrap`; 3.6 to 3.8).
 
 use crate::options::{ConfigError, Options};
 use crate::settings::{Settings, Source};
@@ -114,7 +115,8 @@ fn bootstrap_flags(settings: &Settings) -> Result<(), ConfigError> {
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         return reject("--discovery-endpoints must not contain empty endpoints");
     }
-    // `discovery-fallback: proxy` is accepted in a configuration file, because etcd's own sample file contains it.
+    // `discovery-fallback: proxy` is accepted in a configuration file, because etcd's own sample
+    // file contains it.
     let fallback = settings.source("discovery-fallback");
     if settings.text("discovery-fallback") == "proxy" && fallback.is_some_and(|source| source != Source::File)
     {
@@ -248,7 +250,8 @@ pub fn check_no_etcd_data(options: &Options) -> Result<(), ConfigError> {
     ))
 }
 
-/// Checks the initial cluster before the first start. `resolve` returns the sorted addresses of a `host:port`.
+/// Checks the initial cluster before the first start.
+/// `resolve` returns the sorted addresses of a `host:port`.
 ///
 /// # Errors
 /// When this member isn't part of the initial cluster.

@@ -11,7 +11,8 @@ pub enum Value {
     Text(String),
     Int(i64),
     Uint(u64),
-    /// A duration in nanoseconds. It may be negative, which turns a feature off for the flags that allow that.
+    /// A duration in nanoseconds. It may be negative, which turns a feature off for the flags
+    /// that allow that.
     Duration(i64),
     Urls(Vec<Url>),
     List(Vec<String>),

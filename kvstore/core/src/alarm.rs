@@ -1,8 +1,8 @@
 //! Alarms. They apply to the whole cluster and survive restarts.
 //!
-//! A CORRUPT alarm names the member whose data differs from the others': that member stops serving, and the others
-//! continue. If it names no member (0), the whole cluster stops, as it does in etcd for every CORRUPT alarm. A NOSPACE
-//! alarm rejects requests that make the store grow, no matter which member raised it.
+//! A CORRUPT alarm names the member whose data differs from the others': that member stops serving, and the
+//! others continue. If it names no member (0), the whole cluster stops, as it does in etcd for every CORRUPT
+//! alarm. A NOSPACE alarm rejects requests that make the store grow, no matter which member raised it.
 
 use crate::ids::MemberId;
 use crate::meta;

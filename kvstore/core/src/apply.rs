@@ -28,8 +28,8 @@ pub struct Applied {
 /// Applies `command`. A rejected command changes nothing.
 ///
 /// # Errors
-/// When the store can't be read. The member must then stop, because it can't compute the result that the other members
-/// got.
+/// When the store can't be read. The member must then stop, because it can't compute the result that the
+/// other members got.
 pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
     let (reply, events) = match Error::split(run(state, command))? {
         Ok((response, events)) => (Ok(response), events),
@@ -45,7 +45,8 @@ pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, Read
 fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Event>), Error> {
     check_alarms(state, command)?;
     if let Some(request) = &command.put {
-        // As in etcd, a single put checks the lease first, whereas a put in a transaction checks the key first.
+        // As in etcd, a single put checks the lease first, whereas a put in a transaction checks
+        // the key first.
         txn::check_lease(state, request)?;
         txn::check_put_state(state, request)?;
         let mut mutation = Mutation::begin(state)?;
@@ -91,7 +92,8 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::Alarm(response), Vec::new()));
     }
     if command.checkpoint.is_some() {
-        // A checkpoint doesn't change the state. It only tells each member to hash its data at this log position.
+        // A checkpoint doesn't change the state. It only tells each member to hash its data at
+        // this log position.
         return Ok((Response::Done, Vec::new()));
     }
     if let Some(request) = &command.cluster_member_attr_set {
@@ -109,8 +111,8 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
 }
 
 /// Rejects all writes if the cluster is corrupt, and writes that add data if the store is full (etcd
-/// `applierV3Corrupt`, `applierV3Capped`). A single corrupt member is no reason to reject writes, because it stops
-/// serving.
+/// `applierV3Corrupt`, `applierV3Capped`). A single corrupt member is no reason to reject writes,
+/// because it stops serving.
 ///
 /// etcd checks the alarms before it checks the sender's permission.
 pub(crate) fn check_alarms(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {

@@ -1,8 +1,8 @@
 //! Reads and writes the state record by record, for backup and restore.
 //!
 //! Invariants:
-//! - Writing the records of a view with [`restore_event`], [`crate::restore_lease`] and [`restore_meta`], followed by
-//!   [`restore_derived`], gives a state equal to that view's.
+//! - Writing the records of a view with [`restore_event`], [`crate::restore_lease`] and [`restore_meta`],
+//!   followed by [`restore_derived`], gives a state equal to that view's.
 //! - Records are processed one at a time, so memory use doesn't grow with the data.
 
 use crate::count;
@@ -87,8 +87,8 @@ pub fn each_lease<E: From<ReadError>>(
     Ok(())
 }
 
-/// Adds an event to a state that is being restored. Events must be added in order, because the last event of a key
-/// decides whether the key exists. Returns the size that the event adds to the store.
+/// Adds an event to a state that is being restored. Events must be added in order, because the last event of
+/// a key decides whether the key exists. Returns the size that the event adds to the store.
 pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
     let StoredEvent { revision, sub, .. } = *event;
     let kind = if event.tombstone {
@@ -127,8 +127,8 @@ pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     }
 }
 
-/// Rebuilds the key counts and the lease-to-key index from the live keys and leases of `view`. `write` receives the
-/// resulting records in batches of about `batch_writes` writes.
+/// Rebuilds the key counts and the lease-to-key index from the live keys and leases of `view`.
+/// `write` receives the resulting records in batches of about `batch_writes` writes.
 pub fn restore_derived<E: From<ReadError>>(
     view: &dyn Read,
     batch_writes: usize,

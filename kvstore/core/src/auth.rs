@@ -1,10 +1,10 @@
 //! Users, roles and their permissions (etcd `server/auth/store.go`, `server/etcdserver/apply/auth.go`).
 //!
 //! Invariants:
-//! - Users and roles are part of the replicated state. Each change is a command and creates a new auth revision, except
-//!   for enabling auth, as in etcd.
-//! - A command carries its user and auth revision and is authorized when it is applied, against the state at that
-//!   point. All members therefore agree on which commands were rejected.
+//! - Users and roles are part of the replicated state.
+//!   Each change is a command and creates a new auth revision, except for enabling auth, as in etcd.
+//! - A command carries its user and auth revision and is authorized when it is applied, against the state at
+//!   that point. All members therefore agree on which commands were rejected.
 //! - Passwords arrive hashed. Tokens are never part of the state: the server creates and remembers them.
 
 mod authorizer;

@@ -1,5 +1,5 @@
-//! A view of the store that interrupts a read once the read has visited a given number of bytes (its budget), or is
-//! overdue.
+//! A view of the store that interrupts a read once the read has visited a given number of bytes
+//! (its budget), or is overdue.
 
 use crate::read::{Cursor, Read, ReadError, Space};
 use bytes::Bytes;
@@ -9,7 +9,8 @@ use std::cell::Cell;
 const RECORD: usize = 512;
 const STEP: usize = 32 << 10;
 
-/// Passes reads on to another view until the budget is used up. After that, they fail with [`ReadError::Interrupted`].
+/// Passes reads on to another view until the budget is used up.
+/// After that, they fail with [`ReadError::Interrupted`].
 pub struct BoundedRead<'a> {
     view: &'a dyn Read,
     budget: Cell<usize>,

@@ -1,9 +1,10 @@
-//! Compaction: old revisions become unreadable at once, and superseded versions are removed in small steps afterwards.
+//! Compaction: old revisions become unreadable at once, and superseded versions are removed in
+//! small steps afterwards.
 //!
-//! Each event makes the previous versions of its key obsolete. A step therefore visits only the events between the last
-//! compaction and this one instead of the whole history, so the cost depends on the number of writes and not on the
-//! size of the store. A tombstone at exactly the compacted revision is kept until the next compaction, because a
-//! watcher may start there.
+//! Each event makes the previous versions of its key obsolete. A step therefore visits only the events
+//! between the last compaction and this one instead of the whole history, so the cost depends on the number
+//! of writes and not on the size of the store. A tombstone at exactly the compacted revision is kept until
+//! the next compaction, because a watcher may start there.
 
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
@@ -47,12 +48,13 @@ pub struct CompactionStep {
 #[derive(Default)]
 pub struct VisitedPuts {
     reached: Revision,
-    /// The position and size of each key's last put up to `reached`. The next event of that key needs no lookups.
+    /// The position and size of each key's last put up to `reached`.
+    /// The next event of that key needs no lookups.
     puts: HashMap<Vec<u8>, (Position, u64)>,
 }
 
-/// Plans the next step, which visits at most `max_events` events (more if a single revision has more). Each member
-/// removes versions by itself; the deletions aren't replicated.
+/// Plans the next step, which visits at most `max_events` events (more if a single revision has more).
+/// Each member removes versions by itself; the deletions aren't replicated.
 pub fn compaction_step(
     view: &dyn Read,
     max_events: usize,
@@ -94,13 +96,15 @@ pub fn compaction_step(
         if position.revision > bound {
             break;
         }
-        // Stop only between revisions, so that the recorded progress never includes a partly processed revision.
+        // Stop only between revisions, so that the recorded progress never includes a partly
+        // processed revision.
         if visited >= max_events && position.revision > last {
             *earlier = VisitedPuts { reached: last, puts };
             return Ok(removal.finish(last, false));
         }
         last = position.revision;
-        // Don't count the events of revision `done`. Otherwise, a step could revisit only those and make no progress.
+        // Don't count the events of revision `done`.
+        // Otherwise, a step could revisit only those and make no progress.
         visited += usize::from(position.revision > done);
         let (kind, kv) = encoding::parse_history_head(value)?;
         if kind == Kind::Tombstone && position.revision < bound {
@@ -114,7 +118,8 @@ pub fn compaction_step(
             }
             Kind::Tombstone => puts.remove(&kv.key[..]),
         };
-        // Skip a put that created its key: the only earlier version can be a tombstone, which this loop removes anyway.
+        // Skip a put that created its key: the only earlier version can be a tombstone, which
+        // this loop removes anyway.
         if kind == Kind::Tombstone || Revision(kv.create_revision) < position.revision {
             match previous {
                 Some((old, bytes)) if old.revision < position.revision => removal.put(old, &kv.key, bytes),
@@ -168,8 +173,8 @@ impl Removal<'_> {
             }
             self.batch.delete(Space::Keys, found.to_vec());
             self.batch.delete(Space::History, at);
-            // Events visited in this step have already deleted their predecessors. A key that is overwritten many times
-            // therefore costs a linear number of deletions, not a quadratic one.
+            // Events visited in this step have already deleted their predecessors. A key that is overwritten
+            // many times therefore costs a linear number of deletions, not a quadratic one.
             if old >= self.done {
                 break;
             }

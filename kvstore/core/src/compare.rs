@@ -49,7 +49,8 @@ fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
     Ok(found.iter().all(|kv| holds_for(compare, kv)))
 }
 
-/// As in etcd, an unknown `target` compares as equal, and a condition with an unknown `result` operator is true.
+/// As in etcd, an unknown `target` compares as equal, and a condition with an unknown `result`
+/// operator is true.
 fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
     let union = compare.target_union.as_ref();
     let ordering = match CompareTarget::try_from(compare.target) {

@@ -1,19 +1,20 @@
 //! Exact counts of live keys without visiting all of them.
 //!
-//! The key space is divided into buckets of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number of live
-//! keys of each bucket under its first possible key; the first bucket starts at the empty key. A count adds up whole
-//! buckets and visits keys only in the two buckets at the ends of the range. For a million keys, it reads a few
-//! thousand small records instead of a million values.
+//! The key space is divided into buckets of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number
+//! of live keys of each bucket under its first possible key; the first bucket starts at the empty key. A
+//! count adds up whole buckets and visits keys only in the two buckets at the ends of the range. For a
+//! million keys, it reads a few thousand small records instead of a million values.
 //!
-//! Invariants: the counts of all buckets add up to the number of live keys. No bucket is empty, except the first.
+//! Invariants: the counts of all buckets add up to the number of live keys.
+//! No bucket is empty, except the first.
 
 use crate::key_range::{End, KeyRange};
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
 use bytes::Bytes;
 
-/// A bucket is split when it holds more keys than this. The limit is large enough to keep the table small, and small
-/// enough to visit a bucket within microseconds.
+/// A bucket is split when it holds more keys than this.
+/// The limit is large enough to keep the table small, and small enough to visit a bucket within microseconds.
 const MAX_BUCKET_KEYS: u64 = 512;
 
 /// Records that `key` exists now. Call it after writing the live record.

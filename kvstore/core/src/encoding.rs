@@ -1,11 +1,12 @@
 //! The encoding of keys and records on disk.
 //!
 //! - `History`: revision (8 bytes, big endian), sub (4 bytes) → kind (1 byte), `mvccpb.KeyValue`.
-//! - `Keys`: escaped key, inverted revision (8), → kind (1), sub (4). A key changes at most once in a revision, so
-//!   `sub` needn't be part of the order.
+//! - `Keys`: escaped key, inverted revision (8), → kind (1), sub (4).
+//!   A key changes at most once in a revision, so `sub` needn't be part of the order.
 //! - `Live`: key → `mvccpb.KeyValue`.
 //!
-//! Escaping preserves the order of keys of any length: `00` becomes `00 ff`, and `00 01` marks the end of the key.
+//! Escaping preserves the order of keys of any length: `00` becomes `00 ff`, and `00 01` marks
+//! the end of the key.
 
 use crate::read::{ReadError, Space};
 use crate::revision::Revision;

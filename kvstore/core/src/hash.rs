@@ -1,7 +1,7 @@
 //! Hashes of a member's data. Members with equal data compute equal hashes.
 //!
-//! Both hashes read the whole state, so they are computed in slices. After each slice, the caller can pause or stop.
-//! The hashes don't depend on how many compacted versions a member has removed so far.
+//! Both hashes read the whole state, so they are computed in slices. After each slice, the caller can pause
+//! or stop. The hashes don't depend on how many compacted versions a member has removed so far.
 
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
@@ -15,8 +15,8 @@ pub const STATE_HASH_DEFINITION: u32 = 1;
 /// The number of bytes that are hashed in one slice. The caller can pause between slices.
 const SLICE_BYTES: usize = 1 << 20;
 
-/// The initial input of the history hash: the name of etcd's bucket of keys. It keeps an empty history from hashing to
-/// 0.
+/// The initial input of the history hash: the name of etcd's bucket of keys.
+/// It keeps an empty history from hashing to 0.
 const HISTORY_NAME: &[u8] = b"key";
 
 /// Called after each slice. Returning `false` stops the computation.
@@ -33,10 +33,10 @@ pub struct Crc {
     pub current: Revision,
 }
 
-/// Hashes every event up to `revision` (0: the current one) that a compaction at that revision would keep, so that
-/// the hash is the same before, during and after a compaction. etcd achieves this by remembering hashes computed
-/// during a compaction (`server/storage/mvcc/hash.go`). The values differ from etcd's, whose records have another
-/// format. `None` if the computation was stopped.
+/// Hashes every event up to `revision` (0: the current one) that a compaction at that revision would keep, so
+/// that the hash is the same before, during and after a compaction. etcd achieves this by remembering hashes
+/// computed during a compaction (`server/storage/mvcc/hash.go`). The values differ from etcd's, whose records
+/// have another format. `None` if the computation was stopped.
 ///
 /// # Errors
 /// [`Rejection::Compacted`], [`Rejection::FutureRevision`]; or when the store can't be read.
@@ -67,9 +67,9 @@ pub fn hash_kv(view: &dyn Read, revision: Revision, on_slice: OnSlice<'_>) -> Re
     }))
 }
 
-/// Hashes the whole replicated state: all stored versions (both by revision and by key), live keys, leases, alarms,
-/// users and members. It excludes member-local records, and the key counts, which are derived from the live keys.
-/// `None` if the computation was stopped.
+/// Hashes the whole replicated state: all stored versions (both by revision and by key), live keys, leases,
+/// alarms, users and members. It excludes member-local records, and the key counts, which are derived from
+/// the live keys. `None` if the computation was stopped.
 pub fn state_hash(view: &dyn Read, on_slice: OnSlice<'_>) -> Result<Option<u32>, ReadError> {
     let meta = Meta::read(view)?;
     let up_to = UpTo {
@@ -194,13 +194,14 @@ fn is_kept(
     Ok(!later || found >= encoding::key_versions(&kv.key).1.as_slice())
 }
 
-/// Hashes the `Keys` space. For each key, this covers the versions from the compacted revision on, and the newest
-/// version before that revision if it is a put.
+/// Hashes the `Keys` space. For each key, this covers the versions from the compacted revision on, and the
+/// newest version before that revision if it is a put.
 fn add_keys(view: &dyn Read, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
     let compacted = Meta::read(view)?.compacted;
     let mut cursor = view.scan(Space::Keys);
     cursor.seek(&[])?;
-    // The key for which the newest version before the compacted revision was already seen. Its older ones are skipped.
+    // The key for which the newest version before the compacted revision was already seen.
+    // Its older ones are skipped.
     let mut settled: Option<Vec<u8>> = None;
     while let Some((entry, value)) = cursor.entry() {
         let (key, revision) = encoding::parse_version_key(entry)?;

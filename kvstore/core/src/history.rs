@@ -26,8 +26,8 @@ pub struct PageLimits {
     pub bytes: usize,
 }
 
-/// Reads the events for the keys in `range` within `revisions`. The page holds as many whole revisions as `limits`
-/// allow. If `previous` is set, events include their previous values unless those are compacted.
+/// Reads the events for the keys in `range` within `revisions`. The page holds as many whole revisions as
+/// `limits` allow. If `previous` is set, events include their previous values unless those are compacted.
 ///
 /// The caller has to make sure that the first revision isn't compacted.
 pub fn history_page(
@@ -68,7 +68,8 @@ pub fn history_page(
         if range.contains(&kv.key) {
             bytes += value.len();
             let created = kind == Kind::Put && kv.create_revision == revision.0;
-            // Versions before the compacted revision are treated as gone, whether they have been removed yet or not.
+            // Versions before the compacted revision are treated as gone, whether they have been
+            // removed yet or not.
             let prev_kv = if previous && !created && revision > compacted {
                 get_at(view, &kv.key, revision - 1)?
             } else {

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// Defines an id type that both `Display` and `Debug` print in hexadecimal, so that it looks the same in all logs.
+/// Defines an id type that both `Display` and `Debug` print in hexadecimal, so that it looks the
+/// same in all logs.
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($integer:ty), $format:literal) => {
         $(#[$doc])*

@@ -1,5 +1,5 @@
-//! Leases in the replicated state: grants and attached keys. This crate has no clock, so it is the leader's server code
-//! that decides when a lease expires.
+//! Leases in the replicated state: grants and attached keys.
+//! This crate has no clock, so it is the leader's server code that decides when a lease expires.
 
 use crate::ids::LeaseId;
 use crate::overlay::Overlay;
@@ -7,7 +7,8 @@ use crate::read::{Batch, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use bytes::{Buf as _, Bytes};
 
-/// The minimum time to live in seconds. Smaller values are raised to it (etcd: 1.5 election timeouts, 2 s by default).
+/// The minimum time to live in seconds. Smaller values are raised to it (etcd: 1.5 election
+/// timeouts, 2 s by default).
 pub const MIN_LEASE_TTL: i64 = 2;
 /// The maximum time to live (etcd `lease.MaxLeaseTTL`).
 pub const MAX_LEASE_TTL: i64 = 9_000_000_000;

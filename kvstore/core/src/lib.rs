@@ -4,7 +4,8 @@
 //! - Everything is a function of an ordered key-value view ([`Read`]) and a request. Writes are returned as a
 //!   [`Batch`], events as values. There is no clock, no randomness, no I/O and no async code.
 //! - [`apply`] is deterministic: members that apply the same commands have the same state.
-//! - The semantics follow etcd v3 (`server/etcdserver/apply*`, `server/storage/mvcc`), including error messages.
+//! - The semantics follow etcd v3 (`server/etcdserver/apply*`, `server/storage/mvcc`), including
+//!   error messages.
 
 mod alarm;
 mod apply;

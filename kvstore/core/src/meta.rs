@@ -60,8 +60,8 @@ pub fn skip_to_revision(state: &mut Overlay<'_>, revision: Revision) {
     set_compacted(state, revision);
 }
 
-/// The timestamp of the disaster recovery that created this cluster; 0 if the cluster wasn't recovered. Of two clusters
-/// that were recovered from the same data, the later one has the higher value.
+/// The timestamp of the disaster recovery that created this cluster; 0 if the cluster wasn't recovered.
+/// Of two clusters that were recovered from the same data, the later one has the higher value.
 pub fn recovered_at(view: &dyn Read) -> Result<i64, ReadError> {
     Ok(read_i64(view, RECOVERED_AT)?.unwrap_or(0))
 }

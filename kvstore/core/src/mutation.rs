@@ -28,7 +28,8 @@ impl<'a, 'b> Mutation<'a, 'b> {
         })
     }
 
-    /// The revision that a read within this command sees: the new revision once the command has written anything.
+    /// The revision that a read within this command sees: the new revision once the command has
+    /// written anything.
     pub fn revision(&self) -> Revision {
         self.before + i64::from(!self.events.is_empty())
     }

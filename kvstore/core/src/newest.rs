@@ -1,5 +1,5 @@
-//! The newest version of a live key is stored twice, in `History` and in `Live`. This module finds the former and
-//! derives the latter, so that a snapshot carries the value once.
+//! The newest version of a live key is stored twice, in `History` and in `Live`.
+//! This module finds the former and derives the latter, so that a snapshot carries the value once.
 
 use crate::encoding::{self, Kind};
 use crate::read::{Cursor, Read, ReadError, Space};

@@ -1,4 +1,5 @@
-//! Pending writes on top of a view, so that a batch of commands can read its own writes before they are on disk.
+//! Pending writes on top of a view, so that a batch of commands can read its own writes before
+//! they are on disk.
 
 use crate::read::{Batch, Cursor, Read, ReadError, Space, Write};
 use bytes::Bytes;
@@ -9,8 +10,8 @@ use std::iter::Peekable;
 
 type Pending = BTreeMap<Bytes, Option<Bytes>>;
 
-/// How many lookups of live keys are remembered. A transaction compares its key and then replaces it, and those of an API
-/// server all compare the same few keys too.
+/// How many lookups of live keys are remembered. A transaction compares its key and then replaces it, and
+/// those of an API server all compare the same few keys too.
 const LOOKUPS: usize = 6;
 
 /// A writable [`Read`]. The writes are returned as a single [`Batch`].
@@ -93,7 +94,8 @@ struct OverlayCursor<'a> {
     pending: &'a Pending,
     /// The pending writes at or after the cursor's position; `None` before the first forward seek.
     ahead: Option<Peekable<btree_map::Range<'a, Bytes, Option<Bytes>>>>,
-    /// The pending entry that [`Cursor::seek_back`] found; `None` if the cursor is on an entry of the base view.
+    /// The pending entry that [`Cursor::seek_back`] found; `None` if the cursor is on an entry of
+    /// the base view.
     back: Option<(&'a Bytes, &'a Bytes)>,
 }
 
@@ -117,7 +119,8 @@ impl OverlayCursor<'_> {
         Ok(())
     }
 
-    /// Moves to the last visible entry up to `end`. The base view's cursor must already be at its last such entry.
+    /// Moves to the last visible entry up to `end`.
+    /// The base view's cursor must already be at its last such entry.
     fn back_to(&mut self, end: std::ops::Bound<&[u8]>) -> Result<(), ReadError> {
         self.back = None;
         let pending = self.pending.range::<[u8], _>((std::ops::Bound::Unbounded, end));

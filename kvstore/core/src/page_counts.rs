@@ -1,8 +1,8 @@
 //! Remembers how many keys follow a page of a range.
 //!
-//! Every page reports the number of keys from its start to the end of the range. At an old revision, that number can
-//! only be found by visiting the keys. A list in a busy store would take quadratic time, and might never finish before
-//! its revision is compacted.
+//! Every page reports the number of keys from its start to the end of the range. At an old revision, that
+//! number can only be found by visiting the keys. A list in a busy store would take quadratic time, and might
+//! never finish before its revision is compacted.
 //!
 //! The keys at a revision never change, so a remembered count is never out of date.
 

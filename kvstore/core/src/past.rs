@@ -10,11 +10,12 @@ use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
 
-/// The number of keys at an earlier revision is computed from the current number by undoing later changes, for at most
-/// this many revisions. For older revisions, counting the keys one by one is cheaper.
+/// The number of keys at an earlier revision is computed from the current number by undoing later changes,
+/// for at most this many revisions. For older revisions, counting the keys one by one is cheaper.
 const MAX_UNDONE_REVISIONS: i64 = 2_000;
 
-/// A seek costs about as much as this many steps of a cursor, because it searches every level of the database.
+/// A seek costs about as much as this many steps of a cursor, because it searches every level of
+/// the database.
 const STEPS_PER_SEEK: i64 = 8;
 
 /// How to get past the older versions of a key.
@@ -84,8 +85,8 @@ pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<
     }
 }
 
-/// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key order,
-/// until it says to stop. It also gets the key, if that version is still the newest.
+/// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key
+/// order, until it says to stop. It also gets the key, if that version is still the newest.
 fn each_past_key(
     view: &dyn Read,
     range: &KeyRange,
@@ -122,7 +123,8 @@ fn each_past_key(
     Ok(())
 }
 
-/// Like [`Cursor::seek`], for a key that is probably near. The cursor must be before `key`, or have no position.
+/// Like [`Cursor::seek`], for a key that is probably near.
+/// The cursor must be before `key`, or have no position.
 fn skip_to(cursor: &mut dyn Cursor, key: &[u8]) -> Result<(), ReadError> {
     for _ in 0..STEPS_PER_SEEK {
         cursor.advance()?;
@@ -135,8 +137,8 @@ fn skip_to(cursor: &mut dyn Cursor, key: &[u8]) -> Result<(), ReadError> {
     cursor.seek(key)
 }
 
-/// The number of keys in `range` at `revision`. For a recent revision, it starts from the current count and undoes the
-/// later changes.
+/// The number of keys in `range` at `revision`. For a recent revision, it starts from the current count and
+/// undoes the later changes.
 pub fn count_past(
     view: &dyn Read,
     range: &KeyRange,
@@ -151,8 +153,8 @@ pub fn count_past(
         })?;
         return Ok(count);
     }
-    // The first event of a key after `revision` shows whether the key existed: a put contains the create revision,
-    // and a tombstone implies that it existed. The last event shows whether it exists now.
+    // The first event of a key after `revision` shows whether the key existed: a put contains the create
+    // revision, and a tombstone implies that it existed. The last event shows whether it exists now.
     let mut touched: BTreeMap<Vec<u8>, (bool, bool)> = BTreeMap::new();
     let mut cursor = view.cursor(Space::History);
     cursor.seek(&encoding::history_key(Position {

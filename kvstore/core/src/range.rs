@@ -31,7 +31,8 @@ pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeResponse, E
     range_page(view, request, &PageCounts::default())
 }
 
-/// Like [`range`], for a request that may be one page of a list. `counts` spares the next page from counting its keys.
+/// Like [`range`], for a request that may be one page of a list.
+/// `counts` spares the next page from counting its keys.
 ///
 /// # Errors
 /// The same as for [`range`].
@@ -55,8 +56,8 @@ pub struct EncodedRange {
     pub count: i64,
 }
 
-/// Like [`range_page`], but copies the stored records unchanged, because they are already encoded as the response needs
-/// them. Returns `None` if the records would have to be sorted, filtered or trimmed.
+/// Like [`range_page`], but copies the stored records unchanged, because they are already encoded as the
+/// response needs them. Returns `None` if the records would have to be sorted, filtered or trimmed.
 ///
 /// # Errors
 /// The same as for [`range`].
@@ -118,8 +119,8 @@ pub fn encoded_range(
     Ok(Some(response))
 }
 
-/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and no buffer has to be
-/// reallocated.
+/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and no buffer
+/// has to be reallocated.
 #[derive(Default)]
 struct Chunks {
     full: Vec<Bytes>,
@@ -276,8 +277,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Whether only the first keys of the range are fetched. If a sort target but no order is given, etcd fetches the
-    /// first keys and sorts them afterwards. This store does the same.
+    /// Whether only the first keys of the range are fetched. If a sort target but no order is given, etcd
+    /// fetches the first keys and sorts them afterwards. This store does the same.
     fn is_plain(&self) -> bool {
         let r = self.request;
         let key_order = r.sort_target() == SortTarget::Key && self.order != SortOrder::Descend
@@ -304,8 +305,8 @@ impl<'a> Selection<'a> {
             return;
         }
         let descend = self.order == SortOrder::Descend;
-        // Ties stay in key order, even in a descending sort. etcd does this for small ranges and leaves the order
-        // undefined for larger ones.
+        // Ties stay in key order, even in a descending sort.
+        // etcd does this for small ranges and leaves the order undefined for larger ones.
         let mut by = |compare: fn(&KeyValue, &KeyValue) -> Ordering| {
             kvs.sort_by(|a, b| if descend { compare(b, a) } else { compare(a, b) });
         };

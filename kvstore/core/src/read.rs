@@ -1,8 +1,10 @@
-//! The traits through which this crate reads an ordered key-value store, and the types of the writes that it returns.
+//! The traits through which this crate reads an ordered key-value store, and the types of the
+//! writes that it returns.
 
 use bytes::Bytes;
 
-/// A separate, ordered key space of the store, like a bucket in etcd's database or a column family in RocksDB.
+/// A separate, ordered key space of the store, like a bucket in etcd's database or a column
+/// family in RocksDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
     /// Metadata of the state machine: revisions, alarms, member attributes, the applied log id.
@@ -131,8 +133,8 @@ pub trait Read {
     /// Creates a cursor over `space`. It has no position until the first seek.
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_>;
 
-    /// Like [`Read::cursor`], for full scans. The scanned data isn't added to the cache, where it would displace
-    /// frequently used data.
+    /// Like [`Read::cursor`], for full scans. The scanned data isn't added to the cache, where it would
+    /// displace frequently used data.
     fn scan(&self, space: Space) -> Box<dyn Cursor + '_> {
         self.cursor(space)
     }

@@ -1,4 +1,5 @@
-//! The reasons for rejecting a request, with etcd's codes and messages. Clients compare these messages as strings.
+//! The reasons for rejecting a request, with etcd's codes and messages.
+//! Clients compare these messages as strings.
 
 use crate::read::ReadError;
 
@@ -101,7 +102,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Moves a rejection, which is returned to the client, into the inner result. Read errors stay in the outer one.
+    /// Moves a rejection, which is returned to the client, into the inner result.
+    /// Read errors stay in the outer one.
     ///
     /// # Errors
     /// When reading the store failed.

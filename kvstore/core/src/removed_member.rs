@@ -1,5 +1,5 @@
-//! Members that were removed from the cluster. Their ids are never used again (etcd `server/etcdserver/api/membership`,
-//! bucket `members_removed`).
+//! Members that were removed from the cluster. Their ids are never used again (etcd
+//! `server/etcdserver/api/membership`, bucket `members_removed`).
 
 use crate::ids::MemberId;
 use crate::meta;

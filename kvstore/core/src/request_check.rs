@@ -42,9 +42,9 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks a transaction and its nested transactions. The longest of `compare`, `success` and `failure` may have at most
-/// `max_ops` items, and its length is subtracted from the limit for nested transactions. A branch may not write a key
-/// twice.
+/// Checks a transaction and its nested transactions. The longest of `compare`, `success` and `failure` may
+/// have at most `max_ops` items, and its length is subtracted from the limit for nested transactions. A
+/// branch may not write a key twice.
 ///
 /// # Errors
 /// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or the error of an invalid operation.
@@ -90,11 +90,11 @@ impl Writes {
     }
 }
 
-/// Checks that a key is put at most once, and that no put overlaps with a delete. The two branches of a nested
-/// transaction exclude each other, so both may put the same key.
+/// Checks that a key is put at most once, and that no put overlaps with a delete.
+/// The two branches of a nested transaction exclude each other, so both may put the same key.
 ///
-/// This is etcd's `checkIntervals`, except that etcd treats a delete with an open end as empty, and so allows a key to
-/// be written twice in a revision.
+/// This is etcd's `checkIntervals`, except that etcd treats a delete with an open end as empty, and so allows
+/// a key to be written twice in a revision.
 fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
     let mut all = Writes::default();
     for op in ops {

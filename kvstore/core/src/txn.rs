@@ -1,5 +1,5 @@
-//! Transactions: the branches are chosen against the state before the transaction and then executed in order (etcd
-//! `server/etcdserver/txn/txn.go`).
+//! Transactions: the branches are chosen against the state before the transaction and then executed in order
+//! (etcd `server/etcdserver/txn/txn.go`).
 
 use crate::compare;
 use crate::ids::LeaseId;
@@ -65,7 +65,8 @@ pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnRespons
     })
 }
 
-/// Checks a put against `view`: its lease must exist. With `ignore_value` or `ignore_lease`, the key must exist too.
+/// Checks a put against `view`: its lease must exist.
+/// With `ignore_value` or `ignore_lease`, the key must exist too.
 pub fn check_put_state(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
     if (put.ignore_value || put.ignore_lease) && view.get(Space::Live, &put.key)?.is_none() {
         return Err(Rejection::KeyNotFound.into());
@@ -121,7 +122,8 @@ pub fn header(revision: Revision) -> ResponseHeader {
     }
 }
 
-/// The branch that a transaction's conditions selected, and the selected branches of its nested transactions in order.
+/// The branch that a transaction's conditions selected, and the selected branches of its nested
+/// transactions in order.
 struct Branch<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],
@@ -149,7 +151,8 @@ impl<'a> Branch<'a> {
         })
     }
 
-    /// Checks all puts in the order of the request, including nested transactions, so that the first error is reported.
+    /// Checks all puts in the order of the request, including nested transactions, so that the
+    /// first error is reported.
     fn check_puts(&self, view: &dyn Read) -> Result<(), Error> {
         let mut nested = self.nested.iter();
         for op in self.ops {

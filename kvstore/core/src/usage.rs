@@ -1,9 +1,10 @@
 //! The exact size of the stored versions, updated when versions are added and when compaction removes them.
 //!
-//! Each version counts once, uncompressed and including its index keys. This is what clients have stored and can still
-//! read. (The newest version of each key is on disk a second time, for fast lists.) There are two counters because two
-//! tasks write: applying commands adds bytes, and compaction removes bytes. Neither counter is replicated. The size
-//! differs between members only by the versions that compaction still has to remove.
+//! Each version counts once, uncompressed and including its index keys. This is what clients have
+//! stored and can still read. (The newest version of each key is on disk a second time, for fast
+//! lists.) There are two counters because two tasks write: applying commands adds bytes, and
+//! compaction removes bytes. Neither counter is replicated. The size differs between members only
+//! by the versions that compaction still has to remove.
 
 use crate::meta;
 use crate::overlay::Overlay;

@@ -1,7 +1,8 @@
 //! Finds the watchers that are interested in an event.
 //!
-//! Nearly all watches are for one key or one prefix. Prefixes are looked up by each length that is in use, so an event
-//! costs a few map lookups however many watchers there are. Only other ranges are checked one by one.
+//! Nearly all watches are for one key or one prefix. Prefixes are looked up by each length that
+//! is in use, so an event costs a few map lookups however many watchers there are. Only other
+//! ranges are checked one by one.
 
 use crate::key_range::KeyRange;
 use bytes::Bytes;

@@ -1,8 +1,8 @@
 //! Takes the place of openraft's dependency `base2histogram`, and discards all samples.
 //!
-//! openraft always records statistics, but only its feature `runtime-stats` can read them. With its first histogram,
-//! `base2histogram` 0.2.4 builds 25 MiB of lookup tables, for all 16 precisions. Remove this crate once either changes,
-//! or before you enable that feature.
+//! openraft always records statistics, but only its feature `runtime-stats` can read them. With its first
+//! histogram, `base2histogram` 0.2.4 builds 25 MiB of lookup tables, for all 16 precisions. Remove this crate
+//! once either changes, or before you enable that feature.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,7 +1,8 @@
-//! Compares this store with etcd when members are far apart and disks are slow. Both use their default settings.
+//! Compares this store with etcd when members are far apart and disks are slow.
+//! Both use their default settings.
 //!
-//! `cargo bench -p kvstore-server --bench distance -- [OPTION…]` prints a table. `TRIREME` and `ETCD` name the programs;
-//! otherwise they are taken from the path. Slow syncs need `strace`.
+//! `cargo bench -p kvstore-server --bench distance -- [OPTION…]` prints a table.
+//! `TRIREME` and `ETCD` name the programs; otherwise they are taken from the path. Slow syncs need `strace`.
 //! - `--members N,…`, `--round-trips MS,…`, `--syncs MS,…`: the cells of the table;
 //! - `--kills N`: how often the leader is killed in each cell.
 // Members run in real time, outside of any simulation.
@@ -19,7 +20,8 @@ use std::time::{Duration, Instant};
 
 /// The number of writes whose latency is measured.
 const WRITES: usize = 9;
-/// The interval between write attempts after the leader is killed. An attempt doesn't wait for the previous one.
+/// The interval between write attempts after the leader is killed.
+/// An attempt doesn't wait for the previous one.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout of each step. A store that exceeds it is reported as not working.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,7 +94,8 @@ fn median(sorted: &[Duration]) -> Duration {
     sorted[sorted.len() / 2]
 }
 
-/// Measures one store with the settings of one table cell. Returns `None` if the store doesn't work with them.
+/// Measures one store with the settings of one table cell.
+/// Returns `None` if the store doesn't work with them.
 async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Figures> {
     let mut cluster = Cluster::start(program, cell).await;
     let (leader, first_term) = tokio::time::timeout(STEP_TIMEOUT, cluster.settled()).await.ok()?;

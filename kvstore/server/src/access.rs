@@ -119,8 +119,8 @@ impl Access {
                     return Ok(None);
                 };
                 if index > self.store.applied.get() {
-                    // Another member issued the token. Wait until everything committed so far is applied; if the
-                    // token is still unknown then, no member issued it.
+                    // Another member issued the token. Wait until everything committed so far is applied; if
+                    // the token is still unknown then, no member issued it.
                     self.barrier.wait().await?;
                 }
                 self.store.auth.tokens.user(token).map(|username| Caller {
@@ -131,8 +131,8 @@ impl Access {
         })
     }
 
-    /// The authorizer for what `caller` reads from `view`; `None` while auth is disabled. Call it after taking the
-    /// view.
+    /// The authorizer for what `caller` reads from `view`; `None` while auth is disabled.
+    /// Call it after taking the view.
     pub fn authorizer(&self, view: &dyn Read, caller: Option<&Caller>) -> Result<Option<Authorizer>, Status> {
         let username = caller.map(|caller| caller.username.as_str());
         let revision = caller.and_then(|caller| caller.revision);

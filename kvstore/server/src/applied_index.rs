@@ -1,7 +1,7 @@
 //! The applied index, and the tasks that wait for it to advance.
 //!
-//! A waiter is woken once, when its own index is reached. A thousand waiters therefore cost a thousand wake-ups, where
-//! a broadcast would wake all of them for every batch.
+//! A waiter is woken once, when its own index is reached. A thousand waiters therefore cost a thousand
+//! wake-ups, where a broadcast would wake all of them for every batch.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -32,7 +32,8 @@ impl AppliedIndex {
     /// Reports that everything up to `index` is applied. The index can go back when the state is replaced.
     pub fn advance(&self, index: u64) {
         let mut waiters = self.waiters.lock();
-        // Update the index under the lock, so that a task can't see the old index and register after the wake-up.
+        // Update the index under the lock, so that a task can't see the old index and register
+        // after the wake-up.
         self.index.store(index, Ordering::Release);
         let later = waiters.1.split_off(&(index + 1, 0));
         let reached = std::mem::replace(&mut waiters.1, later);

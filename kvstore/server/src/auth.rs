@@ -2,12 +2,12 @@
 //!
 //! Invariants:
 //! - While auth is disabled, a request costs one atomic load.
-//! - A read is authorized against the same view of the state that serves it. A write is authorized when it is applied.
-//!   A response therefore never shows data that its reader wasn't allowed to see at that moment.
+//! - A read is authorized against the same view of the state that serves it. A write is authorized when it is
+//!   applied. A response therefore never shows data that its reader wasn't allowed to see at that moment.
 //! - Passwords and tokens are never logged. Passwords never leave this member unhashed.
 //!
-//! Users, roles and the decision itself are in `kvstore_core`. This module contains what needs a clock, randomness or a
-//! connection.
+//! Users, roles and the decision itself are in `kvstore_core`.
+//! This module contains what needs a clock, randomness or a connection.
 
 mod jwt;
 mod jwt_key;

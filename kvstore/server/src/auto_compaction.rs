@@ -1,7 +1,7 @@
 //! Automatic compaction (etcd `server/etcdserver/api/v3compactor`).
 //!
-//! Every member records the revisions over time, so that a new leader needn't wait for a whole period. Only the leader
-//! compacts.
+//! Every member records the revisions over time, so that a new leader needn't wait for a whole period.
+//! Only the leader compacts.
 
 use crate::config::AutoCompaction;
 use crate::consensus::Consensus;
@@ -103,8 +103,8 @@ impl Plan {
     }
 }
 
-/// Periodic compaction. It compacts once per period or once per hour, whichever is shorter, and samples the revision
-/// ten times in that interval. The first compaction happens after a whole period.
+/// Periodic compaction. It compacts once per period or once per hour, whichever is shorter, and samples the
+/// revision ten times in that interval. The first compaction happens after a whole period.
 struct Periodic {
     period: Duration,
     noted: VecDeque<Revision>,
@@ -160,8 +160,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::Instant;
 
-    /// Simulates a plan of `period` for a number of intervals in which the revision grows by 10 each. Returns the
-    /// intervals in which it compacted, and the revisions.
+    /// Simulates a plan of `period` for a number of intervals in which the revision grows by 10 each.
+    /// Returns the intervals in which it compacted, and the revisions.
     fn compactions(period: Duration, intervals: u32) -> Vec<(u32, i64)> {
         let start = Instant::now();
         let mut plan = Periodic::new(period, start);

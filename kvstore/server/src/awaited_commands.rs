@@ -1,7 +1,8 @@
 //! Lets requests wait until a command that was forwarded to the leader is applied on this member.
 //!
-//! Whatever happens to the leader, a committed command is eventually applied here, and its result is then known (etcd
-//! `pkg/wait` and its request ids). While no request waits, applying a command only costs an atomic load.
+//! Whatever happens to the leader, a committed command is eventually applied here, and its result
+//! is then known (etcd `pkg/wait` and its request ids). While no request waits, applying a
+//! command only costs an atomic load.
 
 use crate::reply::Reply;
 use parking_lot::Mutex;
@@ -24,7 +25,8 @@ pub struct Awaited<'a> {
 }
 
 impl AwaitedCommands {
-    /// Registers a wait for command `number`. Call it before sending the command. Numbers in use must be unique.
+    /// Registers a wait for command `number`. Call it before sending the command.
+    /// Numbers in use must be unique.
     pub fn expect(&self, number: u64) -> Awaited<'_> {
         let (waiting, applied) = oneshot::channel();
         let mut all = self.waiting.lock();
@@ -62,7 +64,8 @@ impl Awaited<'_> {
     pub async fn reply(&mut self) -> Reply {
         match (&mut self.applied).await {
             Ok(reply) => reply,
-            // Another task has since registered the same command number, so this waiter will never get a reply.
+            // Another task has since registered the same command number, so this waiter will
+            // never get a reply.
             Err(_) => std::future::pending().await,
         }
     }

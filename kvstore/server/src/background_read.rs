@@ -8,7 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// After each slice, the work pauses for the slice's duration times this factor, so it uses at most a quarter of a CPU.
+/// After each slice, the work pauses for the slice's duration times this factor, so it uses at
+/// most a quarter of a CPU.
 const PAUSE_FACTOR: u32 = 3;
 
 /// A read that runs in the background. Dropping it stops the read after the current slice.

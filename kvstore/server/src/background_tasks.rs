@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often a member checks for a failed disk or a stopped Raft. It polls, because Raft's metrics change with every
-/// write and would wake it each time.
+/// How often a member checks for a failed disk or a stopped Raft.
+/// It polls, because Raft's metrics change with every write and would wake it each time.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader that is stopping waits for another one to take over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,8 +46,8 @@ pub async fn publish(
         }),
         ..Command::default()
     };
-    // Once published, the member appears as started in the member list, and operators rely on that. So first wait until
-    // the member is a voter. A learner publishes without waiting.
+    // Once published, the member appears as started in the member list, and operators rely on that.
+    // So first wait until the member is a voter. A learner publishes without waiting.
     while !consensus.is_voter(id) && !consensus.is_learner(id) {
         tokio::select! {
             biased;

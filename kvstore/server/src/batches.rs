@@ -1,24 +1,26 @@
 //! Combines many small proposals or reads into few large batches.
 //!
-//! While a few batches are in progress, new proposals wait and share the next batch. Batches therefore grow under load,
-//! and a single proposal doesn't wait.
+//! While a few batches are in progress, new proposals wait and share the next batch.
+//! Batches therefore grow under load, and a single proposal doesn't wait.
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// The usual maximum number of write batches in flight. With one, the leader would be idle while the response travels.
+/// The usual maximum number of write batches in flight.
+/// With one, the leader would be idle while the response travels.
 pub const WRITES_IN_FLIGHT: usize = 4;
-/// When proposals have waited this long, a batch starts even beyond the usual limit, up to `SLOW_IN_FLIGHT` extra
-/// batches. This helps between regions and on slow disks, where batches are slow although the leader isn't busy.
+/// When proposals have waited this long, a batch starts even beyond the usual limit, up to
+/// `SLOW_IN_FLIGHT` extra batches. This helps between regions and on slow disks, where batches
+/// are slow although the leader isn't busy.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(20);
 const SLOW_IN_FLIGHT: usize = 32;
 /// The maximum number of proposals in a batch. A batch also ends once it reaches `MAX_BYTES`.
 const MAX_PROPOSALS: usize = 1024;
 const MAX_BYTES: usize = 4 << 20;
 
-/// Collects the proposals from `proposals` into batches and passes them to `deliver`, until all senders are dropped.
-/// Each call of `deliver` runs in its own task.
+/// Collects the proposals from `proposals` into batches and passes them to `deliver`, until all senders are
+/// dropped. Each call of `deliver` runs in its own task.
 pub async fn run<P, F>(
     mut proposals: mpsc::Receiver<P>,
     in_flight: usize,

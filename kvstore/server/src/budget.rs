@@ -1,7 +1,8 @@
 //! Decides which writes fit the disk.
 //!
-//! Unlike the quota, the budget raises no alarm and isn't replicated. The member that receives a write decides, so the
-//! state ends as soon as there is space. As the room on the disk shrinks, a member refuses, in this order:
+//! Unlike the quota, the budget raises no alarm and isn't replicated. The member that receives a
+//! write decides, so the state ends as soon as there is space. As the room on the disk shrinks, a
+//! member refuses, in this order:
 //!
 //! | room | refused |
 //! |---|---|
@@ -22,8 +23,8 @@ use tokio::time::Instant;
 /// The gRPC metadata in which a member tells the others its headroom.
 pub const HEADROOM_HEADER: &str = "trireme-headroom";
 
-/// How many times a new value may be on disk: in the log, in the history, as the newest version, and in the output of
-/// one of RocksDB's compactions.
+/// How many times a new value may be on disk: in the log, in the history, as the newest version, and in the
+/// output of one of RocksDB's compactions.
 const COPIES: u64 = 4;
 /// The margin includes a quarter of the state's size for RocksDB's compactions, up to this many bytes.
 const MAX_COMPACTION_SPACE: u64 = 512 << 20;
@@ -73,8 +74,8 @@ impl Budget {
         Some(self.limit.load(Ordering::Relaxed)).filter(|limit| *limit != u64::MAX)
     }
 
-    /// Renews the limit of a store that holds `in_use` bytes. Growth must fit this member's disk, and those of enough
-    /// `other_voters` for a quorum.
+    /// Renews the limit of a store that holds `in_use` bytes.
+    /// Growth must fit this member's disk, and those of enough `other_voters` for a quorum.
     pub fn renew(&self, disk: Option<DiskSpace>, in_use: u64, cap: Option<u64>, other_voters: &[MemberId]) {
         let mut state = self.state.lock();
         state.disk = disk;

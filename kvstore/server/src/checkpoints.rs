@@ -1,7 +1,8 @@
-//! Hashes of this member's state at the last checkpoints: positions in the log at which all members hash their state.
+//! Hashes of this member's state at the last checkpoints: positions in the log at which all
+//! members hash their state.
 //!
-//! A member takes a view immediately when it applies a checkpoint, before anything after it is applied. Members with
-//! equal data get the same hash, even if they reach the checkpoint at different times.
+//! A member takes a view immediately when it applies a checkpoint, before anything after it is applied.
+//! Members with equal data get the same hash, even if they reach the checkpoint at different times.
 
 use crate::background_read::{self, BackgroundRead};
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
@@ -30,14 +31,16 @@ enum Stage {
 }
 
 impl Stage {
-    /// Collects the hash from the background read if it is ready. Returns whether the hash is still being computed.
+    /// Collects the hash from the background read if it is ready.
+    /// Returns whether the hash is still being computed.
     fn is_hashing(&mut self) -> bool {
         let Self::Hashing(work) = self else { return false };
         match work.poll() {
             None => return true,
             Some(Ok(hash)) => *self = Self::Done(hash),
             Some(Err(error)) => {
-                // Logging is enough: the read error has poisoned the storage engine, so the member is about to stop.
+                // Logging is enough: the read error has poisoned the storage engine, so the
+                // member is about to stop.
                 tracing::error!(%error, "failed to hash the state for a consistency check");
                 *self = Self::Done(None);
             }
@@ -53,8 +56,8 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing while
-    /// another hash is being computed: this member is then left out of this consistency check.
+    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does
+    /// nothing while another hash is being computed: this member is then left out of this consistency check.
     pub fn take(&self, state: &StateCache, index: u64, definition: u32) {
         let mut stages = self.stages.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);

@@ -1,7 +1,8 @@
 //! Decides when a follower learns of a new commit index.
 //!
-//! Every append carries the index. A notice, which is an append without entries, doubles the messages for a single write.
-//! So while entries follow each commit closely, the notice waits for them. It is sent once a follower's client needs it.
+//! Every append carries the index. A notice, which is an append without entries, doubles the messages for a
+//! single write. So while entries follow each commit closely, the notice waits for them. It is sent once a
+//! follower's client needs it.
 
 use std::time::Duration;
 use tokio::sync::watch;

@@ -10,8 +10,8 @@ use support::WallClock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The minimum pause between two steps, as a multiple of the last step's duration. Compaction therefore uses at most
-/// a quarter of the disk's time.
+/// The minimum pause between two steps, as a multiple of the last step's duration.
+/// Compaction therefore uses at most a quarter of the disk's time.
 const PAUSE_FACTOR: u32 = 3;
 /// All members compact at the same moment, so they start with a tenth of the time.
 const GENTLE_PAUSE_FACTOR: u32 = 9;

@@ -16,7 +16,8 @@ use support::tls::{ClientTls, ServerTls};
 pub enum DataDir {
     /// A RocksDB database in this directory.
     Directory(PathBuf, RocksOptions),
-    /// A simulated disk, and the duration of its syncs. The caller keeps the disk, so that it outlives the member.
+    /// A simulated disk, and the duration of its syncs.
+    /// The caller keeps the disk, so that it outlives the member.
     #[cfg(feature = "simulation")]
     Simulated(kvstore_storage::MemoryDisk, Duration),
 }
@@ -42,15 +43,15 @@ impl ClusterPeer {
 /// Whether this member bootstraps a cluster or joins one (etcd `--initial-cluster-state`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum InitialState {
-    /// All members of the initial cluster start it together. A member that lost its directory finds the running cluster
-    /// and joins it again.
+    /// All members of the initial cluster start it together.
+    /// A member that lost its directory finds the running cluster and joins it again.
     #[default]
     New,
     /// The cluster is running, and this member was added to it.
     Existing,
-    /// Like [`InitialState::Existing`], but this value can stay set for all later starts. The member never bootstraps a
-    /// cluster, even if its data is lost. It waits for admission without a time limit, and needs to know only some of
-    /// the other members.
+    /// Like [`InitialState::Existing`], but this value can stay set for all later starts. The member never
+    /// bootstraps a cluster, even if its data is lost. It waits for admission without a time limit, and needs
+    /// to know only some of the other members.
     Join,
 }
 
@@ -103,33 +104,33 @@ pub struct MemberConfig {
     /// Further addresses on which to listen for other members.
     pub peer_listeners: Vec<PeerListener>,
     pub peer_tls: Option<PeerTls>,
-    /// URLs at which other members reach this one (etcd `--initial-advertise-peer-urls`). If empty, this member's URLs
-    /// in the initial cluster are used.
+    /// URLs at which other members reach this one (etcd `--initial-advertise-peer-urls`).
+    /// If empty, this member's URLs in the initial cluster are used.
     pub peer_advertise: Vec<String>,
-    /// All members of the cluster that this one bootstraps or joins, including itself. Ignored once the data directory
-    /// belongs to a member.
+    /// All members of the cluster that this one bootstraps or joins, including itself.
+    /// Ignored once the data directory belongs to a member.
     pub initial_cluster: Vec<ClusterPeer>,
     pub initial_state: InitialState,
-    /// Makes this member the only one of its cluster, with the data that it has. Use it for a single start, to
-    /// recover after most members were lost for good.
+    /// Makes this member the only one of its cluster, with the data that it has.
+    /// Use it for a single start, to recover after most members were lost for good.
     pub force_new_cluster: bool,
     /// Whether to reject membership changes that would endanger the quorum.
     pub strict_reconfig: bool,
     /// The maximum number of learners.
     pub max_learners: usize,
-    /// How long the leader must have been in contact with a voter to count it as healthy in a membership change (etcd
-    /// `HealthInterval`, 5 s). If zero, the voter only has to be reachable now.
+    /// How long the leader must have been in contact with a voter to count it as healthy in a membership
+    /// change (etcd `HealthInterval`, 5 s). If zero, the voter only has to be reachable now.
     pub health_interval: Duration,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest election timeout: how long a leader may be silent before another is elected. The actual timeout
-    /// grows with network latency and with late heartbeats.
+    /// The shortest election timeout: how long a leader may be silent before another is elected.
+    /// The actual timeout grows with network latency and with late heartbeats.
     pub election_timeout: Duration,
-    /// Whether this member, as the leader, confirms reads by its followers' promises instead of asking them. That
-    /// assumes that its monotonic clock never stops.
+    /// Whether this member, as the leader, confirms reads by its followers' promises instead of asking them.
+    /// That assumes that its monotonic clock never stops.
     pub lease_reads: bool,
-    /// The number of applied entries after which the log is truncated. The same number of entries is kept for members
-    /// that are behind.
+    /// The number of applied entries after which the log is truncated.
+    /// The same number of entries is kept for members that are behind.
     pub snapshot_entries: u64,
     /// More entries are kept for members that are behind, up to this many bytes or the size of the state.
     pub log_bytes: u64,
@@ -137,12 +138,13 @@ pub struct MemberConfig {
     pub max_txn_ops: usize,
     /// The maximum size of a client request.
     pub max_request_bytes: usize,
-    /// Unary requests that take longer are logged (etcd `--warning-unary-request-duration`). Zero disables it.
+    /// Unary requests that take longer are logged (etcd `--warning-unary-request-duration`).
+    /// Zero disables it.
     pub slow_request: Duration,
     /// The interval of progress notifications for idle watchers that asked for them.
     pub progress_interval: Duration,
-    /// The kind of tokens for clients: `simple`, or `jwt,sign-method=…,priv-key=…,pub-key=…,ttl=…`, as in etcd's
-    /// `--auth-token`. Empty disables tokens.
+    /// The kind of tokens for clients: `simple`, or `jwt,sign-method=…,priv-key=…,pub-key=…,ttl=…`, as in
+    /// etcd's `--auth-token`. Empty disables tokens.
     pub auth_token: String,
     /// How long a simple token lives after its last use.
     pub auth_token_ttl: Duration,
@@ -150,8 +152,9 @@ pub struct MemberConfig {
     pub bcrypt_cost: u32,
     /// Whether a client without a token is identified by the common name of its certificate.
     pub client_cert_auth: bool,
-    /// The size of the stored versions at which the member raises the NOSPACE alarm (etcd `--quota-backend-bytes`).
-    /// With 0, the default, only the budget applies, which follows the free space of the disk.
+    /// The size of the stored versions at which the member raises the NOSPACE alarm (etcd
+    /// `--quota-backend-bytes`). With 0, the default, only the budget applies, which follows the
+    /// free space of the disk.
     pub quota_bytes: u64,
     /// An upper limit for that budget. Reaching it raises no alarm, and small updates go on.
     pub budget_cap_bytes: Option<u64>,

@@ -1,4 +1,5 @@
-//! The interface between the services and Raft: proposing a command, waiting until a read is safe, finding the leader.
+//! The interface between the services and Raft: proposing a command, waiting until a read is
+//! safe, finding the leader.
 
 mod cluster;
 mod forwarded;
@@ -121,7 +122,8 @@ impl Consensus {
         &self.peers
     }
 
-    /// How long it takes to notice the loss of a leader and to elect another, allowing for one failed election.
+    /// How long it takes to notice the loss of a leader and to elect another, allowing for one
+    /// failed election.
     pub fn failover_time(&self) -> Duration {
         self.contact.failover_time()
     }
@@ -136,14 +138,15 @@ impl Consensus {
         })
     }
 
-    /// Subscribes to changes of the role, the leader and the membership. To miss none, subscribe before reading them.
+    /// Subscribes to changes of the role, the leader and the membership.
+    /// To miss none, subscribe before reading them.
     pub fn role_changes(&self) -> RoleChanges {
         RoleChanges::new(self.raft.server_metrics(), self.raft.metrics())
     }
 
-    /// The leader, if this member is in contact with it. If this member is the leader, it must hear from a quorum. Raft
-    /// itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election, or
-    /// through `CheckQuorum` if it is the leader itself.)
+    /// The leader, if this member is in contact with it. If this member is the leader, it must hear from a
+    /// quorum. Raft itself remembers a lost leader until there is another one. (etcd forgets it when it
+    /// starts an election, or through `CheckQuorum` if it is the leader itself.)
     pub fn connected_leader(&self) -> Option<MemberId> {
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
@@ -157,8 +160,8 @@ impl Consensus {
         })
     }
 
-    /// Whether this member is the leader but gets no responses from a quorum. It then accepts no proposals, because
-    /// their outcome would be uncertain. They wait for the next leader instead.
+    /// Whether this member is the leader but gets no responses from a quorum. It then accepts no proposals,
+    /// because their outcome would be uncertain. They wait for the next leader instead.
     fn leads_without_quorum(&self) -> bool {
         self.with_metrics(|metrics| {
             metrics.state == ServerState::Leader
@@ -168,7 +171,8 @@ impl Consensus {
         })
     }
 
-    /// Whether this leader waits to be replaced. It then accepts no proposals, so that the others' logs become equal.
+    /// Whether this leader waits to be replaced. It then accepts no proposals, so that the
+    /// others' logs become equal.
     fn is_resigning(&self) -> bool {
         self.contact.is_resigning(self.view().term)
     }
@@ -240,10 +244,10 @@ impl Consensus {
         })
     }
 
-    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the start of the transfer
-    /// until the target has the whole log, so it starts only once the target lags by at most [`CLOSE`] entries. Waiting
-    /// for no lag at all could take forever under load. The target must also respond, because openraft can't abort a
-    /// transfer as etcd does.
+    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the start of the
+    /// transfer until the target has the whole log, so it starts only once the target lags by at most
+    /// [`CLOSE`] entries. Waiting for no lag at all could take forever under load. The target must also
+    /// respond, because openraft can't abort a transfer as etcd does.
     ///
     /// # Errors
     /// `Unavailable` if the target isn't the leader within `timeout` plus the time for an election.
@@ -298,7 +302,8 @@ impl Consensus {
         }
     }
 
-    /// Adds the cluster id, member id and term to a header from the state machine, which only has the revision.
+    /// Adds the cluster id, member id and term to a header from the state machine, which only has
+    /// the revision.
     pub fn complete_header(&self, header: &mut Option<ResponseHeader>) {
         *header = Some(self.header(Revision(header.unwrap_or_default().revision)));
     }
@@ -350,7 +355,8 @@ impl Consensus {
     /// Like [`Consensus::propose`], but only if this member is the leader.
     pub async fn propose_as_leader(&self, bytes: Bytes) -> Result<(Reply, u64), Status> {
         self.bounded(async {
-            // A newly elected leader rejects proposals until a quorum has responded, so retry while this member leads.
+            // A newly elected leader rejects proposals until a quorum has responded, so retry
+            // while this member leads.
             loop {
                 match self.propose_here(bytes.clone()).await {
                     Ok(done) => return Ok(done),
@@ -416,8 +422,8 @@ impl Consensus {
     }
 
     /// Sends a request to the leader: calls `here` if this member leads, and `there` if another member does.
-    /// `FAILED_PRECONDITION` from either means that the member that was asked isn't the leader. The request must be
-    /// safe to repeat, because it is sent again if the leader is lost.
+    /// `FAILED_PRECONDITION` from either means that the member that was asked isn't the leader.
+    /// The request must be safe to repeat, because it is sent again if the leader is lost.
     pub async fn at_leader<T, F, G>(
         &self,
         here: impl Fn() -> F,
@@ -483,8 +489,8 @@ impl Consensus {
         }
     }
 
-    /// Returns after the timeout of a client request, or earlier if this member refuses its clients. It polls, so that
-    /// a fast request pays for one timer only.
+    /// Returns after the timeout of a client request, or earlier if this member refuses its clients.
+    /// It polls, so that a fast request pays for one timer only.
     async fn timed_out(&self) {
         let deadline = Instant::now() + self.timeout;
         loop {

@@ -1,10 +1,11 @@
 //! Members compare their data, and a member that differs from the majority stops serving (etcd
 //! `server/etcdserver/corrupt.go`, which stops the whole cluster instead).
 //!
-//! The leader writes a checkpoint to the log. Every member that applies it hashes its whole state at that point; the
-//! leader collects the hashes and compares them. The result goes through the log as CORRUPT alarms that name the
-//! members that differ. Such a member rejects its clients, gives up leadership and doesn't become leader again. To
-//! recover, it needs new state (remove it, wipe it, add it again); then its alarm can be disarmed.
+//! The leader writes a checkpoint to the log. Every member that applies it hashes its whole state
+//! at that point; the leader collects the hashes and compares them. The result goes through the
+//! log as CORRUPT alarms that name the members that differ. Such a member rejects its clients,
+//! gives up leadership and doesn't become leader again. To recover, it needs new state (remove
+//! it, wipe it, add it again); then its alarm can be disarmed.
 
 use crate::checkpoints::Checkpoint;
 use crate::config::CorruptCheck;
@@ -35,12 +36,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that can't be reached this many times in a row is skipped.
 const FAILURES: u32 = 10;
-/// A member that is still hashing after this time is skipped. Only a store of several terabytes would take longer.
+/// A member that is still hashing after this time is skipped.
+/// Only a store of several terabytes would take longer.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The pause after a consistency check is the check's duration times this factor.
 const PAUSE_FACTOR: u32 = 10;
-/// A check is inconclusive if no majority has the same hash and some members didn't respond. Alarms are raised only
-/// after this many inconclusive checks in a row.
+/// A check is inconclusive if no majority has the same hash and some members didn't respond.
+/// Alarms are raised only after this many inconclusive checks in a row.
 const INCONCLUSIVE: u32 = 3;
 
 /// Runs the leader's consistency checks.
@@ -115,8 +117,8 @@ impl Checker {
         }
     }
 
-    /// Runs one comparison. Returns the result and whether some members didn't respond, or `None` if this member
-    /// couldn't complete it.
+    /// Runs one comparison. Returns the result and whether some members didn't respond, or `None` if this
+    /// member couldn't complete it.
     async fn check(&self) -> Option<(Verdict, bool)> {
         let command = Command {
             checkpoint: Some(CheckpointRequest {
@@ -260,8 +262,8 @@ pub async fn request_check(
     }
 }
 
-/// Keeps this member from leading while it has a CORRUPT alarm, provided that a majority of the voters is healthy. Runs
-/// until `cancel` is cancelled.
+/// Keeps this member from leading while it has a CORRUPT alarm, provided that a majority of the voters is
+/// healthy. Runs until `cancel` is cancelled.
 pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut alarms = store.alarms.changes();
     let mut role = consensus.role_changes();
@@ -279,7 +281,8 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
             .filter(|id| consensus.is_voter(*id));
         let voters: BTreeSet<MemberId> = voters.collect();
         let healthy: Vec<MemberId> = voters.difference(&corrupt).copied().collect();
-        // Without a healthy majority, a member with an alarm may lead, because disarming an alarm requires a leader.
+        // Without a healthy majority, a member with an alarm may lead, because disarming an alarm
+        // requires a leader.
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
         if now != barred {
             tracing::warn!(

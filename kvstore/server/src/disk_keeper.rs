@@ -30,7 +30,8 @@ pub struct DiskKeeper {
 }
 
 impl DiskKeeper {
-    /// Sets the first budget. Returns the task that renews it, unless the disk is simulated or has no known size.
+    /// Sets the first budget. Returns the task that renews it, unless the disk is simulated or
+    /// has no known size.
     pub fn start(self, cancel: CancellationToken) -> Option<impl Future<Output = Result<(), MemberError>>> {
         let disk = self.consensus.store().engine().disk_space();
         self.renew(disk);
@@ -82,8 +83,8 @@ impl DiskKeeper {
         }
     }
 
-    /// Rewrites files once compacted versions take a good part of what is left. With more space, RocksDB's own pace
-    /// is enough.
+    /// Rewrites files once compacted versions take a good part of what is left.
+    /// With more space, RocksDB's own pace is enough.
     async fn reclaim(&self) {
         let store = self.consensus.store();
         let mut reclaimed = 0;

@@ -110,18 +110,20 @@ impl Driver {
             self.contact.stood();
             self.raft.trigger().elect(false).await?;
         }
-        // Wait until Raft has processed the trigger, so that elections don't pile up in its queue while a disk hangs.
+        // Wait until Raft has processed the trigger, so that elections don't pile up in its queue
+        // while a disk hangs.
         self.raft.with_raft_state(|_| ()).await
     }
 
-    /// Sleeps until an election may start, plus a random delay. Returns `false` if the start was postponed meanwhile.
+    /// Sleeps until an election may start, plus a random delay.
+    /// Returns `false` if the start was postponed meanwhile.
     async fn await_silence(&self) -> bool {
         let quiet = self.contact.quiet_until();
         let spread = self.contact.heartbeat.max(self.contact.timeout() / 8);
         let due = quiet.max(Instant::now()) + self.random.jitter(spread / 4, 3.0);
         tokio::time::sleep_until(due).await;
-        // If this process was paused, the leader's messages may still be unread, or the leader may have been paused
-        // too. So wait a bit longer.
+        // If this process was paused, the leader's messages may still be unread, or the leader may have been
+        // paused too. So wait a bit longer.
         let overslept = due.elapsed();
         if overslept > Duration::from_millis(20) && self.contact.quiet_until() <= due {
             tokio::time::sleep((overslept * 2).min(self.contact.timeout())).await;

@@ -1,7 +1,7 @@
 //! Responses that are already encoded. Their bytes are sent unchanged.
 //!
-//! The stored records are the content of a range response. There is no need to turn ten thousand keys into ten thousand
-//! values in memory just to encode them again.
+//! The stored records are the content of a range response.
+//! There is no need to turn ten thousand keys into ten thousand values in memory just to encode them again.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::stream;
@@ -19,7 +19,8 @@ use tonic_prost::ProstDecoder;
 /// The size of a gRPC message's prefix: the compression flag and the length.
 pub const HEAD: usize = 5;
 
-/// Converts a response's length to the `u32` of the gRPC message prefix. Fails with `OutOfRange` if it doesn't fit.
+/// Converts a response's length to the `u32` of the gRPC message prefix.
+/// Fails with `OutOfRange` if it doesn't fit.
 pub fn prefix_length(length: usize) -> Result<u32, Status> {
     u32::try_from(length)
         .map_err(|_| Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit")))
@@ -29,8 +30,8 @@ pub fn prefix_length(length: usize) -> Result<u32, Status> {
 #[derive(Debug, Default)]
 pub struct Encoded(pub [Bytes; 3]);
 
-/// An encoded protobuf message in many parts. When this value is set as an extension of a response, it replaces the
-/// response's message, and its parts become the body without being copied.
+/// An encoded protobuf message in many parts. When this value is set as an extension of a response, it
+/// replaces the response's message, and its parts become the body without being copied.
 #[derive(Debug, Clone, Default)]
 pub struct Pieces(pub Vec<Bytes>);
 

@@ -1,7 +1,7 @@
 //! Forwards proposals to the leader, many in one message.
 //!
-//! There is a separate queue for each current or former leader, so that nothing waits behind a member that no longer
-//! responds.
+//! There is a separate queue for each current or former leader, so that nothing waits behind a member that no
+//! longer responds.
 
 use crate::batches;
 use crate::peers::Peers;

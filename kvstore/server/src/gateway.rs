@@ -1,10 +1,10 @@
 //! etcd's JSON gateway: every method under `/v3/`, as grpc-gateway v2 serves it for etcd 3.6.
 //!
 //! Invariants:
-//! - A request becomes a call to the same service as a gRPC request. Only that service checks permissions, limits, and
-//!   whether this member is a learner or has a leader.
-//! - The certificate of the connection doesn't identify a user here, as in etcd. Only the token in `Authorization`
-//!   does.
+//! - A request becomes a call to the same service as a gRPC request.
+//!   Only that service checks permissions, limits, and whether this member is a learner or has a leader.
+//! - The certificate of the connection doesn't identify a user here, as in etcd.
+//!   Only the token in `Authorization` does.
 
 mod codec;
 mod json;
@@ -49,8 +49,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Messages of more than `limit` bytes of protobuf are rejected. At most `streams` calls run at a time; others
-    /// wait.
+    /// Messages of more than `limit` bytes of protobuf are rejected.
+    /// At most `streams` calls run at a time; others wait.
     pub fn new(limit: usize, streams: u32) -> Self {
         let streams = usize::try_from(streams).unwrap_or(usize::MAX);
         let targets = routes::ROUTES.iter().filter_map(|(route, method)| {

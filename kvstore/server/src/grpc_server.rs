@@ -80,8 +80,8 @@ impl Router {
         self
     }
 
-    /// Adds a fast path for a frequent unary method. In-process callers and unusual requests still use the method's
-    /// service.
+    /// Adds a fast path for a frequent unary method.
+    /// In-process callers and unusual requests still use the method's service.
     pub fn with_unary(mut self, path: &'static str, method: UnaryMethod) -> Self {
         self.unary.push((path, method));
         self
@@ -158,7 +158,8 @@ impl Router {
         Response::from_parts(head, body)
     }
 
-    /// A channel that calls these services without a network. With `counted`, its calls appear in the gRPC metrics.
+    /// A channel that calls these services without a network.
+    /// With `counted`, its calls appear in the gRPC metrics.
     pub fn local(self: Arc<Self>, counted: bool) -> Local {
         Local::new(move |request| {
             let router = Arc::clone(&self);
@@ -201,8 +202,8 @@ impl Router {
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         let known = self.routes.contains_key(name) || self.methods.contains_key(request.uri().path());
         if known || is_grpc(&request) {
-            // The identity is attached only to gRPC calls, because a certificate doesn't identify a user of the JSON
-            // gateway.
+            // The identity is attached only to gRPC calls, because a certificate doesn't identify a user of
+            // the JSON gateway.
             if let Some(identity) = identity {
                 request.extensions_mut().insert(identity);
             }
@@ -377,8 +378,9 @@ async fn connection(stream: support::Incoming, served: Served, limits: Connectio
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout)
         .max_concurrent_streams(limits.streams)
-        // Allow many calls to be cancelled before they are accepted, as happens after a pause of this process. With
-        // hyper's default, 20 such cancellations would close the connection and all its watches.
+        // Allow many calls to be cancelled before they are accepted, as happens after a pause of
+        // this process. With hyper's default, 20 such cancellations would close the connection
+        // and all its watches.
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);

@@ -1,5 +1,5 @@
-//! The plain HTTP endpoints that are served on the gRPC ports: health, version, metrics, the JSON gateway (etcd
-//! `server/embed/serve.go` and `server/etcdserver/api/etcdhttp`).
+//! The plain HTTP endpoints that are served on the gRPC ports: health, version, metrics, the JSON gateway
+//! (etcd `server/embed/serve.go` and `server/etcdserver/api/etcdhttp`).
 
 mod access;
 mod health;

@@ -1,9 +1,9 @@
 //! Identities: ids of members and clusters, and their record in the data directory.
 //!
 //! Ids are derived, so that the members of a new cluster agree on them without communicating. As in etcd
-//! (`server/etcdserver/api/membership`, `computeMemberID` and `genID`), a member's id follows from its peer URLs and
-//! the token, and the cluster's id from the ids of its first members, but with a different hash function. Members that
-//! are added later get a random id.
+//! (`server/etcdserver/api/membership`, `computeMemberID` and `genID`), a member's id follows from its peer
+//! URLs and the token, and the cluster's id from the ids of its first members, but with a different hash
+//! function. Members that are added later get a random id.
 
 use crate::config::ClusterPeer;
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! A gRPC service that is set after its listener has opened. The peer listener opens before the member knows its
-//! identity.
+//! A gRPC service that is set after its listener has opened.
+//! The peer listener opens before the member knows its identity.
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};

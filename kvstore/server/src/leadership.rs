@@ -100,8 +100,8 @@ fn minds_quorum(consensus: &Consensus) -> bool {
     !bug.is(support::Bug::ExpiryWithoutQuorum) && !bug.is(support::Bug::ExpiryByExLeader)
 }
 
-/// Revokes a batch of expired leases, and returns whether that has succeeded. It first waits for the same confirmation
-/// as a renewal, so no lease expires while its owner can't renew it.
+/// Revokes a batch of expired leases, and returns whether that has succeeded.
+/// It first waits for the same confirmation as a renewal, so no lease expires while its owner can't renew it.
 async fn revoke_expired(consensus: &Consensus, store: &Store) -> bool {
     if minds_quorum(consensus) && consensus.bounded(consensus.read_index_as_leader()).await.is_err() {
         return false;
@@ -119,16 +119,16 @@ async fn revoke_expired(consensus: &Consensus, store: &Store) -> bool {
     !futures::future::join_all(revocations).await.contains(&false)
 }
 
-/// How many of the first leases are revoked together. All writes wait meanwhile, and after an election, all leases with
-/// the same time to live expire at the same moment.
+/// How many of the first leases are revoked together. All writes wait meanwhile, and after an election, all
+/// leases with the same time to live expire at the same moment.
 fn revocable_at_once(view: &dyn Read, expired: &[LeaseId]) -> usize {
     let view = BoundedRead::new(view, REVOKE_BUDGET);
     let fitting = expired.iter().take_while(|id| lease_keys(&view, **id).is_ok());
     fitting.count().max(1)
 }
 
-/// Revokes an expired lease. The command is never forwarded, because a former leader's deadlines must not affect the
-/// new one.
+/// Revokes an expired lease. The command is never forwarded, because a former leader's deadlines must not
+/// affect the new one.
 async fn revoke(consensus: &Consensus, id: LeaseId, header: Option<RequestHeader>) -> bool {
     let command = Command {
         header,

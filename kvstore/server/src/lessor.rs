@@ -1,8 +1,9 @@
 //! Tracks the deadlines of leases. Only the leader does this.
 //!
-//! A new leader gives every lease its full time to live again. It can't know how much was left, and a lease that lives
-//! too long is safe, while one that expires too early isn't (etcd `server/lease/lessor.go`, `Promote`).
-//! The same happens after a time without a quorum, in which etcd's leader would have stepped down.
+//! A new leader gives every lease its full time to live again. It can't know how much was left,
+//! and a lease that lives too long is safe, while one that expires too early isn't (etcd
+//! `server/lease/lessor.go`, `Promote`). The same happens after a time without a quorum, in which
+//! etcd's leader would have stepped down.
 
 use kvstore_core::{LeaseId, LeaseRecord};
 use parking_lot::Mutex;
@@ -153,8 +154,8 @@ impl Lessor {
         Some(deadlines.map(|(_, id)| *id).collect())
     }
 
-    /// Gives each lease its whole time to live from the end of an outage. A lease that is being revoked stays expired,
-    /// because a renewal couldn't save it.
+    /// Gives each lease its whole time to live from the end of an outage.
+    /// A lease that is being revoked stays expired, because a renewal couldn't save it.
     pub fn restart_after(&self, outage: Instant) {
         let mut clock = self.clock.lock();
         let Some(clock) = clock.as_mut().filter(|clock| clock.outage < Some(outage)) else {
@@ -194,8 +195,8 @@ impl Lessor {
         expired.map(|(_, id)| *id).collect()
     }
 
-    /// Waits for the next grant, revocation or change of leadership. To miss no change, create the future before
-    /// checking the leases, and await it afterwards.
+    /// Waits for the next grant, revocation or change of leadership.
+    /// To miss no change, create the future before checking the leases, and await it afterwards.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }

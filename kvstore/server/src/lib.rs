@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A write is acknowledged after a quorum has it on disk and this member has applied it.
 //! - A linearizable read is served from state that is at least as new as the request.
-//! - All sockets, time and randomness come from [`support::Env`], and the disk is an engine behind a trait, so a member
-//!   runs unchanged in a simulation.
+//! - All sockets, time and randomness come from [`support::Env`], and the disk is an engine behind a trait,
+//!   so a member runs unchanged in a simulation.
 
 mod access;
 mod active_alarms;

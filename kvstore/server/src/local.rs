@@ -12,8 +12,8 @@ use tower::Service;
 /// A call in progress.
 type Call = BoxFuture<'static, Result<Response<Counted<Body>>, Infallible>>;
 
-/// A channel for generated clients. Calls pass through the same checks as those from outside, with the metadata and
-/// extensions that the caller sets.
+/// A channel for generated clients. Calls pass through the same checks as those from outside, with the
+/// metadata and extensions that the caller sets.
 #[derive(Clone)]
 pub struct Local {
     route: Arc<dyn Fn(Request<Body>) -> Call + Send + Sync>,

@@ -1,4 +1,5 @@
-//! Batches the proposals of this member's own clients while it is the leader, so that many share one log write.
+//! Batches the proposals of this member's own clients while it is the leader, so that many share
+//! one log write.
 
 use crate::batches;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
@@ -87,8 +88,8 @@ fn proposal_result(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -
     }
 }
 
-/// Sends each result to its waiter. If Raft stops, for example on a full disk, the stream ends early, and the remaining
-/// waiters get an error.
+/// Sends each result to its waiter. If Raft stops, for example on a full disk, the stream ends early, and the
+/// remaining waiters get an error.
 async fn send_results(
     responses: impl Stream<Item = ProposalResult>,
     waiting: Vec<oneshot::Sender<ProposalResult>>,

@@ -12,10 +12,12 @@ use tokio::time::Instant;
 
 /// How long the size of the files is cached.
 const SIZE_AGE: Duration = Duration::from_secs(1);
-/// The number of recent compactions that are remembered (etcd `server/storage/mvcc/hash.go`, `hashStorageMaxSize`).
+/// The number of recent compactions that are remembered (etcd `server/storage/mvcc/hash.go`,
+/// `hashStorageMaxSize`).
 const REMEMBERED: usize = 10;
 
-/// The size of the store and the progress of compaction, shared by the state machine, the compactor and the services.
+/// The size of the store and the progress of compaction, shared by the state machine, the
+/// compactor and the services.
 pub struct MaintenanceState {
     added: AtomicU64,
     removed: AtomicU64,
@@ -25,8 +27,8 @@ pub struct MaintenanceState {
     compactions: Mutex<VecDeque<(Revision, Revision)>>,
     /// Notified when there may be versions to remove from disk.
     pub wanted: Notify,
-    /// The number of times that a snapshot has replaced the state. The lock is held during a replacement and while a
-    /// compaction step is written, so that a step planned on the old state never reaches the new one.
+    /// The number of times that a snapshot has replaced the state. The lock is held during a replacement and
+    /// while a compaction step is written, so that a step planned on the old state never reaches the new one.
     replacements: Mutex<u64>,
     /// The quota in bytes. A write that reaches it notifies `over_quota`.
     quota: AtomicU64,
@@ -67,7 +69,8 @@ impl MaintenanceState {
         Ok(())
     }
 
-    /// Runs `install`, which replaces the whole state and returns the new state. Then reloads the size counters.
+    /// Runs `install`, which replaces the whole state and returns the new state.
+    /// Then reloads the size counters.
     pub fn replace<'a>(
         &self,
         install: impl FnOnce() -> Result<(Arc<StateView>, &'a Arc<dyn Engine>), StorageError>,
@@ -84,8 +87,8 @@ impl MaintenanceState {
         *self.replacements.lock()
     }
 
-    /// Calls `write` to write a compaction step, unless a snapshot has replaced the state since the step was planned.
-    /// `planned` is the value that `replacements` returned at that time.
+    /// Calls `write` to write a compaction step, unless a snapshot has replaced the state since the step was
+    /// planned. `planned` is the value that `replacements` returned at that time.
     pub fn write_step(
         &self,
         step: &CompactionStep,
@@ -111,8 +114,9 @@ impl MaintenanceState {
         }
     }
 
-    /// If the store was recently compacted at `revision`, returns the revision of the compaction before that one. etcd
-    /// keeps the hash that it computes during a compaction, and bases that hash on the previous compaction's revision.
+    /// If the store was recently compacted at `revision`, returns the revision of the compaction before that
+    /// one. etcd keeps the hash that it computes during a compaction, and bases that hash on the previous
+    /// compaction's revision.
     pub fn compaction_before(&self, revision: Revision) -> Option<Revision> {
         let compactions = self.compactions.lock();
         let found = compactions.iter().find(|(at, _)| *at == revision);

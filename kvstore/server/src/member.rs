@@ -65,16 +65,16 @@ const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Builds the tokio runtime for a member.
 ///
-/// The runtime has half as many workers as there are CPUs. Log syncs and RocksDB use their own threads, and an extra
-/// worker that only hands tasks over costs more than it gains.
+/// The runtime has half as many workers as there are CPUs. Log syncs and RocksDB use their own threads, and
+/// an extra worker that only hands tasks over costs more than it gains.
 ///
 /// # Errors
 /// When the runtime's threads can't be started.
 pub fn runtime() -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let mut runtime = Builder::new_multi_thread();
-    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing. The call
-    // is conditional because `cargo install --git` builds without `tokio_unstable`.
+    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing.
+    // The call is conditional because `cargo install --git` builds without `tokio_unstable`.
     #[cfg(tokio_unstable)]
     runtime.disable_lifo_slot();
     runtime
@@ -124,7 +124,8 @@ impl OpenMember {
             self.store.metrics.extend();
         }
         let peers = Peers::new(&self.config, &self.env);
-        // The member shuts down in two steps: this token stops the services and background tasks, and then Raft stops.
+        // The member shuts down in two steps: this token stops the services and background tasks,
+        // and then Raft stops.
         let services = CancellationToken::new();
         let gate = Arc::new(RaftGate::default());
         let for_peers = ForPeers::default();
@@ -326,7 +327,8 @@ impl OpenMember {
         outcome
     }
 
-    /// Spawns the maintenance tasks: log retention, quota, automatic compaction, and the checks for stalls and consistency.
+    /// Spawns the maintenance tasks: log retention, quota, automatic compaction, and the checks for stalls
+    /// and consistency.
     fn spawn_maintenance(
         &self,
         tasks: &mut TaskSet<Result<(), MemberError>>,
@@ -372,7 +374,8 @@ impl OpenMember {
         tasks.spawn(corruption::avoid_leading_if_corrupt(consensus, store, stop_tasks.clone()).map(Ok));
     }
 
-    /// The stored identity of this member. With an empty data directory, it first bootstraps or joins a cluster.
+    /// The stored identity of this member. With an empty data directory, it first bootstraps or
+    /// joins a cluster.
     async fn identify(&self, peers: &Peers) -> Result<Identity, MemberError> {
         let identity = self.identity_store.identity();
         match identity.standing() {
@@ -421,8 +424,8 @@ impl OpenMember {
         .map_err(|error| MemberError::Raft(error.into()))
     }
 
-    /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this, in any
-    /// order. Returns whether this call initialized Raft, which also starts the first election.
+    /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this,
+    /// in any order. Returns whether this call initialized Raft, which also starts the first election.
     async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<bool, MemberError> {
         if identity.standing() != Standing::Founder {
             return Ok(false);
@@ -444,8 +447,8 @@ impl OpenMember {
         changes: Changes,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), MemberError>> + Send + 'static {
-        // As in etcd, gRPC accepts 512 KiB more than the request limit. An oversized request within that margin gets
-        // etcd's own error, and a larger one gets gRPC's.
+        // As in etcd, gRPC accepts 512 KiB more than the request limit.
+        // An oversized request within that margin gets etcd's own error, and a larger one gets gRPC's.
         let limit = self.config.max_request_bytes + (512 << 10);
         let security = match (clients.security, &self.config.client_tls) {
             (ListenerSecurity::Plain, _) | (_, None) => Security::Plain,

@@ -63,8 +63,8 @@ impl MemberList {
             .map(|(id, member)| (*id, member))
     }
 
-    /// The member other than `id` that has these sorted peer URLs. `None` if the list doesn't contain `id` yet, because
-    /// the URLs may then still belong to the member that `id` replaces.
+    /// The member other than `id` that has these sorted peer URLs. `None` if the list doesn't contain `id`
+    /// yet, because the URLs may then still belong to the member that `id` replaces.
     pub fn other_at(&self, peer_urls: &[String], id: MemberId) -> Option<MemberId> {
         let (other, _) = self.find(peer_urls)?;
         (other != id && self.members.contains_key(&id)).then_some(other)

@@ -3,12 +3,13 @@
 //!
 //! Invariants:
 //! - A member takes part in Raft only with an identity that is stored durably in its data directory.
-//! - A member with an empty data directory bootstraps a cluster only on two conditions. First, the other members that
-//!   it needs for a quorum are also empty, or saw this same directory while it was empty. Second, no member that may be
-//!   alive belongs to a cluster without this member. Otherwise this member asks the leader for admission. So a member
-//!   that lost its data never votes under its old identity, and never bootstraps an empty cluster beside one with data.
-//! - The leader makes one change at a time. A member becomes a voter only when it has caught up, so adding one never
-//!   costs the cluster its quorum.
+//! - A member with an empty data directory bootstraps a cluster only on two conditions. First, the other
+//!   members that it needs for a quorum are also empty, or saw this same directory while it was empty.
+//!   Second, no member that may be alive belongs to a cluster without this member. Otherwise this member asks
+//!   the leader for admission. So a member that lost its data never votes under its old identity, and never
+//!   bootstraps an empty cluster beside one with data.
+//! - The leader makes one change at a time. A member becomes a voter only when it has caught up, so adding
+//!   one never costs the cluster its quorum.
 //! - The id of a removed member is never used again.
 
 mod admission;

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - Each member has its own registry, because several members can live in one process.
-//! - The labels of metrics that requests update are looked up in advance. Updating them takes a few atomic operations,
-//!   without a label lookup or a lock.
+//! - The labels of metrics that requests update are looked up in advance.
+//!   Updating them takes a few atomic operations, without a label lookup or a lock.
 //! - Values that can be read from the state are read only during a scrape (see [`Snapshot`]).
 
 mod build;

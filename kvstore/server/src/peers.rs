@@ -23,7 +23,8 @@ use tonic::transport::Channel;
 /// The maximum size of a message between members, such as an append of many entries or a chunk of a snapshot.
 pub const MAX_PEER_MESSAGE: usize = 256 << 20;
 
-/// The kinds of connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
+/// The kinds of connections to a member. They are separate, so that a heartbeat or a vote never
+/// waits behind data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Heartbeats and votes.
@@ -196,8 +197,8 @@ impl Peers {
         }
     }
 
-    /// Replaces a connection that has received no response for the duration `silence`. After an outage, TCP may wait
-    /// minutes before it retransmits. Calls that still use the old connection continue.
+    /// Replaces a connection that has received no response for the duration `silence`. After an outage, TCP
+    /// may wait minutes before it retransmits. Calls that still use the old connection continue.
     fn renew_if_silent(&self, id: MemberId, lane: Lane, silence: Duration) {
         if let Some(member) = self.known.lock().get_mut(&id)
             && member

@@ -1,10 +1,10 @@
 //! The limit on the size of the store (etcd `server/etcdserver/api/v3rpc/quota.go`).
 //!
-//! A member raises NOSPACE when it receives a request that doesn't fit, or when writes of other members, whose quota
-//! may be larger, have filled its store (etcd `server/etcdserver/apply`, `quotaApplierV3`). From then on, no member
-//! accepts requests that make the store grow. Unlike in etcd, the alarm is cleared automatically when the store is
-//! below its quota again, because a client has compacted the history or the quota was raised. An alarm raised by hand
-//! without a member's id stays until it is disarmed.
+//! A member raises NOSPACE when it receives a request that doesn't fit, or when writes of other members,
+//! whose quota may be larger, have filled its store (etcd `server/etcdserver/apply`, `quotaApplierV3`). From
+//! then on, no member accepts requests that make the store grow. Unlike in etcd, the alarm is cleared
+//! automatically when the store is below its quota again, because a client has compacted the history or the
+//! quota was raised. An alarm raised by hand without a member's id stays until it is disarmed.
 
 use crate::consensus::Consensus;
 use crate::status;
@@ -21,11 +21,11 @@ use tonic::Status;
 
 /// How often an active alarm is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The leader clears the alarms of other members after its own store has been below the quota for this long. Members
-/// normally clear their own alarms, but they may be down or gone.
+/// The leader clears the alarms of other members after its own store has been below the quota for this long.
+/// Members normally clear their own alarms, but they may be down or gone.
 const FOREIGN_ALARM_DELAY: Duration = Duration::from_secs(10);
-/// An alarm is cleared only when at least `1 / FREE_PART` of the quota is free, and the rejected request would fit.
-/// Otherwise, the next put would raise the alarm again.
+/// An alarm is cleared only when at least `1 / FREE_PART` of the quota is free, and the rejected request
+/// would fit. Otherwise, the next put would raise the alarm again.
 const FREE_PART: u64 = 16;
 
 /// Clears the `raising` flag when dropped, even if the request that set it is cancelled.
@@ -91,7 +91,8 @@ impl Quota {
         Err(status::rejected(Rejection::NoSpace))
     }
 
-    /// Raises the NOSPACE alarm because a request of `cost` bytes doesn't fit. Does nothing if it is raised already.
+    /// Raises the NOSPACE alarm because a request of `cost` bytes doesn't fit.
+    /// Does nothing if it is raised already.
     async fn raise(&self, cost: u64) -> Result<(), Status> {
         // One proposal is enough for all requests that are rejected in the meantime.
         if self.store.alarms.is_full() || self.raising.swap(true, Ordering::AcqRel) {
@@ -108,13 +109,13 @@ impl Quota {
         Ok(())
     }
 
-    /// Raises the alarm when other members' writes have filled the store, and clears alarms once the store is below its
-    /// quota again. Runs until `cancel` is cancelled.
+    /// Raises the alarm when other members' writes have filled the store, and clears alarms once the store is
+    /// below its quota again. Runs until `cancel` is cancelled.
     pub async fn watch(self, cancel: CancellationToken) {
         let mut changes = self.store.alarms.changes();
         let mut room_since: Option<Instant> = None;
-        // The store's size when the alarm was first seen. It starts at the maximum, so that an alarm from before a
-        // restart can be cleared without the store shrinking: the quota may have been raised.
+        // The store's size when the alarm was first seen. It starts at the maximum, so that an alarm from
+        // before a restart can be cleared without the store shrinking: the quota may have been raised.
         let mut full = Some(u64::MAX);
         loop {
             let raised: Vec<AlarmMember> = changes
@@ -150,7 +151,8 @@ impl Quota {
         }
     }
 
-    /// Whether the store has shrunk below `full`, its size at the alarm, and has enough space for the rejected request.
+    /// Whether the store has shrunk below `full`, its size at the alarm, and has enough space for the
+    /// rejected request.
     fn has_room(&self, full: u64) -> bool {
         let in_use = self.store.maintenance.in_use();
         let needed = self.needed.load(Ordering::Acquire).max(self.limit / FREE_PART);

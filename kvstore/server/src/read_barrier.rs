@@ -1,5 +1,5 @@
-//! Linearizable reads in batches: reads that arrive while a read index request is in flight share the next request.
-//! Between regions, that one starts before the response arrives.
+//! Linearizable reads in batches: reads that arrive while a read index request is in flight share the next
+//! request. Between regions, that one starts before the response arrives.
 
 use crate::batches;
 use crate::consensus::Consensus;
@@ -33,7 +33,8 @@ impl ReadBarrier {
             let shared = Arc::clone(&shared);
             async move {
                 let (consensus, metrics) = &*shared;
-                // The read index is requested after all these readers arrived, so it is recent enough for each.
+                // The read index is requested after all these readers arrived, so it is recent
+                // enough for each.
                 let asked = Instant::now();
                 let confirmed = consensus.read_index().await.map(|_| ());
                 metrics.state.read_index(confirmed.is_ok(), asked.elapsed());

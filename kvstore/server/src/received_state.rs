@@ -52,7 +52,8 @@ impl UsedStage {
         };
         match style {
             SyncStyle::Simulated(_) => work(),
-            // This work keeps the database open, so run it as a blocking task, which the runtime waits for at shutdown.
+            // This work keeps the database open, so run it as a blocking task, which the runtime
+            // waits for at shutdown.
             SyncStyle::Thread => {
                 tokio::task::spawn_blocking(work);
             }

@@ -22,7 +22,8 @@ impl Reclaimer {
         }
     }
 
-    /// Starts reclaiming in the background, unless that is in progress already. Returns whether it has started.
+    /// Starts reclaiming in the background, unless that is in progress already.
+    /// Returns whether it has started.
     pub fn start(&self) -> bool {
         let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() else {
             return false;
@@ -31,8 +32,8 @@ impl Reclaimer {
         true
     }
 
-    /// Waits for a whole run, because one that is in progress may miss the latest deletions. Returns `false` if the
-    /// member stops first.
+    /// Waits for a whole run, because one that is in progress may miss the latest deletions.
+    /// Returns `false` if the member stops first.
     pub async fn run(&self) -> bool {
         let (done, outcome) = oneshot::channel();
         self.begin(Arc::clone(&self.turn).lock_owned().await, done);

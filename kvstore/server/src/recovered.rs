@@ -1,10 +1,12 @@
-//! Turns the directory of a stopped member into the only member of a new cluster with the same data. `trireme restore`
-//! and `trireme server reset-quorum` do this; etcd has no counterpart.
+//! Turns the directory of a stopped member into the only member of a new cluster with the same data.
+//! `trireme restore` and `trireme server reset-quorum` do this; etcd has no counterpart.
 //!
 //! Invariants:
-//! - Cluster and member get random ids, so no message of a former member is mistaken for one of the new cluster.
-//! - The new revision is higher than any that the former cluster or an earlier recovery has used, and all earlier
-//!   revisions count as compacted. The highest used revision is unknown, so the new one is derived from the clock.
+//! - Cluster and member get random ids, so no message of a former member is mistaken for one of
+//!   the new cluster.
+//! - The new revision is higher than any that the former cluster or an earlier recovery has used,
+//!   and all earlier revisions count as compacted. The highest used revision is unknown, so the
+//!   new one is derived from the clock.
 //! - The whole log is applied, because an entry that only this member has may have been acknowledged.
 //! - After an interruption, the member doesn't start until the recovery has been repeated.
 
@@ -25,8 +27,8 @@ use proto::raftpb::{self, Identity, LogId, Standing};
 use std::sync::Arc;
 use support::{Bug, Env};
 
-/// How much a recovery adds to the revision if it already exceeds the current time in microseconds. This is more
-/// revisions than a cluster writes between its last backup and its loss.
+/// How much a recovery adds to the revision if it already exceeds the current time in microseconds.
+/// This is more revisions than a cluster writes between its last backup and its loss.
 const BLIND_STEP: i64 = 1_000_000_000;
 /// How many bytes of the log are applied at once.
 const PAGE: usize = 4 << 20;
@@ -63,8 +65,8 @@ pub enum RecoveryError {
     Read(#[from] ReadError),
 }
 
-/// Makes the stopped member of `config` the only member of a new cluster. The puts that `stamp` returns are stored
-/// before the member serves its first request.
+/// Makes the stopped member of `config` the only member of a new cluster.
+/// The puts that `stamp` returns are stored before the member serves its first request.
 ///
 /// # Errors
 /// When the member is running or has never had data, or the disk fails.
@@ -162,8 +164,8 @@ pub fn recover(
     })
 }
 
-/// The revision at which a recovered store continues: the current time in microseconds. No store writes a million
-/// revisions a second, so a revision that starts at or below that time never overtakes it.
+/// The revision at which a recovered store continues: the current time in microseconds. No store writes a
+/// million revisions a second, so a revision that starts at or below that time never overtakes it.
 fn next_revision(revision: Revision, now_microseconds: i64) -> Revision {
     if now_microseconds > revision.0 {
         Revision(now_microseconds)
@@ -185,8 +187,8 @@ fn open(config: &MemberConfig) -> Result<Arc<dyn Engine>, RecoveryError> {
     })
 }
 
-/// Applies all entries, committed or not. Membership changes and checkpoints are skipped, because they concern the
-/// former cluster.
+/// Applies all entries, committed or not. Membership changes and checkpoints are skipped, because they
+/// concern the former cluster.
 fn apply_log(store: &Store, log: &RaftLog) -> Result<(), StorageError> {
     loop {
         let applied = applied_state::read(&*store.view())?.log_id;
@@ -237,8 +239,8 @@ fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryE
     Ok(())
 }
 
-/// Marks the state as applied up to a new entry after the end of the log, with `node` as the only member. Returns that
-/// entry's id.
+/// Marks the state as applied up to a new entry after the end of the log, with `node` as the only member.
+/// Returns that entry's id.
 fn start_alone(state: &mut Overlay<'_>, log: &RaftLog, node: &raftpb::Member) -> Result<LogId, ReadError> {
     let last = applied_state::read(state)?.log_id.unwrap_or_default();
     let voted = log.vote().and_then(|vote| vote.leader).unwrap_or_default();

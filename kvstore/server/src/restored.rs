@@ -1,7 +1,7 @@
 //! Turns a restored data directory into a member of a new cluster, at the first position of a new log.
 //!
-//! The state counts as the result of the log's first entry, which doesn't exist any more. Members that join later
-//! therefore receive the state instead of a log that starts from nothing.
+//! The state counts as the result of the log's first entry, which doesn't exist any more.
+//! Members that join later therefore receive the state instead of a log that starts from nothing.
 
 use crate::applied_state;
 use crate::config::ClusterPeer;
@@ -27,8 +27,8 @@ pub enum BootstrapError {
     Read(#[from] ReadError),
 }
 
-/// Makes `engine`, which holds a state but no log, the member `name` of a new cluster. All members in `initial` must be
-/// restored from the same state.
+/// Makes `engine`, which holds a state but no log, the member `name` of a new cluster.
+/// All members in `initial` must be restored from the same state.
 ///
 /// # Errors
 /// When `initial` doesn't contain `name`, or the disk fails.
@@ -65,7 +65,8 @@ pub fn bootstrap_restored_cluster(
         return Err(BootstrapError::SameUrls);
     }
     let identity = raftpb::Identity {
-        // The incarnation (the data directory's id) doesn't matter for a restored member, so use the member id.
+        // The incarnation (the data directory's id) doesn't matter for a restored member, so use
+        // the member id.
         incarnation: member_ids.member.0,
         standing: raftpb::Standing::Founder.into(),
         cluster: member_ids.cluster.0,

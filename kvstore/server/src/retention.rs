@@ -1,8 +1,8 @@
 //! Decides how much of the Raft log is kept for members that are behind.
 //!
-//! The log keeps a number of entries and a number of bytes, whichever is more. A leader also pins it for the receiver of
-//! a snapshot, which would otherwise need the next snapshot as soon as it has one. Two limits come before that: the
-//! free disk space, and the size at which a member that still lags is hopeless.
+//! The log keeps a number of entries and a number of bytes, whichever is more. A leader also pins it for the
+//! receiver of a snapshot, which would otherwise need the next snapshot as soon as it has one. Two limits
+//! come before that: the free disk space, and the size at which a member that still lags is hopeless.
 
 use kvstore_core::MemberId;
 use parking_lot::Mutex;
@@ -94,8 +94,8 @@ impl Retention {
         }
     }
 
-    /// Moves the pins to what the followers have `matched`, and returns the lowest. A pin ends when its member reaches
-    /// `level`, stalls, or is no longer a follower of this member.
+    /// Moves the pins to what the followers have `matched`, and returns the lowest.
+    /// A pin ends when its member reaches `level`, stalls, or is no longer a follower of this member.
     pub fn advance(&self, matched: &BTreeMap<MemberId, u64>, level: u64, now: Instant) -> Option<u64> {
         let mut pins = self.pins.lock();
         pins.following.retain(|member, (index, since)| {
@@ -117,8 +117,8 @@ impl Retention {
         self.forced.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// Whether the entry at `index` may no longer be sent. openraft purges nothing that an open stream still needs, so a
-    /// follower that is slower than the writes would make the log grow without limit.
+    /// Whether the entry at `index` may no longer be sent. openraft purges nothing that an open stream still
+    /// needs, so a follower that is slower than the writes would make the log grow without limit.
     pub fn is_given_up(&self, index: u64) -> bool {
         index < self.forced.load(Ordering::Relaxed)
     }

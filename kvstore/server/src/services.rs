@@ -133,7 +133,8 @@ impl Shared {
         self.store.alarms.stops(self.consensus.id)
     }
 
-    /// Rejects requests that a corrupt or stalled member must not serve, and those that require a leader if there is none.
+    /// Rejects requests that a corrupt or stalled member must not serve, and those that require a
+    /// leader if there is none.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.is_stopped() {
             return Err(status::rejected(Rejection::Corrupt));
@@ -146,9 +147,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns when this member has had no leader for longer than a failover takes. If `requires` is false, the client
-    /// doesn't require a leader and this never returns (etcd `server/etcdserver/api/v3rpc/interceptor.go`,
-    /// `monitorLeader`).
+    /// Returns when this member has had no leader for longer than a failover takes. If `requires` is false,
+    /// the client doesn't require a leader and this never returns (etcd
+    /// `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
     async fn lost_leader(&self, requires: bool) {
         if !requires {
             return std::future::pending().await;

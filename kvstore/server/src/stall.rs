@@ -50,7 +50,8 @@ impl Stall {
         let standstill = Duration::from_millis(report.standstill_ms.into());
         match self.work {
             _ if report.unfit || standstill * CLEARLY > self.standstill => Fitness::Stalled,
-            // The tests have shown the fault on this member's links, and the other one has found none on its own.
+            // The tests have shown the fault on this member's links, and the other one has found
+            // none on its own.
             Work::Replication => Fitness::Working,
             Work::Sync if report.applied >= self.applied => Fitness::Working,
             Work::Apply if report.applied > self.applied => Fitness::Working,
@@ -120,8 +121,8 @@ impl Stalls {
         std::mem::replace(&mut *self.current.lock(), stall)
     }
 
-    /// Whether the others commit entries, and none has reached this member for long. It then has a leader, but its
-    /// watchers get nothing. The cause needn't be this member's, so this is no [`Stall`].
+    /// Whether the others commit entries, and none has reached this member for long. It then has a leader,
+    /// but its watchers get nothing. The cause needn't be this member's, so this is no [`Stall`].
     pub fn is_starved(&self) -> bool {
         self.starved.load(Ordering::Relaxed)
     }

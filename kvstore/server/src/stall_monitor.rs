@@ -1,7 +1,8 @@
-//! Notices when this member's work stands still, and applies [`support::HandOver`] to its clients and its leadership.
+//! Notices when this member's work stands still, and applies [`support::HandOver`] to its clients
+//! and its leadership.
 //!
-//! Nothing here waits for Raft's task or for the disk, because either may be what hangs. A member that works sends no
-//! messages for this.
+//! Nothing here waits for Raft's task or for the disk, because either may be what hangs.
+//! A member that works sends no messages for this.
 
 use crate::config::{DataDir, MemberConfig};
 use crate::consensus::{Consensus, Inspection};
@@ -162,8 +163,8 @@ impl StallMonitor {
         }
     }
 
-    /// Finds out whether replication stands still because large packets are lost. On a narrow link, or with followers
-    /// whose disks are slow or full, the test passes, and another leader would do no better.
+    /// Finds out whether replication stands still because large packets are lost. On a narrow link, or with
+    /// followers whose disks are slow or full, the test passes, and another leader would do no better.
     async fn test_links(&self) {
         // A failing test takes seconds, so it starts before the stall timeout is over.
         let suspected_since = || {
@@ -221,7 +222,8 @@ impl StallMonitor {
                     term = view.term,
                     "giving up the leadership, because this member is stalled"
                 );
-                // The followers' election timeouts may be longer than this member's, so each offer is longer too.
+                // The followers' election timeouts may be longer than this member's, so each
+                // offer is longer too.
                 let offer = contact.failover_time() * 2 * (offers + 1);
                 contact.resign(view.term, offer);
                 next_offer = Instant::now() + offer + self.stall_timeout * (1 << offers);

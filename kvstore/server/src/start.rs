@@ -1,5 +1,5 @@
-//! Starts a member. The configuration and the data are checked and the ports are bound before the first write, so a
-//! start that fails leaves the store's files as they were.
+//! Starts a member. The configuration and the data are checked and the ports are bound before the first
+//! write, so a start that fails leaves the store's files as they were.
 
 use crate::access::Settings;
 use crate::applied_state;
@@ -80,8 +80,8 @@ impl Member {
         })
     }
 
-    /// Like [`Member::new`], but first moves the store's files aside. The leader then replaces this member by one with
-    /// a new id, so no vote or acknowledgement of the former one counts any more.
+    /// Like [`Member::new`], but first moves the store's files aside. The leader then replaces this member by
+    /// one with a new id, so no vote or acknowledgement of the former one counts any more.
     ///
     /// # Errors
     /// When the member is running, or the others have no quorum without it. Nothing is moved then.
@@ -116,8 +116,8 @@ impl Member {
         self.ready.clone()
     }
 
-    /// Serves until `cancel` is cancelled, then transfers leadership and shuts down. The future is boxed, so that its
-    /// machine code is generated in this crate and not in every program and test that runs a member.
+    /// Serves until `cancel` is cancelled, then transfers leadership and shuts down. The future is boxed, so
+    /// that its machine code is generated in this crate and not in every program and test that runs a member.
     ///
     /// # Errors
     /// When a listener can't be opened, or the member has to stop because its disk failed.
@@ -202,7 +202,8 @@ async fn bind(config: &MemberConfig, env: &Env) -> Result<Listeners, MemberError
     Ok(listeners)
 }
 
-/// Opens the log and the state on `engine`. Its checks are the first for a simulated disk and for a log of format 1.
+/// Opens the log and the state on `engine`. Its checks are the first for a simulated disk and for
+/// a log of format 1.
 fn open(
     config: MemberConfig,
     env: Env,
@@ -262,8 +263,8 @@ fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     Ok(())
 }
 
-/// Fails if the vote is missing or older than an applied entry, because a member syncs its vote before it accepts the
-/// entries of a term. The log is lost or an older copy then, and the member could vote twice.
+/// Fails if the vote is missing or older than an applied entry, because a member syncs its vote before it
+/// accepts the entries of a term. The log is lost or an older copy then, and the member could vote twice.
 fn check_vote(engine: &dyn Engine, log: &RaftLog, injected_bug: InjectedBug) -> Result<(), StorageError> {
     let is_checked = !injected_bug.is(Bug::LostLogIgnored) && !injected_bug.is(Bug::VoteNotPersisted);
     let voted = log.vote().map(|vote| vote.leader.unwrap_or_default().term);

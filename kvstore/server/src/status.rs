@@ -33,7 +33,8 @@ pub fn unreadable(error: ReadError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Whether a member couldn't be reached, or the connection broke during the call. gRPC has no single code for that.
+/// Whether a member couldn't be reached, or the connection broke during the call.
+/// gRPC has no single code for that.
 pub fn is_transport_error(status: &Status) -> bool {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => true,
@@ -43,8 +44,8 @@ pub fn is_transport_error(status: &Status) -> bool {
     }
 }
 
-/// Formats a status as grpc-go does (`status.Error`). etcd uses this form as the reason of a rejected watch, and the
-/// client of etcd 3.4 compares it to detect that its token has expired.
+/// Formats a status as grpc-go does (`status.Error`). etcd uses this form as the reason of a rejected watch,
+/// and the client of etcd 3.4 compares it to detect that its token has expired.
 pub fn in_one_line(status: &Status) -> String {
     let code = match status.code() {
         // Go spells this code with one l.

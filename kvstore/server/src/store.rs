@@ -1,4 +1,5 @@
-//! The state machine of a member. Applying entries updates the engine, the lease deadlines and the watchers together.
+//! The state machine of a member. Applying entries updates the engine, the lease deadlines and
+//! the watchers together.
 
 mod reads;
 
@@ -112,8 +113,8 @@ impl Store {
         self.state.open_views() as u64
     }
 
-    /// Writes a compaction step, unless a snapshot has replaced the state since it was planned. `planned` is the number
-    /// of times that the state had been replaced at that point.
+    /// Writes a compaction step, unless a snapshot has replaced the state since it was planned.
+    /// `planned` is the number of times that the state had been replaced at that point.
     ///
     /// # Errors
     /// When the disk fails; the member must stop then.
@@ -122,8 +123,9 @@ impl Store {
             .write_step(step, planned, || self.state.write(&step.batch))
     }
 
-    /// Applies committed entries in one batch, and returns a reply for each. When it returns, the changes are readable,
-    /// and the watchers and the lessor have been notified. A checkpoint must be the last entry of its batch.
+    /// Applies committed entries in one batch, and returns a reply for each. When it returns, the
+    /// changes are readable, and the watchers and the lessor have been notified. A checkpoint
+    /// must be the last entry of its batch.
     ///
     /// # Errors
     /// When the disk fails: then nothing was applied and the member must stop.
@@ -223,8 +225,8 @@ impl Store {
             self.checkpoints
                 .take(&self.state, last.index, checkpoint.definition);
         }
-        // The order matters: a client that is notified of a write must be able to read it, and events must be sent before
-        // the command is reported as applied.
+        // The order matters: a client that is notified of a write must be able to read it, and events must be
+        // sent before the command is reported as applied.
         self.hub.publish(published);
         for (lease, ttl) in lease_changes {
             match ttl {

@@ -1,8 +1,8 @@
 //! Frequent unary calls, served without tonic's generic layers.
 //!
-//! For each call, tonic allocates a decoder, an encoder, two buffers and several boxes. For a small request that costs
-//! more than producing the response. Here, a call is one future and its response one buffer. Everything unusual, such
-//! as a compressed request, is left to tonic (see [`is_plain`]).
+//! For each call, tonic allocates a decoder, an encoder, two buffers and several boxes. For a small request
+//! that costs more than producing the response. Here, a call is one future and its response one buffer.
+//! Everything unusual, such as a compressed request, is left to tonic (see [`is_plain`]).
 
 use crate::encoded::{HEAD, prefix_length};
 use crate::metrics::{Counted, Started};
@@ -159,8 +159,8 @@ impl Reply {
         Self::joined(message, Vec::new(), &())
     }
 
-    /// Concatenates the encoded `before`, `parts` and `after` into one message. A single part is copied; several are
-    /// sent without copying.
+    /// Concatenates the encoded `before`, `parts` and `after` into one message.
+    /// A single part is copied; several are sent without copying.
     ///
     /// # Errors
     /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.

@@ -1,7 +1,8 @@
 //! Measures how the compaction of many revisions affects write latency and disk usage.
 //!
-//! `cargo bench -p kvstore-storage --bench compaction [-- REVISIONS]`: writes that many revisions of 10,000 keys. It
-//! then measures sequential puts, first alone and then while all revisions are compacted at a member's pace.
+//! `cargo bench -p kvstore-storage --bench compaction [-- REVISIONS]`: writes that many revisions
+//! of 10,000 keys. It then measures sequential puts, first alone and then while all revisions are
+//! compacted at a member's pace.
 // A benchmark uses the real clock, not a simulated one.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 

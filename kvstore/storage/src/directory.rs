@@ -10,8 +10,8 @@ use std::path::Path;
 
 /// Creates `path` with mode 0700, or removes the permissions of group and others from an existing directory.
 ///
-/// A directory that belongs to another user, or is shared like `/tmp`, isn't changed. As in etcd, only a warning is
-/// logged in that case.
+/// A directory that belongs to another user, or is shared like `/tmp`, isn't changed.
+/// As in etcd, only a warning is logged in that case.
 pub fn store_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let mode = Mode::from_raw_mode(path.metadata()?.mode());

@@ -32,8 +32,8 @@ pub trait Engine: Send + Sync + 'static {
     /// A consistent view of the current state, unaffected by later writes. Don't hold it across an await.
     fn view(&self) -> Box<dyn Read + '_>;
 
-    /// Like [`Engine::view`], but the view can move to any thread and be held indefinitely. The engine stays open while
-    /// a view is held.
+    /// Like [`Engine::view`], but the view can move to any thread and be held indefinitely.
+    /// The engine stays open while a view is held.
     fn shared_view(self: Arc<Self>) -> Box<dyn SharedRead>;
 
     /// The value that `key` would have after a crash.
@@ -50,15 +50,15 @@ pub trait Engine: Send + Sync + 'static {
         false
     }
 
-    /// Like [`Engine::write`], and at the same time deletes all keys of `space` from `from` up to but excluding `to`.
-    /// The deletion is written as a single record, however many keys there are.
+    /// Like [`Engine::write`], and at the same time deletes all keys of `space` from `from` up to but
+    /// excluding `to`. The deletion is written as a single record, however many keys there are.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
 
-    /// Clears the staging area: a second set of the state's spaces that receives a snapshot. Reads never see the
-    /// staging area, and it is empty after a crash.
+    /// Clears the staging area: a second set of the state's spaces that receives a snapshot.
+    /// Reads never see the staging area, and it is empty after a crash.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
@@ -70,15 +70,15 @@ pub trait Engine: Send + Sync + 'static {
     /// When the disk fails; the engine is poisoned then.
     fn stage(&self, batch: &Batch) -> Result<(), StorageError>;
 
-    /// Replaces the state by the staging area in a single, durable step. The previous state becomes the staging area
-    /// and has to be cleared. Existing views still show the previous state.
+    /// Replaces the state by the staging area in a single, durable step. The previous state becomes the
+    /// staging area and has to be cleared. Existing views still show the previous state.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn promote_stage(&self) -> Result<(), StorageError>;
 
-    /// Returns when every write made before the call is durable. This flushes all recent data to new files, which is
-    /// too slow for every request. Requests rely on the Raft log for durability.
+    /// Returns when every write made before the call is durable. This flushes all recent data to new files,
+    /// which is too slow for every request. Requests rely on the Raft log for durability.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
@@ -100,12 +100,12 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
-    /// Fills the reserve, or releases it while the engine needs it. This may block. As long as it is called several
-    /// times a second, a write to a full disk waits for space and doesn't fail.
+    /// Fills the reserve, or releases it while the engine needs it. This may block. As long as it is called
+    /// several times a second, a write to a full disk waits for space and doesn't fail.
     fn keep_reserve(self: Arc<Self>) {}
 
-    /// Reclaims the space of deleted records piece by piece, while reads and writes continue. This can take long and
-    /// blocks the thread. `keep_going` is called after each piece; `false` ends the work.
+    /// Reclaims the space of deleted records piece by piece, while reads and writes continue. This can take
+    /// long and blocks the thread. `keep_going` is called after each piece; `false` ends the work.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
@@ -114,7 +114,7 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The reason why the engine is poisoned, if it is. A failed read poisons it too, because after an unreadable block
-    /// or a wrong checksum, any other data may be missing too.
+    /// The reason why the engine is poisoned, if it is. A failed read poisons it too, because after an
+    /// unreadable block or a wrong checksum, any other data may be missing too.
     fn failure(&self) -> Option<StorageError>;
 }

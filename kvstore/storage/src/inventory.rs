@@ -65,8 +65,8 @@ pub fn is_store_entry(name: &OsStr) -> bool {
         || NUMBERED.into_iter().any(is_numbered) && !UNUSED_NUMBERS.into_iter().any(is_unused)
 }
 
-/// Whether `dir` has any file of a store, which may be damaged. A directory that can't be read may have one. An
-/// interrupted creation doesn't count.
+/// Whether `dir` has any file of a store, which may be damaged. A directory that can't be read may have one.
+/// An interrupted creation doesn't count.
 pub fn holds_store(dir: &Path) -> bool {
     let Ok(files) = store_files(dir) else {
         return true;
@@ -106,8 +106,8 @@ pub fn remove_store(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves the files of the store in `dir`, whose log may be in `log`, to a new directory `damaged-N` inside it, and
-/// returns that. A log on another file system gets such a directory there.
+/// Moves the files of the store in `dir`, whose log may be in `log`, to a new directory `damaged-N` inside
+/// it, and returns that. A log on another file system gets such a directory there.
 ///
 /// # Errors
 /// When a member uses the store, or a file can't be moved. What remains doesn't open as a store.
@@ -154,7 +154,8 @@ pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, Storag
     })
 }
 
-/// A file in `dir` that no store has written, but that RocksDB would take for its own and delete, such as `1.log`.
+/// A file in `dir` that no store has written, but that RocksDB would take for its own and delete,
+/// such as `1.log`.
 pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
     let is_claimed = |name: &str| {
         let mut forms = NUMBERED.into_iter().chain([("", ".ldb"), ("", ".blob")]);
@@ -168,8 +169,9 @@ pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
         .map(|entry| entry.path()))
 }
 
-/// Like [`is_store_entry`], but also tells RocksDB's write-ahead logs from other logs, such as `20261228.log`. They
-/// are empty, or their seventh byte is the type of a first record, which no text contains.
+/// Like [`is_store_entry`], but also tells RocksDB's write-ahead logs from other logs, such as
+/// `20261228.log`. They are empty, or their seventh byte is the type of a first record, which no
+/// text contains.
 fn is_own(entry: &DirEntry) -> bool {
     let is_other_log = |path: PathBuf| {
         let mut header = [u8::MAX; 7];
@@ -189,8 +191,8 @@ fn is_own(entry: &DirEntry) -> bool {
     is_store_entry(&name) && !is_other_log(entry.path())
 }
 
-/// The files of the store in `dir` and in its default log directory. The first is `CURRENT`, without which the others
-/// don't open.
+/// The files of the store in `dir` and in its default log directory.
+/// The first is `CURRENT`, without which the others don't open.
 pub fn store_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = log_files(&dir.join(LOG_DIR))?;
     for entry in entries(dir)? {

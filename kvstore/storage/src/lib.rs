@@ -1,13 +1,13 @@
 //! Storage of a member's state: the engine trait, RocksDB, the simulated disk, the Raft log.
 //!
 //! Invariants:
-//! - The writes of an engine become durable in the order in which they were made. After a crash, a prefix of them is
-//!   left that contains at least everything before the last successful [`Engine::sync`].
-//! - The writes that a crash has lost are applied again from the Raft log, which keeps every entry until its effects
-//!   are durable.
+//! - The writes of an engine become durable in the order in which they were made. After a crash, a prefix of
+//!   them is left that contains at least everything before the last successful [`Engine::sync`].
+//! - The writes that a crash has lost are applied again from the Raft log, which keeps every entry until its
+//!   effects are durable.
 //! - A batch is stored completely or not at all.
-//! - After a failed write, sync or read, the engine is poisoned and accepts no more writes, because the contents of the
-//!   disk are unknown. A real disk that is only full makes the write wait instead.
+//! - After a failed write, sync or read, the engine is poisoned and accepts no more writes, because the
+//!   contents of the disk are unknown. A real disk that is only full makes the write wait instead.
 //! - A store is created only where none of its files is, and is verified before anything in it changes.
 
 mod applied;

@@ -1,10 +1,11 @@
 //! The files in which the Raft log is stored.
 //!
-//! A file has a number and a fixed size. Its space is allocated when it is created, because a sync takes less time if
-//! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed is reused as
-//! the next one instead of being removed.
+//! A file has a number and a fixed size. Its space is allocated when it is created, because a sync takes less
+//! time if it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer
+//! needed is reused as the next one instead of being removed.
 //!
-//! A file with a second name, as in a copy made with `cp -l`, is replaced and not overwritten. Links aren't followed.
+//! A file with a second name, as in a copy made with `cp -l`, is replaced and not overwritten.
+//! Links aren't followed.
 
 use crate::inventory::{LOG_END, LOG_NEWEST, entries, log_name, log_number};
 use crate::room::Room;
@@ -17,8 +18,8 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory with numbered files. Writes become durable with [`LogFiles::sync`]. All other operations are durable
-/// when they return.
+/// A directory with numbered files. Writes become durable with [`LogFiles::sync`].
+/// All other operations are durable when they return.
 pub trait LogFiles: Send + Sync + 'static {
     /// The usual size of a new file. A file is larger only if a single frame needs more space.
     fn file_size(&self) -> u64;
@@ -47,8 +48,8 @@ pub trait LogFiles: Send + Sync + 'static {
     /// Makes all writes to a file durable.
     fn sync(&self, number: u64) -> io::Result<()>;
 
-    /// Records `number` as the newest file with durable content. The record is stored with the state, so that a loss of
-    /// the log's files can be detected.
+    /// Records `number` as the newest file with durable content.
+    /// The record is stored with the state, so that a loss of the log's files can be detected.
     fn record_newest(&self, number: u64) -> io::Result<()>;
 
     /// The file that [`LogFiles::record_newest`] recorded last.
@@ -57,8 +58,8 @@ pub trait LogFiles: Send + Sync + 'static {
     /// When the disk fails or the record is damaged.
     fn recorded_newest(&self) -> io::Result<Option<u64>>;
 
-    /// Notes with the state that the file `number` is durable up to `offset`. The note isn't synced, so after a power
-    /// failure it may name an earlier position, but never a later one.
+    /// Notes with the state that the file `number` is durable up to `offset`. The note isn't synced, so after
+    /// a power failure it may name an earlier position, but never a later one.
     fn note_end(&self, _number: u64, _offset: u64) {}
 
     /// The file and offset that [`LogFiles::note_end`] noted, if that note has survived.
@@ -75,7 +76,8 @@ pub trait LogFiles: Send + Sync + 'static {
     }
 }
 
-/// The size of a log file. It is large enough that new files are rare, and small enough for a cluster on a laptop.
+/// The size of a log file. It is large enough that new files are rare, and small enough for a
+/// cluster on a laptop.
 const FILE_SIZE: u64 = 8 << 20;
 
 /// The files of the Raft log in a directory of the file system.
@@ -270,7 +272,8 @@ impl LogFiles for LogDir {
         let Some(note) = disk::read(&path).map_err(|error| refusal(error.kind(), &error.to_string()))? else {
             return Ok(None);
         };
-        // The first note is synced, and the others overwrite it. So a torn write can change any byte, but not the length.
+        // The first note is synced, and the others overwrite it.
+        // So a torn write can change any byte, but not the length.
         if note.len() != end_note(0, 0).len() {
             return Err(refusal(io::ErrorKind::InvalidData, "its length is wrong"));
         }

@@ -1,12 +1,12 @@
 //! The simulated disk. It outlives the member, and loses unsynced writes in a crash.
 //!
-//! The simulation keeps a [`MemoryDisk`] for each node, and the node opens an engine on it at every boot. Opening shows
-//! what a power failure leaves behind: writes after the last sync are gone, except for those that
-//! [`MemoryDisk::survive`] has kept, because a disk may have written more than it was asked to.
+//! The simulation keeps a [`MemoryDisk`] for each node, and the node opens an engine on it at every boot.
+//! Opening shows what a power failure leaves behind: writes after the last sync are gone, except for those
+//! that [`MemoryDisk::survive`] has kept, because a disk may have written more than it was asked to.
 //!
 //! The disk can be made slow, hung, full, failing, unreadable or damaged. [`MemoryDisk::ignore_syncs`] and
-//! [`MemoryDisk::tear`] break the guarantees of an [`Engine`]. No store can work on such a disk: they exist to prove
-//! that a simulation notices.
+//! [`MemoryDisk::tear`] break the guarantees of an [`Engine`].
+//! No store can work on such a disk: they exist to prove that a simulation notices.
 
 mod disk_state;
 mod files;
@@ -54,8 +54,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Simulates a boot: drops unsynced writes and returns a new engine. `sync_latency` is the duration of a sync in
-    /// simulated time.
+    /// Simulates a boot: drops unsynced writes and returns a new engine.
+    /// `sync_latency` is the duration of a sync in simulated time.
     pub fn open(&self, sync_latency: Duration) -> MemoryEngine {
         let mut disk_state = self.lock();
         disk_state.lose_unsynced();
@@ -68,9 +68,9 @@ impl MemoryDisk {
         }
     }
 
-    /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. The Raft log
-    /// keeps all of its unsynced writes if `writes` covers all unsynced writes, none if `writes` is zero, and arbitrary
-    /// sectors otherwise.
+    /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. The
+    /// Raft log keeps all of its unsynced writes if `writes` covers all unsynced writes, none if `writes` is
+    /// zero, and arbitrary sectors otherwise.
     pub fn survive(&self, writes: usize) {
         let mut disk_state = self.lock();
         let everything = writes >= disk_state.pending.len() + disk_state.files.unsynced();
@@ -96,8 +96,8 @@ impl MemoryDisk {
         self.lock().faults.unreadable = true;
     }
 
-    /// Limits the size of keys and values on the disk; `None` removes the limit. A write that doesn't fit fails, and
-    /// so does everything after it until the next boot.
+    /// Limits the size of keys and values on the disk; `None` removes the limit.
+    /// A write that doesn't fit fails, and so does everything after it until the next boot.
     pub fn limit(&self, capacity: Option<u64>) {
         self.lock().faults.capacity = capacity;
     }
@@ -156,8 +156,8 @@ impl MemoryDisk {
         disk_state.lose_unsynced();
     }
 
-    /// Ends all injected faults but hangs, so that the disk works at the next boot. An engine that has seen a failure
-    /// stays closed, and lost or damaged data isn't repaired.
+    /// Ends all injected faults but hangs, so that the disk works at the next boot.
+    /// An engine that has seen a failure stays closed, and lost or damaged data isn't repaired.
     pub fn heal(&self) {
         self.lock().faults = disk_state::Faults::default();
     }
@@ -167,8 +167,8 @@ impl MemoryDisk {
         self.lock().current[space.number()].keys().cloned().collect()
     }
 
-    /// Changes a stored value without the engine's knowledge; `false` if there is no such record. Readers don't
-    /// notice it, as with damage that checksums don't detect.
+    /// Changes a stored value without the engine's knowledge; `false` if there is no such record.
+    /// Readers don't notice it, as with damage that checksums don't detect.
     pub fn corrupt(&self, space: Space, key: &[u8], damage: impl Fn(&mut Vec<u8>)) -> bool {
         let mut disk_state = self.lock();
         let disk_state = &mut *disk_state;
@@ -185,14 +185,14 @@ impl MemoryDisk {
         found
     }
 
-    /// Makes syncs report success without making anything durable. No store survives a crash on such a disk, so a
-    /// simulation must detect it.
+    /// Makes syncs report success without making anything durable.
+    /// No store survives a crash on such a disk, so a simulation must detect it.
     pub fn ignore_syncs(&self, ignore: bool) {
         self.lock().faults.ignores_syncs = ignore;
     }
 
-    /// Like [`MemoryDisk::survive`], but half of the next write survives too, as in a log without checksums. No store
-    /// can cope with that.
+    /// Like [`MemoryDisk::survive`], but half of the next write survives too, as in a log without checksums.
+    /// No store can cope with that.
     pub fn tear(&self, writes: usize) {
         let mut disk_state = self.lock();
         disk_state.persist(writes);

@@ -1,15 +1,16 @@
 //! Stores the Raft log and the vote in files, separately from the state.
 //!
-//! Changes are collected in memory, written together and synced together. Adding entries never waits for the disk.
+//! Changes are collected in memory, written together and synced together.
+//! Adding entries never waits for the disk.
 //!
 //! Invariants:
-//! - After a crash, the log reflects a prefix of the changes made to it. That prefix contains at least all changes
-//!   before the last successful [`RaftLog::sync`].
-//! - An entry is removed from disk only when the result of applying it is durable. So after a crash, the log continues
-//!   where the state ends.
+//! - After a crash, the log reflects a prefix of the changes made to it.
+//!   That prefix contains at least all changes before the last successful [`RaftLog::sync`].
+//! - An entry is removed from disk only when the result of applying it is durable.
+//!   So after a crash, the log continues where the state ends.
 //! - A file is complete and durable before the next one begins.
-//! - The newest file with durable content is recorded with the state before a sync returns. A log that has lost some or
-//!   all of its files is therefore detected.
+//! - The newest file with durable content is recorded with the state before a sync returns.
+//!   A log that has lost some or all of its files is therefore detected.
 //! - After a failed read, write or sync, the log accepts no more changes.
 
 mod compression;
@@ -34,11 +35,12 @@ use proto::raftpb::{Entry, LogFrame, LogId, Vote};
 use std::io;
 use std::sync::Arc;
 
-/// A frame holds at most this many bytes of entries, unless a single entry is larger. Reading an entry reads its whole
-/// frame.
+/// A frame holds at most this many bytes of entries, unless a single entry is larger.
+/// Reading an entry reads its whole frame.
 const MAX_FRAME: usize = 64 << 10;
 
-/// When the log has more files than this, the state is flushed to disk so that the oldest file can be removed.
+/// When the log has more files than this, the state is flushed to disk so that the oldest file
+/// can be removed.
 const MAX_FILES: usize = 8;
 
 /// A bug that a simulation injects to prove that its checks detect such a bug.
@@ -75,7 +77,8 @@ struct Disk {
     unsynced: Option<u64>,
     /// A file that is no longer needed and will be reused as the next one.
     spare: Option<u64>,
-    /// The oldest log file, if a flush of the state has already been started so that this file can be removed.
+    /// The oldest log file, if a flush of the state has already been started so that this file
+    /// can be removed.
     flushed_for: Option<u64>,
     /// The file that is recorded as the newest.
     recorded: Option<u64>,
@@ -157,7 +160,8 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes` but at least one.
+    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes`
+    /// but at least one.
     ///
     /// # Errors
     /// When the disk fails or a record is damaged.
@@ -211,7 +215,8 @@ impl RaftLog {
         self.lock_index().vote
     }
 
-    /// The last entry known to be committed. After a restart, this may be an earlier entry than before the restart.
+    /// The last entry known to be committed. After a restart, this may be an earlier entry than
+    /// before the restart.
     pub fn committed(&self) -> Option<LogId> {
         self.lock_index().committed
     }
@@ -230,15 +235,16 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Removes all entries up to `id`. On disk, they stay until the state is durable, so they may reappear after a
-    /// restart.
+    /// Removes all entries up to `id`. On disk, they stay until the state is durable, so they may reappear
+    /// after a restart.
     pub fn purge(&self, id: LogId) -> Result<(), StorageError> {
         let beyond = {
             let mut index = self.index()?;
             index.purge(id);
             index.tail() < id.index
         };
-        // The purge goes beyond the last entry when a snapshot has replaced the state. Record where the log continues.
+        // The purge goes beyond the last entry when a snapshot has replaced the state.
+        // Record where the log continues.
         if beyond {
             // The state becomes durable first, or a crash could leave a gap between it and the log.
             if self.durable_state()?.is_none_or(|state| state.index < id.index) {
@@ -249,8 +255,8 @@ impl RaftLog {
         Ok(())
     }
 
-    /// The index up to which entries must be purged, so that the log takes about `bytes`. The newest `files` files
-    /// stay in any case. `None` if the log is small enough.
+    /// The index up to which entries must be purged, so that the log takes about `bytes`.
+    /// The newest `files` files stay in any case. `None` if the log is small enough.
     pub fn excess(&self, bytes: u64, files: usize) -> Option<u64> {
         let allowed = usize::try_from(bytes / self.shared.files.file_size()).unwrap_or(usize::MAX);
         let index = self.lock_index();
@@ -391,9 +397,10 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Restarts the log after the last applied entry if the log doesn't contain that entry. After a crash, the state
-    /// can be ahead of the log, because this member applies entries that a quorum has committed even before they are
-    /// durable in its own log. The log may then end with entries that a later leader has replaced.
+    /// Restarts the log after the last applied entry if the log doesn't contain that entry. After
+    /// a crash, the state can be ahead of the log, because this member applies entries that a
+    /// quorum has committed even before they are durable in its own log. The log may then end
+    /// with entries that a later leader has replaced.
     fn align_with_state(&self) -> Result<(), StorageError> {
         let Some(state) = self.continued_state()? else {
             return Ok(());

@@ -1,7 +1,7 @@
 //! The file that holds space for the time when the disk is full.
 //!
-//! Operators keep such files too, so ours begins with a line that says whose it is. Any other file with its name stays as
-//! it is, and the store then has no reserve.
+//! Operators keep such files too, so ours begins with a line that says whose it is.
+//! Any other file with its name stays as it is, and the store then has no reserve.
 
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 use std::fs::File;
@@ -14,8 +14,8 @@ const HEADER: &[u8] = b"Trireme's store reserves disk space in this file.\n";
 /// No reserve is allocated with fewer bytes.
 const SMALLEST: u64 = 1 << 20;
 
-/// An open file that a store has made. Checks and changes use this one descriptor, so a file that takes the name in
-/// between is never changed.
+/// An open file that a store has made. Checks and changes use this one descriptor, so a file that takes the
+/// name in between is never changed.
 struct Reserve(File);
 
 impl Reserve {

@@ -1,11 +1,11 @@
 //! RocksDB as an engine: one database, one column family for each space.
 //!
-//! Each space of the state has two column families, called sides. One side holds the state, and the other is the
-//! staging area for snapshots. A record says which is which, so a single write swaps them.
+//! Each space of the state has two column families, called sides. One side holds the state, and the other is
+//! the staging area for snapshots. A record says which is which, so a single write swaps them.
 //!
-//! Recent writes are kept in memory, without a write-ahead log, because the Raft log can restore them. All column
-//! families are written to files together, so a crash leaves the state as it was after one of the writes. Databases of
-//! format 1 have a write-ahead log, which is read once.
+//! Recent writes are kept in memory, without a write-ahead log, because the Raft log can restore them. All
+//! column families are written to files together, so a crash leaves the state as it was after one of the
+//! writes. Databases of format 1 have a write-ahead log, which is read once.
 
 mod log_location;
 mod opening;
@@ -38,8 +38,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The key of the record that says which of the two sets of column families holds the state. A missing record means the
-/// first set. The record isn't part of a snapshot.
+/// The key of the record that says which of the two sets of column families holds the state.
+/// A missing record means the first set. The record isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
 
 /// The read-ahead size of scans.
@@ -70,7 +70,8 @@ pub struct RocksEngine {
 }
 
 impl Drop for RocksEngine {
-    /// When RocksDB closes, it deletes unknown files with names like its own. The next start names them instead.
+    /// When RocksDB closes, it deletes unknown files with names like its own.
+    /// The next start names them instead.
     fn drop(&mut self) {
         let dir = self.db.path();
         if !matches!((endangered_file(dir), wal::damage(dir)), (Ok(None), Ok(None))) {
@@ -125,7 +126,8 @@ impl RocksEngine {
             .sum()
     }
 
-    /// Whether space is short and the memtables are so full that a write may start a flush, which needs the reserve.
+    /// Whether space is short and the memtables are so full that a write may start a flush, which
+    /// needs the reserve.
     fn needs_flush(&self) -> bool {
         self.room.was_short() && self.total(MEMTABLE_BYTES) > self.write_buffers / 4
     }
@@ -181,7 +183,8 @@ impl RocksEngine {
         Ok(writes)
     }
 
-    /// Writes what `encode` returns. RocksDB consumes a batch even if it refuses it, so each attempt needs its own.
+    /// Writes what `encode` returns. RocksDB consumes a batch even if it refuses it, so each
+    /// attempt needs its own.
     fn write_encoded(
         &self,
         encode: impl Fn() -> Result<WriteBatch, StorageError>,
@@ -195,8 +198,8 @@ impl RocksEngine {
         })?
     }
 
-    /// Runs `operation` unless an earlier one has failed, and records a failure. A full disk is none: RocksDB keeps its
-    /// memtables, refuses writes, and flushes to new files when there is space.
+    /// Runs `operation` unless an earlier one has failed, and records a failure. A full disk is none: RocksDB
+    /// keeps its memtables, refuses writes, and flushes to new files when there is space.
     fn guarded<T>(
         &self,
         name: &'static str,
@@ -287,7 +290,8 @@ impl Engine for RocksEngine {
             Ok(writes)
         })?;
         for family in used {
-            // Deleted ranges are skipped without reading them, so this is cheap and frees the space immediately.
+            // Deleted ranges are skipped without reading them, so this is cheap and frees the
+            // space immediately.
             self.db.compact_range_cf(family, None::<&[u8]>, None::<&[u8]>);
         }
         Ok(())
@@ -393,8 +397,8 @@ fn obstacle(db: &DB) -> Option<rocksdb::Error> {
     db.write_opt(WriteBatch::default(), &options).err()
 }
 
-/// Writes all recent data to files. Column families must never be flushed one by one: after a crash, they would show
-/// different states.
+/// Writes all recent data to files. Column families must never be flushed one by one: after a crash, they
+/// would show different states.
 fn flush(db: &DB) -> Result<(), rocksdb::Error> {
     // RocksDB resumes after a full disk only when no flush is queued, and each one takes a second to fail.
     if let Some(error) = obstacle(db).filter(is_disk_full) {
@@ -423,7 +427,8 @@ struct RocksView<'a> {
 
 impl<'a> RocksView<'a> {
     fn new(engine: &'a RocksEngine) -> Self {
-        // Retry if the state moved to the other set of column families while the RocksDB snapshot was being taken.
+        // Retry if the state moved to the other set of column families while the RocksDB snapshot
+        // was being taken.
         loop {
             let side = engine.state.get();
             let snapshot = engine.db.snapshot();

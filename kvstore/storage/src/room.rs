@@ -1,7 +1,8 @@
 //! The free space of a store's disk, and a file that reserves some of it.
 //!
-//! On a full disk, half of the reserve is released while the store needs new blocks, and what is left is taken back.
-//! The other half goes only to a write that has failed. So a program that keeps filling the disk doesn't get it at once.
+//! On a full disk, half of the reserve is released while the store needs new blocks, and what is left is
+//! taken back. The other half goes only to a write that has failed. So a program that keeps filling the disk
+//! doesn't get it at once.
 
 use crate::reserve::{self, RESERVE};
 use parking_lot::Mutex;
@@ -11,13 +12,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The reserve is an eighth of the disk, up to this size: a flush of all write buffers and a few files of the log.
+/// The reserve is an eighth of the disk, up to this size: a flush of all write buffers and a few
+/// files of the log.
 const MAX_RESERVE: u64 = 64 << 20;
 /// The reserve leaves this much free, for small files.
 const SLACK: u64 = 1 << 20;
 /// The pause between two attempts to write to a full disk.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A write gives up after this many pauses in which nobody has kept the reserve: the member is stopping, or none runs.
+/// A write gives up after this many pauses in which nobody has kept the reserve: the member is
+/// stopping, or none runs.
 const UNATTENDED_PAUSES: u32 = 200;
 const EXT4: FsWord = 0xef53;
 
@@ -65,8 +68,9 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Returns the writable bytes and the `held` ones together. The blocks that ext4 keeps for root raise the sum only to
-    /// `with_roots`: if root has filled the disk, a released reserve is among them, but the store must not grow into them.
+    /// Returns the writable bytes and the `held` ones together. The blocks that ext4 keeps for root raise the
+    /// sum only to `with_roots`: if root has filled the disk, a released reserve is among them, but the store
+    /// must not grow into them.
     fn left(&self, held: u64, with_roots: u64) -> u64 {
         // Not even root gets these. Source: `ext4_set_resv_clusters` in Linux's `fs/ext4/super.c`.
         let internal = (self.total / 50).min(4096);
@@ -152,8 +156,8 @@ impl Room {
         outcome
     }
 
-    /// Repeats `attempt`, with the reserve, while it fails because the disk is full. It must be safe to repeat, which a
-    /// sync of earlier writes is not.
+    /// Repeats `attempt`, with the reserve, while it fails because the disk is full.
+    /// It must be safe to repeat, which a sync of earlier writes is not.
     pub fn wait_for_space<T, E>(
         &self,
         is_full: impl Fn(&E) -> bool,

@@ -1,8 +1,8 @@
 //! The whole replicated state as a stream of records: the content of a Raft snapshot.
 //!
-//! Neither the sender nor the receiver holds more than one chunk in memory. The receiver writes to the engine's staging
-//! area, which isn't read and is emptied after a crash. The staging area becomes the state in one step, once the stream
-//! is complete and its digest matches the sender's.
+//! Neither the sender nor the receiver holds more than one chunk in memory. The receiver writes to the
+//! engine's staging area, which isn't read and is emptied after a crash. The staging area becomes the state
+//! in one step, once the stream is complete and its digest matches the sender's.
 
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -23,13 +23,13 @@ const MAX_UNPACKED: usize = 256 << 20;
 pub enum Packing {
     /// All records as they are stored. Every release reads this form.
     Plain,
-    /// Compressed, and without the records of `Live`, which the receiver derives from the history. The digest covers
-    /// the sender's own, so it proves that the derived ones are equal.
+    /// Compressed, and without the records of `Live`, which the receiver derives from the history.
+    /// The digest covers the sender's own, so it proves that the derived ones are equal.
     Packed,
 }
 
-/// Rejects the state of a newer release. `format` is the sender's version; 0 if the sender's release doesn't report
-/// one.
+/// Rejects the state of a newer release. `format` is the sender's version; 0 if the sender's
+/// release doesn't report one.
 ///
 /// # Errors
 /// When this release doesn't know the layout of the records.
@@ -203,8 +203,8 @@ impl StagedState {
         )))
     }
 
-    /// Replaces the state by this snapshot in a single, durable step. Afterwards, the staging area contains the
-    /// previous state and has to be cleared once no view reads it.
+    /// Replaces the state by this snapshot in a single, durable step.
+    /// Afterwards, the staging area contains the previous state and has to be cleared once no view reads it.
     pub fn promote(mut self) -> Result<Arc<dyn Engine>, StorageError> {
         self.promoted = true;
         self.engine.promote_stage()?;

@@ -1,8 +1,8 @@
 //! The replicated state as readers see it: one view, shared by all readers and renewed after each write.
 //!
-//! Taking a view of the engine costs locks and lookups, so a view is taken after each batch of writes instead of one
-//! for each reader. Two spaces are needed by every request, `Meta` and `Counts`. They are small and are kept in memory
-//! beside the view, in maps that share their structure from one view to the next.
+//! Taking a view of the engine costs locks and lookups, so a view is taken after each batch of writes instead
+//! of one for each reader. Two spaces are needed by every request, `Meta` and `Counts`. They are small and
+//! are kept in memory beside the view, in maps that share their structure from one view to the next.
 //!
 //! Invariants:
 //! - A view shows a single state, between two batches. This includes the spaces in memory.

@@ -1,8 +1,9 @@
 //! The protocol by which a test controls the requests of some users at an API server with `--api-faults`.
 //!
-//! The test posts a [`Subscription`] to [`SESSION`]. The response is a stream of [`Notice`]s, one JSON document on each
-//! line. From then on, each request of these users waits for an [`Order`], which the test posts to [`ORDERS`]. When the
-//! stream closes, all requests and watches continue as usual. So no fault outlives its test.
+//! The test posts a [`Subscription`] to [`SESSION`]. The response is a stream of [`Notice`]s, one JSON
+//! document on each line. From then on, each request of these users waits for an [`Order`], which the test
+//! posts to [`ORDERS`]. When the stream closes, all requests and watches continue as usual. So no fault
+//! outlives its test.
 //!
 //! The server only carries orders out. Which request gets which fault is decided by the test.
 
@@ -59,7 +60,8 @@ pub struct Notice {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// The request waits for [`Action::Proceed`], [`Action::Execute`], [`Action::ListAt`] or [`Action::Refuse`].
+    /// The request waits for [`Action::Proceed`], [`Action::Execute`], [`Action::ListAt`] or
+    /// [`Action::Refuse`].
     Arrived(Box<Request>),
     /// The server has handled the request.
     Handled { status: u16, created: Option<Created> },

@@ -116,7 +116,8 @@ pub(crate) struct Field {
 pub(crate) struct Fold {
     pub kind: FoldKind,
     pub range: Node,
-    /// The loop variable. Without a `second` variable, it is bound to each item of a list or each key of a map.
+    /// The loop variable. Without a `second` variable, it is bound to each item of a list or each
+    /// key of a map.
     pub variable: String,
     /// The optional second loop variable, which is bound to the value. `variable` is then the index or key.
     pub second: Option<String>,
@@ -178,7 +179,8 @@ impl Node {
         )
     }
 
-    /// Returns the dotted name, such as `a.b.c`, if the expression consists only of an identifier and field selections.
+    /// Returns the dotted name, such as `a.b.c`, if the expression consists only of an identifier
+    /// and field selections.
     pub(crate) fn qualified_name(&self) -> Option<String> {
         match &self.kind {
             Kind::Ident(ident) => Some(ident.name.clone()),

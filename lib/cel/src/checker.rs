@@ -170,8 +170,8 @@ impl Checker<'_> {
         Type::object(name)
     }
 
-    /// Returns the type of an element of a list, map or object literal. An optional element (`?x`) must have an
-    /// optional type, which is unwrapped.
+    /// Returns the type of an element of a list, map or object literal.
+    /// An optional element (`?x`) must have an optional type, which is unwrapped.
     fn given(&mut self, at: u32, ty: Type, optional: bool) -> Type {
         if !optional {
             return ty;

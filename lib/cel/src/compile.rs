@@ -23,8 +23,8 @@ impl Env {
         }
     }
 
-    /// Compiles an expression that is being written to the API. [`Env::compile`] also accepts a few things that upstream
-    /// rejects, because stored expressions may have them.
+    /// Compiles an expression that is being written to the API. [`Env::compile`] also accepts a few things
+    /// that upstream rejects, because stored expressions may have them.
     ///
     /// # Errors
     /// Fails like [`Env::compile`], or with what only upstream rejects.

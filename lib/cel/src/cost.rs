@@ -2,8 +2,8 @@
 //!
 //! One cost unit is about 50 ns in upstream's implementation. The measurement and the estimate follow
 //! `interpreter/runtimecost.go` and `checker/cost.go` of `cel-go`, and
-//! `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36. The estimate decides whether a validation
-//! rule is accepted, so it must accept the same rules as upstream's.
+//! `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36. The estimate decides whether a
+//! validation rule is accepted, so it must accept the same rules as upstream's.
 
 mod estimate;
 mod range;
@@ -42,7 +42,8 @@ pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
     }
 }
 
-/// Returns the cost of a call, excluding its arguments and result. For a member call, `args` starts with the receiver.
+/// Returns the cost of a call, excluding its arguments and result.
+/// For a member call, `args` starts with the receiver.
 pub(crate) fn of_call(call: &Call, args: &[Value<'_>]) -> u64 {
     let size = |at: usize| args.get(at).map_or(0, Value::size);
     let once = |at: usize| scaled(size(at), TRAVERSAL);

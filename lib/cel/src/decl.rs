@@ -74,7 +74,8 @@ impl Decl {
         }
     }
 
-    /// Declares an object. `fields` uses the JSON names. Expressions can't access a field whose name can't be escaped.
+    /// Declares an object. `fields` uses the JSON names.
+    /// Expressions can't access a field whose name can't be escaped.
     pub fn object(name: &str, fields: impl IntoIterator<Item = (String, Decl)>) -> Self {
         let fields = fields
             .into_iter()
@@ -118,7 +119,8 @@ impl Decl {
             DeclKind::Simple(_) => {}
             DeclKind::List(of, _) | DeclKind::Map(of) => of.objects(found),
             DeclKind::Object { name, fields } => {
-                // Keep the outermost declaration of a recursive type, because its nested declarations have no fields.
+                // Keep the outermost declaration of a recursive type, because its nested
+                // declarations have no fields.
                 if !found.contains_key(name) {
                     found.insert(Arc::clone(name), Arc::clone(self));
                     fields.values().for_each(|field| field.objects(found));

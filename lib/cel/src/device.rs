@@ -39,7 +39,8 @@ pub enum Attribute<'a> {
     Version(&'a str),
 }
 
-/// The error for a device value that can't be parsed. Each message includes its cause, so there is no `source()`.
+/// The error for a device value that can't be parsed.
+/// Each message includes its cause, so there is no `source()`.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     #[error("attribute {0}: parse semantic version: {1}")]

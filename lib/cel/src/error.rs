@@ -31,7 +31,8 @@ impl Issue {
 
 /// Source lines longer than this aren't quoted in the message.
 const MAX_SNIPPET_CHARS: usize = 16384;
-/// Once the message is this long, further errors are counted but not printed. Each error quotes a whole source line.
+/// Once the message is this long, further errors are counted but not printed.
+/// Each error quotes a whole source line.
 const MAX_MESSAGE_BYTES: usize = 16384;
 
 impl CompileError {
@@ -130,7 +131,8 @@ impl EvalError {
         Self::new(format!("no such key: {key}"))
     }
 
-    /// Whether the cost limit was exceeded. `&&`, `||` and macros may ignore other errors, but never this one.
+    /// Whether the cost limit was exceeded. `&&`, `||` and macros may ignore other errors, but
+    /// never this one.
     pub fn is_cost(&self) -> bool {
         *self.0 == Cause::TooCostly
     }

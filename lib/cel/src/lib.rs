@@ -1,5 +1,5 @@
-//! The Common Expression Language (CEL) as in Kubernetes 1.36, for CRD validation rules, admission policies and match
-//! conditions.
+//! The Common Expression Language (CEL) as in Kubernetes 1.36, for CRD validation rules, admission policies
+//! and match conditions.
 //!
 //! ```
 //! use kubecel::{Env, Run, Type, Value};
@@ -11,14 +11,14 @@
 //! assert!(matches!(run.evaluate(&program), Ok(Value::Bool(true))));
 //! ```
 //!
-//! [`Env`] declares variables and compiles: `lexer` → `parser` (which expands macros) → `checker` (types, overloads).
-//! [`Run`] holds the values of variables, evaluates programs and enforces cost limits. `library` has the functions.
-//! [`Decl`] declares the types and sizes of values, for example from a CRD's schema, and [`Env::estimate`] uses them to
-//! bound an expression's cost. [`Device`] is the input of DRA device selectors. [`Pattern`] is a regular
-//! expression in Go's dialect, which CRD schemas use too.
+//! [`Env`] declares variables and compiles: `lexer` → `parser` (which expands macros) → `checker` (types,
+//! overloads). [`Run`] holds the values of variables, evaluates programs and enforces cost limits. `library`
+//! has the functions. [`Decl`] declares the types and sizes of values, for example from a CRD's schema, and
+//! [`Env::estimate`] uses them to bound an expression's cost. [`Device`] is the input of DRA device
+//! selectors. [`Pattern`] is a regular expression in Go's dialect, which CRD schemas use too.
 //!
-//! The workspace's `Cargo.toml` explains why no existing CEL crate is used. This crate reads no clock and does no I/O;
-//! the time zone database is compiled in.
+//! The workspace's `Cargo.toml` explains why no existing CEL crate is used.
+//! This crate reads no clock and does no I/O; the time zone database is compiled in.
 
 mod ast;
 mod checker;

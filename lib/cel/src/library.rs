@@ -1,7 +1,7 @@
 //! The functions of the language and of Kubernetes' extensions.
 //!
-//! Each file declares its functions with their signatures, written as text, and implements them over [`Value`]s. A
-//! function is only called with arguments that match one of its signatures.
+//! Each file declares its functions with their signatures, written as text, and implements them over
+//! [`Value`]s. A function is only called with arguments that match one of its signatures.
 
 mod authorization;
 mod conversion;
@@ -35,8 +35,8 @@ type Implementation = for<'a> fn(&[Value<'a>]) -> Outcome<'a>;
 /// A CEL function with its signatures and implementation.
 struct Function {
     name: &'static str,
-    /// Signatures such as `(string, int) -> string`, or `string.(int) -> string` for a member function. A capital
-    /// letter is a type parameter.
+    /// Signatures such as `(string, int) -> string`, or `string.(int) -> string` for a member function.
+    /// A capital letter is a type parameter.
     signatures: &'static [&'static str],
     call: Implementation,
 }

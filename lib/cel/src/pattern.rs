@@ -1,8 +1,8 @@
 //! Regular expressions in Go's dialect, for the `pattern` of CRD schemas and for CEL.
 //!
-//! Follows `regexp/syntax` of Go 1.26. The `regex` crate differs in syntax (`[\w-.]`, `{{`, `\Q`) and in meaning (`\w`
-//! is all of Unicode). It also copies a class for each repetition, so that `\pL{1,256}` takes megabytes. Here, `parse`
-//! builds a program whose instructions share their classes, and `machine` runs it.
+//! Follows `regexp/syntax` of Go 1.26. The `regex` crate differs in syntax (`[\w-.]`, `{{`, `\Q`) and in
+//! meaning (`\w` is all of Unicode). It also copies a class for each repetition, so that `\pL{1,256}` takes
+//! megabytes. Here, `parse` builds a program whose instructions share their classes, and `machine` runs it.
 
 mod class;
 mod code;
@@ -76,8 +76,8 @@ impl Fault {
     }
 }
 
-/// How many more instructions a series of searches may run. A search takes up to the length of the text times the size
-/// of the pattern.
+/// How many more instructions a series of searches may run.
+/// A search takes up to the length of the text times the size of the pattern.
 #[derive(Debug, Clone, Copy)]
 pub struct Steps(usize);
 
@@ -110,8 +110,8 @@ impl Pattern {
         parse::parse(text).map(|machine| Self(Dialect::Go(machine)))
     }
 
-    /// Compiles a pattern of a stored object. Earlier releases accepted the dialect of the `regex` crate, so a pattern
-    /// that is valid only there keeps that meaning.
+    /// Compiles a pattern of a stored object. Earlier releases accepted the dialect of the `regex` crate, so
+    /// a pattern that is valid only there keeps that meaning.
     ///
     /// # Errors
     /// Returns Go's error if the pattern is invalid in both dialects.
@@ -141,7 +141,8 @@ impl Pattern {
         }
     }
 
-    /// Returns the first `most` matches that don't overlap. An empty match directly after another match doesn't count.
+    /// Returns the first `most` matches that don't overlap.
+    /// An empty match directly after another match doesn't count.
     pub(crate) fn find_all<'t>(
         &self,
         text: &'t str,

@@ -114,8 +114,8 @@ impl<'a> Run<'a> {
         self.spent
     }
 
-    /// Returns the steps that regular expressions took in the latest evaluation. The cost doesn't reflect them, because
-    /// it depends on the length of a pattern and not on what its repetitions expand to.
+    /// Returns the steps that regular expressions took in the latest evaluation. The cost doesn't reflect
+    /// them, because it depends on the length of a pattern and not on what its repetitions expand to.
     pub fn regex_steps(&self) -> u64 {
         self.allowance.steps.taken()
     }
@@ -126,8 +126,8 @@ impl<'a> Run<'a> {
     /// Fails on a runtime error, or if a cost limit is exceeded.
     pub fn evaluate(&mut self, program: &'a Program) -> Outcome<'a> {
         self.limit = self.budget.min(self.spent.saturating_add(PER_CALL_LIMIT));
-        // The memory and work limits are reset only if there are no composited variables, whose cached values outlive
-        // an expression.
+        // The memory and work limits are reset only if there are no composited variables, whose cached values
+        // outlive an expression.
         if self.computed.is_empty() {
             self.allowance = Allowance::FULL;
         }
@@ -229,7 +229,8 @@ impl<'a> Run<'a> {
         }
         let name = found.name;
         let program = found.program;
-        // A composited variable's expression numbers its own local variables from zero, so it needs an empty scope.
+        // A composited variable's expression numbers its own local variables from zero, so it
+        // needs an empty scope.
         let locals = std::mem::take(&mut self.locals);
         let value = self.eval(&program.root).map_err(|error| {
             if error.is_cost() {

@@ -1,7 +1,7 @@
 //! Converts the structural schemas of CRDs to CEL declarations.
 //!
-//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36. If a schema sets no maximum
-//! size for a value, the limit is derived from the maximum size of a request.
+//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36.
+//! If a schema sets no maximum size for a value, the limit is derived from the maximum size of a request.
 
 use crate::decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 use crate::types::Type;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 const LONGEST: u64 = MAX_REQUEST_BYTES - 2;
 
 impl Decl {
-    /// Converts an `openAPIV3Schema`, or a part of one. `name` is the type's name in messages. `resource` is true for a
-    /// whole API object, which also has `apiVersion`, `kind` and `metadata.name`.
+    /// Converts an `openAPIV3Schema`, or a part of one. `name` is the type's name in messages.
+    /// `resource` is true for a whole API object, which also has `apiVersion`, `kind` and `metadata.name`.
     ///
     /// Returns `None` for values that expressions can't access, such as those without a type.
     pub fn from_schema(schema: &Value, name: &str, resource: bool) -> Option<Self> {
@@ -137,7 +137,8 @@ fn length_of(schema: &Value) -> Option<u64> {
     Some(bound(schema, "maxLength")?.saturating_mul(4))
 }
 
-/// Extends a resource's schema with `apiVersion`, `kind` and the metadata fields that validation rules may read.
+/// Extends a resource's schema with `apiVersion`, `kind` and the metadata fields that validation
+/// rules may read.
 fn with_metadata(schema: &Value) -> Value {
     let text = json!({"type": "string"});
     let mut full = schema.clone();

@@ -187,7 +187,8 @@ fn an_expression_that_costs_too_much_is_stopped() {
     assert!(error.is_cost(), "{error}");
 }
 
-/// Cases from `library/cost_test.go` of Kubernetes 1.36: expression, estimated minimum and maximum, and actual cost.
+/// Cases from `library/cost_test.go` of Kubernetes 1.36: expression, estimated minimum and
+/// maximum, and actual cost.
 #[test]
 fn costs_are_those_of_upstream() {
     for (source, min, max, actual) in [

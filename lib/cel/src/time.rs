@@ -1,4 +1,5 @@
-//! Timestamps, time zones and the formats of times in schemas, as in Go and `kube-openapi/pkg/validation/strfmt`.
+//! Timestamps, time zones and the formats of times in schemas, as in Go and
+//! `kube-openapi/pkg/validation/strfmt`.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
@@ -13,7 +14,8 @@ const RANGE: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The seconds of 400 years, after which the calendar repeats.
 const CYCLE: i64 = 146_097 * 86_400;
 
-/// An instant, and the offset with which it is printed. `jiff::Timestamp` ends a day before the year 9999 does.
+/// An instant, and the offset with which it is printed.
+/// `jiff::Timestamp` ends a day before the year 9999 does.
 #[derive(Debug, Clone, Copy)]
 pub struct Time {
     pub(crate) seconds: i64,
@@ -161,8 +163,8 @@ pub fn is_date_time(text: &str) -> bool {
     Time::parse(&text.to_ascii_uppercase()).is_some()
 }
 
-/// Parses the schema format `duration` as nanoseconds. It is Go's syntax, or any text that contains numbers with known
-/// units, such as `22 ns` or `3 days`.
+/// Parses the schema format `duration` as nanoseconds.
+/// It is Go's syntax, or any text that contains numbers with known units, such as `22 ns` or `3 days`.
 pub fn parse_duration(text: &str) -> Option<i64> {
     /// The symbols of each unit, the beginning of its name, and its length.
     const UNITS: [(&[&str], &str, i64); 8] = [

@@ -1,17 +1,17 @@
 //! CEL types and their unification.
 //!
-//! Follows `checker/types.go` of `cel-go`: a type parameter is bound to the first type that it is unified with, and
-//! `dyn` is compatible with every type.
+//! Follows `checker/types.go` of `cel-go`: a type parameter is bound to the first type that it is unified
+//! with, and `dyn` is compatible with every type.
 
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum number of type nodes that one unification or substitution may visit. Each `{x: x}` doubles the size of a
-/// type.
+/// The maximum number of type nodes that one unification or substitution may visit.
+/// Each `{x: x}` doubles the size of a type.
 const MAX_PARTS: u32 = 1024;
-/// The base limit on how many list, map and optional types the checker may visit. Each KiB of source raises the limit
-/// by this number.
+/// The base limit on how many list, map and optional types the checker may visit.
+/// Each KiB of source raises the limit by this number.
 const CONTAINERS: usize = 20_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -198,8 +198,8 @@ impl Substitutions {
         self.replaced.push((id, self.types[index].replace(ty)));
     }
 
-    /// Replaces type parameters with their inferred types. An unbound parameter becomes `dyn` if `last` is true, and is
-    /// kept otherwise.
+    /// Replaces type parameters with their inferred types.
+    /// An unbound parameter becomes `dyn` if `last` is true, and is kept otherwise.
     pub(crate) fn resolve(&self, ty: &Type, last: bool) -> Type {
         self.parts.set(0);
         self.substitute(ty, last)

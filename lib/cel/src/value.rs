@@ -1,7 +1,7 @@
 //! The values of expressions.
 //!
-//! Values from an API object are borrowed from its JSON and examined only as far as an expression needs: a policy
-//! that reads one label of a large object costs one look-up.
+//! Values from an API object are borrowed from its JSON and examined only as far as an expression needs: a
+//! policy that reads one label of a large object costs one look-up.
 
 mod amount;
 mod check;

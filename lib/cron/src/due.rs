@@ -6,7 +6,8 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
 
 const MINUTE: i64 = 60;
-/// How many years ahead the search looks. A schedule with no match in that time, such as 31 February, is never due.
+/// How many years ahead the search looks. A schedule with no match in that time, such as 31
+/// February, is never due.
 const YEARS: i16 = 5;
 
 impl Schedule {
@@ -25,8 +26,8 @@ impl Schedule {
         }
     }
 
-    /// Returns the last scheduled time up to `until`. `due` must be a known scheduled time. This doesn't step through
-    /// all the scheduled times in between.
+    /// Returns the last scheduled time up to `until`. `due` must be a known scheduled time.
+    /// This doesn't step through all the scheduled times in between.
     pub fn latest(&self, due: Timestamp, until: Timestamp) -> Timestamp {
         if let When::Every(every) = &self.when {
             let elapsed = until.duration_since(due).as_secs().max(0);
@@ -61,7 +62,8 @@ const fn has(bits: u64, value: i8) -> bool {
 }
 
 impl Fields {
-    /// Finds the next matching time by advancing one field at a time. After each step, all fields are checked again.
+    /// Finds the next matching time by advancing one field at a time.
+    /// After each step, all fields are checked again.
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         // A field such as `,` matches no value. Returning early avoids trying every minute of five years.
         if self.minute == 0 || self.hour == 0 {
@@ -99,8 +101,9 @@ impl Fields {
     }
 }
 
-/// Returns the start of `date`, even if a clock change skips midnight. If clocks were set back across midnight, that
-/// start may be before `from`. The result is then one minute after `from`, so that the search always advances.
+/// Returns the start of `date`, even if a clock change skips midnight. If clocks were set back across
+/// midnight, that start may be before `from`. The result is then one minute after `from`, so that the search
+/// always advances.
 fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
     let start = date
         .to_datetime(Time::midnight())
@@ -113,8 +116,8 @@ fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
     }
 }
 
-/// Adds elapsed time, not wall-clock time. So an hour that a clock change skips never occurs, and a repeated one occurs
-/// twice.
+/// Adds elapsed time, not wall-clock time. So an hour that a clock change skips never occurs, and a repeated
+/// one occurs twice.
 fn later(time: &Zoned, seconds: i64) -> Option<Zoned> {
     time.checked_add(SignedDuration::from_secs(seconds)).ok()
 }

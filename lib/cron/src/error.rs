@@ -1,6 +1,7 @@
 //! The errors of parsing a schedule.
 
-/// Why a text isn't a schedule. The messages are upstream's. Each includes its cause, so there is no `source()`.
+/// Why a text isn't a schedule. The messages are upstream's.
+/// Each includes its cause, so there is no `source()`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error("empty spec string")]

@@ -1,8 +1,8 @@
 //! The difference between two versions of an object's JSON, as a watch sends it.
 //!
-//! Every node watches every EndpointSlice, and most changes concern one endpoint of up to a hundred. An API server
-//! computes a [`Delta`] once, and each node applies it to the text that it has kept. A JSON patch would need that node
-//! to keep a tree, and grows with a list when an item is removed from its middle.
+//! Every node watches every EndpointSlice, and most changes concern one endpoint of up to a hundred. An API
+//! server computes a [`Delta`] once, and each node applies it to the text that it has kept. A JSON patch
+//! would need that node to keep a tree, and grows with a list when an item is removed from its middle.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,8 +28,8 @@ enum Part {
     Insert(String),
 }
 
-/// Returns an object's text after its `{`, and after `kind` and `apiVersion` if those come first. The result is the
-/// same for an event and for an item of a list, which lacks these fields.
+/// Returns an object's text after its `{`, and after `kind` and `apiVersion` if those come first.
+/// The result is the same for an event and for an item of a list, which lacks these fields.
 pub fn members(object: &str) -> &str {
     let text = object.strip_prefix('{').unwrap_or(object);
     after_type(text).unwrap_or(text)
@@ -80,8 +80,8 @@ impl Delta {
         }
     }
 
-    /// Returns the new text. Returns `None` if it would be longer than `limit`, or if `previous` isn't the text from
-    /// which the delta was made.
+    /// Returns the new text. Returns `None` if it would be longer than `limit`, or if `previous` isn't the
+    /// text from which the delta was made.
     pub fn apply(&self, previous: &str, limit: usize) -> Option<String> {
         let mut current = String::with_capacity(previous.len());
         for part in &self.parts {

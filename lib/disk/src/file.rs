@@ -1,5 +1,5 @@
-//! Reads and writes single files. Changes are durable in call order, so after a crash a later file never exists
-//! without the earlier ones.
+//! Reads and writes single files. Changes are durable in call order, so after a crash a later file never
+//! exists without the earlier ones.
 
 use std::fs::{self, File};
 use std::io::ErrorKind::{InvalidInput, NotFound, PermissionDenied, Unsupported};
@@ -7,8 +7,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Replaces `path` atomically. The file has `mode`, less the umask, from the start. A link at `path` is replaced, not
-/// followed. Only one writer may write a path at a time.
+/// Replaces `path` atomically. The file has `mode`, less the umask, from the start.
+/// A link at `path` is replaced, not followed. Only one writer may write a path at a time.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let draft = draft_of(path);
     // A draft that a crash has left could have another mode.

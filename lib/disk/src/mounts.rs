@@ -53,8 +53,8 @@ pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(mounts_below(&table()?, &resolved(directory)))
 }
 
-/// Unmounts everything at or below `directory`, innermost first. What is mounted inside the source of a bind mount
-/// stays mounted there.
+/// Unmounts everything at or below `directory`, innermost first.
+/// What is mounted inside the source of a bind mount stays mounted there.
 ///
 /// # Errors
 /// Fails if something is still mounted afterwards.
@@ -83,8 +83,9 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Finds a bind mount below `directory` that has an inner mount in common with its source. Unmounting that would
-/// propagate to the source, so the bind mount and its copies must become private first. Returns their mount points.
+/// Finds a bind mount below `directory` that has an inner mount in common with its source.
+/// Unmounting that would propagate to the source, so the bind mount and its copies must become
+/// private first. Returns their mount points.
 ///
 /// # Errors
 /// Fails if one of them is covered, so that no path leads to it.

@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! - Entries are reached through descriptors. A link is never followed, even if it appears during the walk.
-//! - A mount is never entered. The kernel tells which mount an open directory belongs to; paths aren't compared.
-//! - A tree of any depth needs a fixed amount of stack and descriptors. `std::fs::remove_dir_all` recurses, and a
-//!   stack overflow ends the process.
+//! - A mount is never entered. The kernel tells which mount an open directory belongs to; paths
+//!   aren't compared.
+//! - A tree of any depth needs a fixed amount of stack and descriptors.
+//!   `std::fs::remove_dir_all` recurses, and a stack overflow ends the process.
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, StatxFlags, openat, statx, unlinkat};
 use rustix::io::Errno;
@@ -28,9 +29,9 @@ struct Ancestor {
     pending: Vec<CString>,
 }
 
-/// Calls `visit` with the parent directory and name of each entry below `root`. A directory is visited after its
-/// contents. Entries that disappear meanwhile are skipped, and so are directories that are mount points. `root` itself
-/// may be a mount point.
+/// Calls `visit` with the parent directory and name of each entry below `root`. A directory is visited after
+/// its contents. Entries that disappear meanwhile are skipped, and so are directories that are mount points.
+/// `root` itself may be a mount point.
 pub fn walk(root: &Path, visit: impl FnMut(&File, &CStr) -> io::Result<()>) -> io::Result<()> {
     walk_from(
         openat(CWD, plain(root), DIRECTORY, Mode::empty())?.into(),
@@ -80,8 +81,8 @@ fn walk_from(
     }
 }
 
-/// Removes a file, a link, or a directory with its contents. Succeeds if it doesn't exist. The caller must know that
-/// the tree is Trireme's own.
+/// Removes a file, a link, or a directory with its contents. Succeeds if it doesn't exist.
+/// The caller must know that the tree is Trireme's own.
 ///
 /// # Errors
 /// `ResourceBusy` when `root` is a mount point or contains one. What is mounted stays as it is.
@@ -109,8 +110,8 @@ pub fn remove_tree(root: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether something is mounted at `path`. Bind mounts count, also those of files. A link and an absent path aren't
-/// mount points.
+/// Whether something is mounted at `path`. Bind mounts count, also those of files.
+/// A link and an absent path aren't mount points.
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
     let path = plain(path);
     match openat(
@@ -172,7 +173,8 @@ fn mount_id_in_proc(file: impl AsFd) -> io::Result<u64> {
     id.ok_or_else(|| io::Error::other(format!("{path} names no mount")))
 }
 
-/// Calls `visit` for each entry that is known not to be a directory, and returns the names of the remaining entries.
+/// Calls `visit` for each entry that is known not to be a directory, and returns the names of the
+/// remaining entries.
 fn visit_files(
     directory: &File,
     visit: &mut impl FnMut(&File, &CStr) -> io::Result<()>,

@@ -1,7 +1,7 @@
 //! Durations in Go's syntax, such as `1h30m` or `-1.5s`, which Kubernetes and etcd use in objects and flags.
 //!
-//! As in Go, a duration is a signed 64-bit number of nanoseconds. [`parse`] follows `time.ParseDuration`, including its
-//! error messages, and [`format()`] follows `time.Duration.String`.
+//! As in Go, a duration is a signed 64-bit number of nanoseconds. [`parse`] follows `time.ParseDuration`,
+//! including its error messages, and [`format()`] follows `time.Duration.String`.
 
 use jiff::SignedDuration;
 
@@ -70,8 +70,8 @@ pub fn parse(text: &str) -> Result<i64, ParseError> {
     }
 }
 
-/// Parses a duration in a flag or a configuration file. Besides Go's syntax, this function accepts forms such as
-/// `2 hours`, `1h 30m` and `PT90S`.
+/// Parses a duration in a flag or a configuration file.
+/// Besides Go's syntax, this function accepts forms such as `2 hours`, `1h 30m` and `PT90S`.
 ///
 /// # Errors
 /// When the text has none of these forms.
@@ -129,7 +129,8 @@ fn leading_number(digits: &str) -> (u64, usize) {
     (value, digits.len())
 }
 
-/// Quotes `text` as Go's `time` package does: control characters and non-ASCII characters are escaped byte by byte.
+/// Quotes `text` as Go's `time` package does: control characters and non-ASCII characters are
+/// escaped byte by byte.
 fn quote(text: &str) -> String {
     let escaped = text.bytes().map(|byte| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(byte)),

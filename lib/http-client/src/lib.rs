@@ -1,7 +1,7 @@
 //! The HTTP/1.1 client, for probes, hooks, streams, webhooks, OIDC issuers and the API server's backends.
 //!
-//! Their servers are tested against Go's `net/http`, so this client follows its headers, redirects, proxies and
-//! leniency. Nothing here has a timeout.
+//! Their servers are tested against Go's `net/http`, so this client follows its headers, redirects, proxies
+//! and leniency. Nothing here has a timeout.
 
 mod proxy;
 mod stream;
@@ -159,14 +159,15 @@ pub fn headers(given: &[(String, String)], user_agent: &'static str) -> Result<H
     Ok(headers)
 }
 
-/// Sends a GET request as a probe does (`pkg/probe/http`, 1.36): without a proxy, and to a server with any certificate.
-/// It follows redirects within the host. A redirect to another host is the response. `url` becomes the last one tried.
+/// Sends a GET request as a probe does (`pkg/probe/http`, 1.36): without a proxy, and to a server with any
+/// certificate. It follows redirects within the host. A redirect to another host is the response. `url`
+/// becomes the last one tried.
 pub async fn get(dial: &Dial<'_>, url: &mut Url, headers: HeaderMap) -> Result<Response, HttpError> {
     follow(dial, Scope::Host, url, headers).await
 }
 
-/// Fetches a public document of at most `limit` bytes, through the environment's proxy. It follows redirects to any
-/// host. Unlike Go, it refuses those to plain HTTP.
+/// Fetches a public document of at most `limit` bytes, through the environment's proxy.
+/// It follows redirects to any host. Unlike Go, it refuses those to plain HTTP.
 pub async fn fetch(
     net: &dyn Network,
     tls: &ClientTls,

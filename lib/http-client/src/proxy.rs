@@ -1,7 +1,8 @@
 //! Reaches HTTPS servers through the proxy in `HTTPS_PROXY`, by the rules of Go's `x/net/http/httpproxy`.
 //!
-//! Unlike in Go, a direct connection comes first. Earlier releases have ignored the variable, so a server may have it
-//! for image pulls, and no exception for its webhooks. `TRIREME_REQUIRE_PROXY` forbids the direct connection.
+//! Unlike in Go, a direct connection comes first. Earlier releases have ignored the variable, so
+//! a server may have it for image pulls, and no exception for its webhooks.
+//! `TRIREME_REQUIRE_PROXY` forbids the direct connection.
 
 use crate::{HttpError, Url, send, value};
 use base64::Engine as _;

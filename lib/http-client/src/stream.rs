@@ -1,6 +1,7 @@
 //! Hides two habits of simple servers, which Go tolerates and hyper doesn't.
 //!
-//! - A server such as `nc -l` responds before it has a request. So nothing is read until the request is written.
+//! - A server such as `nc -l` responds before it has a request.
+//!   So nothing is read until the request is written.
 //! - A server such as Python's ends TLS without `close_notify`. That counts as the end of the stream.
 
 use std::io;

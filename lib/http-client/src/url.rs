@@ -1,4 +1,5 @@
-//! URLs by RFC 3986, as in Go's `net/url`. The crate `url` has a browser's rules, which would rewrite a probe's path.
+//! URLs by RFC 3986, as in Go's `net/url`. The crate `url` has a browser's rules, which would
+//! rewrite a probe's path.
 
 use http::Uri;
 use http::uri::Authority;
@@ -40,7 +41,8 @@ struct Reference<'a> {
 }
 
 impl Url {
-    /// Returns the URL of an `HTTPGetAction`. Its `path` may have a query. If it doesn't parse, all of it is the path.
+    /// Returns the URL of an `HTTPGetAction`. Its `path` may have a query.
+    /// If it doesn't parse, all of it is the path.
     pub fn of_action(is_https: bool, host: &str, port: u16, path: &str) -> Self {
         let literal = path.replace('%', "%25");
         let reference = Reference::parse(path).unwrap_or(Reference {

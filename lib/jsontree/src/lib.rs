@@ -30,8 +30,8 @@ pub use value::{Index, Map, Outline, Size, Skeleton, Value, map, parse_guided, w
 #[doc(hidden)]
 pub use serde_json::json as serde_literal;
 
-/// Builds a [`Value`] from a JSON literal, as `serde_json::json!` does. Interpolated values are copied whole, so assign
-/// a large one afterwards.
+/// Builds a [`Value`] from a JSON literal, as `serde_json::json!` does.
+/// Interpolated values are copied whole, so assign a large one afterwards.
 #[macro_export]
 macro_rules! json {
     ($($literal:tt)+) => {

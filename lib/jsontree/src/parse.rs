@@ -2,8 +2,8 @@
 //!
 //! `serde_json`'s own tree is unfit for this in two ways:
 //! - Its parser rejects more than 127 levels of nesting, but earlier Trireme releases stored deeper objects.
-//! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit. So a value can change
-//!   after validation, or overflow the stack.
+//! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit.
+//!   So a value can change after validation, or overflow the stack.
 
 use crate::value::document;
 use crate::value::scan::MAX_DEPTH;
@@ -13,7 +13,8 @@ use serde_json::value::RawValue;
 
 /// No stored object may have this key, because typed clients would misread it.
 pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-/// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its recursion limit.
+/// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its
+/// recursion limit.
 const HANDOVER_DEPTH: usize = 100;
 
 /// Parses a whole text.
@@ -28,8 +29,8 @@ pub fn parse(text: &[u8]) -> Result<Value, Error> {
     .parse(text)
 }
 
-/// Like [`parse`], but parses each object only when it is read. Until then, it is a part of a copy of `text`. A text
-/// with white space between its tokens is parsed at once.
+/// Like [`parse`], but parses each object only when it is read. Until then, it is a part of a copy of `text`.
+/// A text with white space between its tokens is parsed at once.
 ///
 /// # Errors
 /// The same as [`parse`]: the whole text is checked now.
@@ -37,8 +38,8 @@ pub fn parse_lazily(text: &[u8]) -> Result<Value, Error> {
     parse_after(text, &Value::Null)
 }
 
-/// Like [`parse_lazily`], but doesn't check the large objects again that are also in the text of `previous`. The result
-/// is the same for any `previous`.
+/// Like [`parse_lazily`], but doesn't check the large objects again that are also in the text of `previous`.
+/// The result is the same for any `previous`.
 ///
 /// # Errors
 /// The same as [`parse`].

@@ -57,7 +57,8 @@ fn plain() -> impl Strategy<Value = Plain> {
     })
 }
 
-/// Follows `steps`, each of which picks a member or an item by its position, and returns the pointer of where they end.
+/// Follows `steps`, each of which picks a member or an item by its position, and returns the
+/// pointer of where they end.
 fn pointer(mut value: &Plain, steps: &[usize]) -> String {
     let mut pointer = String::new();
     for step in steps {

@@ -56,8 +56,8 @@ impl Value {
         Object(Map): is_object, as_object;
     }
 
-    /// Whether both are copies of one object, and neither has been edited since. They are then equal. The reverse
-    /// doesn't hold.
+    /// Whether both are copies of one object, and neither has been edited since. They are then equal.
+    /// The reverse doesn't hold.
     #[inline]
     pub fn shares(&self, other: &Self) -> bool {
         matches!((self, other), (Self::Object(a), Self::Object(b)) if a.shares(b))
@@ -68,8 +68,8 @@ impl Value {
         matches!((self, other), (Self::Object(a), Self::Object(b)) if a.text().is_some() && a.text() == b.text())
     }
 
-    /// This is false only for an unedited object in which no name or string contains `word`, which consists of letters.
-    /// It parses nothing.
+    /// This is false only for an unedited object in which no name or string contains `word`, which consists
+    /// of letters. It parses nothing.
     pub fn may_mention(&self, word: &str) -> bool {
         let text = self.as_object().and_then(Map::text);
         text.is_none_or(|text| text.contains(word) || text.contains(r"\u"))

@@ -1,15 +1,16 @@
 //! Adapts API responses so that `k8s-openapi` can deserialize every object that an API server accepts.
 //!
-//! Those types are stricter than the API, and one value that they reject fails a whole list. So all typed API calls
-//! pass through this adapter. It checks each response against the schema in one pass, and rewrites only what doesn't
-//! fit.
+//! Those types are stricter than the API, and one value that they reject fails a whole list. So all typed API
+//! calls pass through this adapter. It checks each response against the schema in one pass, and rewrites only
+//! what doesn't fit.
 //!
 //! Invariants:
-//! - A valid value that the types can't hold is replaced by a placeholder, called a stand-in. In requests, each
-//!   stand-in is converted back to the original value, even if it was copied into another object. See `stand_ins.rs`.
+//! - A valid value that the types can't hold is replaced by a placeholder, called a stand-in. In
+//!   requests, each stand-in is converted back to the original value, even if it was copied into
+//!   another object. See `stand_ins.rs`.
 //! - A wrong `apiVersion` or `kind` is corrected, as upstream does.
-//! - An object with any other value that doesn't fit is unreadable. Lists and watches return the object without that
-//!   value, and mark it: see [`is_unreadable`]. Getting or updating the object fails.
+//! - An object with any other value that doesn't fit is unreadable. Lists and watches return the object
+//!   without that value, and mark it: see [`is_unreadable`]. Getting or updating the object fails.
 //! - Errors and log messages name the object and the field, never a value.
 
 mod check;
@@ -41,14 +42,15 @@ use tower::BoxError;
 /// The annotation that marks an unreadable object. It isn't a valid annotation key, so no user can set it.
 const UNREADABLE: &str = "trireme: unreadable";
 
-/// Whether a part of the object was dropped because it couldn't be deserialized. The object exists, but callers must
-/// not act on its content.
+/// Whether a part of the object was dropped because it couldn't be deserialized.
+/// The object exists, but callers must not act on its content.
 pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
     let annotations = metadata.annotations.as_ref();
     annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
 }
 
-/// An `http` request extension. Both bodies are passed on as they are, so the response may not fit the types of `k8s-openapi`.
+/// An `http` request extension. Both bodies are passed on as they are, so the response may not fit the types
+/// of `k8s-openapi`.
 #[derive(Debug, Clone, Copy)]
 pub struct Unadapted;
 
@@ -105,7 +107,8 @@ pub(crate) async fn send(
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
-/// Adapts each complete line in `data`, a chunk of a watch response. An incomplete last line is kept in `partial`.
+/// Adapts each complete line in `data`, a chunk of a watch response.
+/// An incomplete last line is kept in `partial`.
 fn events(route: &Route, partial: &mut BytesMut, data: &[u8]) -> Bytes {
     use std::io::BufRead as _;
     let mut complete = BytesMut::new();

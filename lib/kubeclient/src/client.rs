@@ -15,7 +15,8 @@ pub fn client(env: &Env, config: &ClientConfig) -> Result<kube::Client, ClientEr
     Ok(replaceable_client(env, config)?.0)
 }
 
-/// Like [`client`], but also returns a handle that replaces credentials and servers while the client is in use.
+/// Like [`client`], but also returns a handle that replaces credentials and servers while the
+/// client is in use.
 ///
 /// # Errors
 /// When no server is given, or a PEM text or token can't be used.

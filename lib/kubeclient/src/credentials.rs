@@ -118,7 +118,8 @@ impl ClientHandle {
         servers: Servers,
     ) -> Result<Self, ClientError> {
         let files = match credentials {
-            // The modification time is recorded before the files are read, so that a change in between isn't missed.
+            // The modification time is recorded before the files are read, so that a change in
+            // between isn't missed.
             Credentials::Files(files) => Some(Arc::new(WatchedFiles::new(files))),
             _ => None,
         };
@@ -149,8 +150,9 @@ impl ClientHandle {
 
     /// Says whether hundreds of clients behave like this one. It then spares the servers:
     /// - It pings an idle connection every 15 s instead of every second.
-    /// - Open watches stay on their server when the client prefers another. Otherwise all clients would leave a busy
-    ///   server together, and overload the next. A server ends its watches itself when it stops or loses its store.
+    /// - Open watches stay on their server when the client prefers another. Otherwise all clients would leave
+    ///   a busy server together, and overload the next. A server ends its watches itself when it stops or
+    ///   loses its store.
     ///
     /// A change applies to new requests, which get a new connection. Open watches end soon, and resume on it.
     pub fn set_one_of_many(&self, is_one_of_many: bool) {

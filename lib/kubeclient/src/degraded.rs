@@ -1,11 +1,11 @@
-//! Reasons why an elected leader can't do its work although it holds the lease. The leader writes the reason into the
-//! Lease, from which API servers read it, and hands over if the reason lasts.
+//! Reasons why an elected leader can't do its work although it holds the lease. The leader writes the reason
+//! into the Lease, from which API servers read it, and hands over if the reason lasts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A control loop is considered stuck after this long without progress. This is longer than the request timeout, so one
-/// slow webhook call doesn't make a loop look stuck.
+/// A control loop is considered stuck after this long without progress.
+/// This is longer than the request timeout, so one slow webhook call doesn't make a loop look stuck.
 pub(crate) const STUCK_THRESHOLD: Duration = Duration::from_secs(90);
 
 /// A health check of a candidate. Its argument is the time since it was elected, which is zero for a standby.

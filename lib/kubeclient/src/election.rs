@@ -1,15 +1,17 @@
 //! Leader election with a Lease: one candidate acts, and the others stand by.
 //!
 //! Invariants:
-//! - No write of a leader is stored after another candidate has taken its lease, however long the write was in flight.
-//!   The store checks the lease's holder in the write's transaction (fencing; see `term.rs`), so safety doesn't depend
-//!   on clocks.
-//! - With a server that doesn't support fencing, only timing protects writes, as upstream. The leader counts the lease
-//!   duration from just before it sent a renewal, and stops writing 5 s before the lease ends. A candidate counts from
-//!   when it saw that renewal.
-//! - A candidate takes over a lease only at a `resourceVersion` that it has seen unchanged for the whole lease
-//!   duration, or at which a stalled leader offers it; see `candidacy.rs`. Only a leader with fencing does that.
-//! - A slow leader keeps working. It extends the lease duration to fit the latency of its writes; see `timing.rs`.
+//! - No write of a leader is stored after another candidate has taken its lease, however long the write was
+//!   in flight. The store checks the lease's holder in the write's transaction (fencing; see `term.rs`), so
+//!   safety doesn't depend on clocks.
+//! - With a server that doesn't support fencing, only timing protects writes, as upstream. The leader counts
+//!   the lease duration from just before it sent a renewal, and stops writing 5 s before the lease ends. A
+//!   candidate counts from when it saw that renewal.
+//! - A candidate takes over a lease only at a `resourceVersion` that it has seen unchanged for
+//!   the whole lease duration, or at which a stalled leader offers it; see `candidacy.rs`. Only a
+//!   leader with fencing does that.
+//! - A slow leader keeps working. It extends the lease duration to fit the latency of its writes;
+//!   see `timing.rs`.
 //!
 //! Names and fields follow client-go's `tools/leaderelection`.
 
@@ -70,8 +72,8 @@ impl LeaderElectionConfig {
     }
 }
 
-/// A client and a runtime that only elections use, so that renewals never wait behind a component's work. The client
-/// must have been created inside that runtime.
+/// A client and a runtime that only elections use, so that renewals never wait behind a component's work.
+/// The client must have been created inside that runtime.
 #[derive(Clone)]
 pub struct LeaseLane {
     pub client: kube::Client,
@@ -110,8 +112,8 @@ impl Observed {
         is_new
     }
 
-    /// Waits until the watch shows a newer version. Older ones are skipped, because the watch may lag behind a direct
-    /// read.
+    /// Waits until the watch shows a newer version.
+    /// Older ones are skipped, because the watch may lag behind a direct read.
     async fn changed(&mut self, changes: &mut Changes<Lease>) {
         let number = |lease: &Option<Arc<Lease>>| {
             let version = lease.as_ref()?.metadata.resource_version.as_ref()?;
@@ -142,8 +144,9 @@ impl LeaderElection {
         }
     }
 
-    /// Sets a health check whose result is published in the lease. A leader that keeps failing it hands over to a standby
-    /// that passes it. `check` gets the time since this candidate became leader, or zero, and must not block.
+    /// Sets a health check whose result is published in the lease. A leader that keeps failing it
+    /// hands over to a standby that passes it. `check` gets the time since this candidate became
+    /// leader, or zero, and must not block.
     #[must_use]
     pub fn with_check(self, check: impl Fn(Duration) -> Option<Degraded> + Send + Sync + 'static) -> Self {
         Self {
@@ -179,8 +182,9 @@ impl LeaderElection {
         })
     }
 
-    /// Runs `work` whenever this candidate leads, until cancelled. `work` receives the `Leadership`, with which it
-    /// fences its writes. Its future is dropped when the lease is lost. The lease is released at the end.
+    /// Runs `work` whenever this candidate leads, until cancelled. `work` receives the
+    /// `Leadership`, with which it fences its writes. Its future is dropped when the lease is
+    /// lost. The lease is released at the end.
     pub async fn run<W, F>(&self, cancel: &CancellationToken, mut work: W)
     where
         W: FnMut(Leadership) -> F,
@@ -261,7 +265,8 @@ impl LeaderElection {
                         let error = &error as &dyn std::error::Error;
                         tracing::warn!(lease = self.config.name, error, "failed to acquire the lease");
                     }
-                    // Restart the wait for the lease to expire: while the API is down, the leader can't renew it.
+                    // Restart the wait for the lease to expire: while the API is down, the leader
+                    // can't renew it.
                     observed.since = Instant::now();
                     sleep(self.env.random.jitter(RETRY_DELAY, 1.0)).await;
                 }
@@ -284,8 +289,9 @@ impl LeaderElection {
         LeaseRecord::from_lease(lease).wait_of(&self.identity)
     }
 
-    /// Whether a lease that seems expired has in fact been renewed. The lease is read from the API server, because the
-    /// watch may be stalled. A slow read suggests slow renewals, so this then waits as long again as the read took.
+    /// Whether a lease that seems expired has in fact been renewed. The lease is read from the API server,
+    /// because the watch may be stalled. A slow read suggests slow renewals, so this then waits as long again
+    /// as the read took.
     async fn is_renewed_late(
         &self,
         observed: &mut Observed,
@@ -378,8 +384,9 @@ impl Leadership {
         self.term.lost.cancelled().await;
     }
 
-    /// Runs `write` so that its requests take effect only during this term. They must be made by a client of this
-    /// crate, and not in a task that `write` spawns. After the term, the API server rejects them with 409.
+    /// Runs `write` so that its requests take effect only during this term. They must be made by
+    /// a client of this crate, and not in a task that `write` spawns. After the term, the API
+    /// server rejects them with 409.
     ///
     /// # Errors
     /// When the lease is lost; the write then may or may not have happened.
@@ -396,8 +403,8 @@ impl Leadership {
         self.term.stop.cancel();
         let task = self.task.lock().await.take();
         if let Some(task) = task {
-            // The renewal task, which releases the lease, has its own timeout. If it panicked, the lease simply
-            // expires.
+            // The renewal task, which releases the lease, has its own timeout.
+            // If it panicked, the lease simply expires.
             let _ = task.await;
         }
         self.term.lost.cancel();

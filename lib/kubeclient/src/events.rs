@@ -1,8 +1,9 @@
 //! Events, which inform users about what components do with an object. They are best effort and never delay a
 //! component.
 //!
-//! Identical events are counted in one object instead of being written again, as in client-go's `tools/record`.
-//! The normal events about one object are limited in rate. Unlike in client-go, warnings aren't.
+//! Identical events are counted in one object instead of being written again, as in client-go's
+//! `tools/record`. The normal events about one object are limited in rate. Unlike in client-go,
+//! warnings aren't.
 
 mod backlog;
 mod limit;
@@ -22,10 +23,11 @@ use support::{Env, panics};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// If an event repeats within this time, the count of the existing Event is increased (client-go: 10 minutes).
+/// If an event repeats within this time, the count of the existing Event is increased (client-go:
+/// 10 minutes).
 const AGGREGATION_WINDOW: Duration = Duration::from_secs(600);
-/// The maximum number of event series that are tracked. Beyond this, the least recently used series is forgotten, so
-/// its next event creates a new object (client-go: 4096).
+/// The maximum number of event series that are tracked. Beyond this, the least recently used series is
+/// forgotten, so its next event creates a new object (client-go: 4096).
 const MAX_SERIES: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +60,8 @@ struct Occurrence {
 }
 
 impl EventRecorder {
-    /// Creates a recorder whose events have the source `component` (such as `default-scheduler`) and optionally `host`.
-    /// Must be called inside a tokio runtime.
+    /// Creates a recorder whose events have the source `component` (such as `default-scheduler`) and
+    /// optionally `host`. Must be called inside a tokio runtime.
     pub fn new(client: Client, env: &Env, component: &str, host: Option<&str>) -> Self {
         let backlog = Arc::new(Backlog::new());
         let writer = Writer::new(client, env, component, host);
@@ -70,7 +72,8 @@ impl EventRecorder {
         }
     }
 
-    /// Records an event about `object`; see `kube::Resource::object_ref`. Never waits, and may drop the event.
+    /// Records an event about `object`; see `kube::Resource::object_ref`.
+    /// Never waits, and may drop the event.
     pub fn event(
         &self,
         object: ObjectReference,
@@ -90,8 +93,8 @@ impl EventRecorder {
     }
 }
 
-/// The object's namespace, name, UID and field path, and the event's kind, reason and message. Only the field path tells
-/// the containers of a pod apart.
+/// The object's namespace, name, UID and field path, and the event's kind, reason and message.
+/// Only the field path tells the containers of a pod apart.
 type SeriesKey = (String, String, String, String, EventKind, String, String);
 
 struct Series {
@@ -236,7 +239,8 @@ impl Writer {
     }
 }
 
-/// Patches the count of an existing Event, or creates it. Errors aren't retried, because events are best effort.
+/// Patches the count of an existing Event, or creates it.
+/// Errors aren't retried, because events are best effort.
 async fn write(client: Client, event: Event, count: i32) -> Result<(), kube::Error> {
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
@@ -264,8 +268,8 @@ async fn send(client: &Client, mut request: http::Request<Vec<u8>>) -> Result<()
     client.request_text(request).await.map(drop)
 }
 
-/// Names end with the time, as in client-go, because kubectl shows the events of one second in the order of their names.
-/// A few random microseconds keep recorders with a coarse clock apart.
+/// Names end with the time, as in client-go, because kubectl shows the events of one second in the order of
+/// their names. A few random microseconds keep recorders with a coarse clock apart.
 fn next_suffix(last: u64, now: Timestamp, random: u64) -> u64 {
     let nanoseconds = u64::try_from(now.as_nanosecond()).unwrap_or(0);
     nanoseconds.max(last).wrapping_add(1 + random % 65_536)

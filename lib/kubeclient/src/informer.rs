@@ -40,15 +40,15 @@ use support::{Backoff, Env, panics};
 use table::Table;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The backoff after a failed watch. The first retry is quick, because another server is usually available. The maximum
-/// delay is short, because a stale cache is worse than a failed connection attempt.
+/// The backoff after a failed watch. The first retry is quick, because another server is usually available.
+/// The maximum delay is short, because a stale cache is worse than a failed connection attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Keeps a [`Store`] up to date in the background until its last clone is dropped.
 ///
-/// `Informer<PartialObjectMeta<K>>` requests only metadata. Objects are kept without their managed fields, which nobody
-/// but the API server reads.
+/// `Informer<PartialObjectMeta<K>>` requests only metadata.
+/// Objects are kept without their managed fields, which nobody but the API server reads.
 pub struct Informer<K> {
     store: Store<K>,
     task: Arc<Task>,
@@ -67,7 +67,8 @@ impl<K> Informer<K>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    /// Starts an informer for the objects that `api` and the selectors of `config` select. Must be called inside a tokio runtime.
+    /// Starts an informer for the objects that `api` and the selectors of `config` select.
+    /// Must be called inside a tokio runtime.
     pub fn new(api: Api<K>, config: watcher::Config, env: &Env) -> Self {
         Self::converting(api, config, env, |object| object)
     }
@@ -87,8 +88,8 @@ where
 }
 
 impl<K: Send + Sync + 'static> Informer<K> {
-    /// Starts an informer that stores what `convert` makes of each selected object, under that object's key. If
-    /// `convert` panics, the informer lists again.
+    /// Starts an informer that stores what `convert` makes of each selected object, under that object's key.
+    /// If `convert` panics, the informer lists again.
     pub fn converting<R>(
         api: Api<R>,
         config: watcher::Config,
@@ -133,15 +134,16 @@ impl<K: Send + Sync + 'static> Informer<K> {
         self.store.synced().await;
     }
 
-    /// Waits until the cache contains every write made before this call. A new leader waits for this before it acts on
-    /// the cache that it filled while on standby. With our API servers, it costs as much as the changes that are missing.
-    /// With others, it may take a list. Subscribers aren't notified of unchanged objects.
+    /// Waits until the cache contains every write made before this call. A new leader waits for
+    /// this before it acts on the cache that it filled while on standby. With our API servers, it
+    /// costs as much as the changes that are missing. With others, it may take a list.
+    /// Subscribers aren't notified of unchanged objects.
     pub async fn refreshed(&self) {
         self.task.refreshed().await;
     }
 
-    /// Lets a large cache lag by up to a second, until the next call of [`Informer::refreshed`]. Its changes are then
-    /// applied in batches, which find the decoder and the handlers in the processor's caches.
+    /// Lets a large cache lag by up to a second, until the next call of [`Informer::refreshed`]. Its changes
+    /// are then applied in batches, which find the decoder and the handlers in the processor's caches.
     pub fn stand_by(&self) {
         self.task.progress.is_standby.store(true, Ordering::SeqCst);
     }

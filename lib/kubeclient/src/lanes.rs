@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A lane keeps its order, and lanes take turns.
-//! - Any lane may use a free slot. Once all slots are taken, a lane with less than an equal share of them draws on a
-//!   reserve of as many again. So it doesn't have to wait for another lane's slow work to end.
+//! - Any lane may use a free slot. Once all slots are taken, a lane with less than an equal share of them
+//!   draws on a reserve of as many again. So it doesn't have to wait for another lane's slow work to end.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,14 +1,17 @@
-//! Kubernetes API access for components: a client that uses the injected network, informers, a work queue, leader
-//! election and events.
+//! Kubernetes API access for components: a client that uses the injected network, informers, a work queue,
+//! leader election and events.
 //!
 //! Invariants:
-//! - All network I/O uses `Env::net`, all delays use tokio time, and all randomness comes from `Env::random`. So
-//!   components built on this crate run unchanged inside a simulation.
+//! - All network I/O uses `Env::net`, all delays use tokio time, and all randomness comes from `Env::random`.
+//!   So components built on this crate run unchanged inside a simulation.
 //! - A dead server never blocks a client: connections are checked by HTTP/2 pings and replaced.
-//! - A client prefers a ready server with low latency, and returns to that server once it recovers from a failure.
+//! - A client prefers a ready server with low latency, and returns to that server once it
+//!   recovers from a failure.
 //! - Servers and credentials of a client can be replaced while it runs.
-//! - The subscribers of an [`Informer`] always get an object's latest state, but may miss intermediate states.
-//! - Every object that an API server accepts can be deserialized, and one malformed object doesn't fail a whole list.
+//! - The subscribers of an [`Informer`] always get an object's latest state, but may miss
+//!   intermediate states.
+//! - Every object that an API server accepts can be deserialized, and one malformed object
+//!   doesn't fail a whole list.
 
 mod adapter;
 mod client;

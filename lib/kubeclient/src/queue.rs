@@ -3,7 +3,8 @@
 //!
 //! Invariants (as in client-go's `util/workqueue`):
 //! - A key is queued at most once, however often it is added.
-//! - A key is never processed twice at the same time. A key added during its processing waits until that ends.
+//! - A key is never processed twice at the same time.
+//!   A key added during its processing waits until that ends.
 //! - If a worker drops a key without finishing it, the key is queued again.
 
 use crate::lanes::Lanes;
@@ -36,8 +37,8 @@ struct State<T> {
     namespace: fn(&T) -> &str,
     /// When a key was last taken, or was added to an empty `ready`.
     first_since: Instant,
-    /// All keys that need work: those in `ready`, and those that wait until work on the same key ends. Each has
-    /// the time at which it was added.
+    /// All keys that need work: those in `ready`, and those that wait until work on the same key ends.
+    /// Each has the time at which it was added.
     dirty: BTreeMap<T, Instant>,
     processing: BTreeSet<T>,
     /// The due times of delayed keys, indexed by time and by key.
@@ -105,8 +106,8 @@ impl<T: Ord + Clone> Queue<T> {
         }))
     }
 
-    /// Starts to update `meters`. Keys that are already queued count as added now, because a standby has queued them
-    /// without working on them.
+    /// Starts to update `meters`. Keys that are already queued count as added now, because a standby has
+    /// queued them without working on them.
     pub fn measure(&self, meters: QueueMeters) -> Measured<'_, T> {
         let mut state = self.state();
         let now = Instant::now();
@@ -125,7 +126,8 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Adds `key` after `delay`. If the key is already scheduled for an earlier time, the earlier time is kept.
+    /// Adds `key` after `delay`. If the key is already scheduled for an earlier time, the earlier
+    /// time is kept.
     pub fn add_after(&self, key: T, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
@@ -189,12 +191,14 @@ impl<T: Ord + Clone> Queue<T> {
         self.state().ready.waiting_in(namespace) > 0
     }
 
-    /// Whether no key is ready, or workers are idle because the namespaces of all ready keys have used up their slots.
+    /// Whether no key is ready, or workers are idle because the namespaces of all ready keys have
+    /// used up their slots.
     pub fn is_starved(&self) -> bool {
         self.state().ready.is_starved()
     }
 
-    /// Returns how long the first ready key has been waiting at the front of the queue, or zero if no key is ready.
+    /// Returns how long the first ready key has been waiting at the front of the queue, or zero
+    /// if no key is ready.
     pub fn stalled_for(&self) -> Duration {
         let state = self.state();
         if state.ready.waiting() == 0 {
@@ -211,8 +215,8 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Waits for the next key, which counts as being processed until the guard is dropped. Returns `None` once the
-    /// queue is closed and empty. This is cancel safe.
+    /// Waits for the next key, which counts as being processed until the guard is dropped.
+    /// Returns `None` once the queue is closed and empty. This is cancel safe.
     pub async fn next(&self) -> Option<Processing<T>> {
         loop {
             let notified = self.0.notify.notified();
@@ -227,8 +231,8 @@ impl<T: Ord + Clone> Queue<T> {
                     state.report_depth();
                     state.processing.insert(key.clone());
                     if state.ready.can_start() || !state.due.is_empty() || state.closed {
-                        // Wake another worker. More keys may be ready, because notifications are merged. Also, some
-                        // worker must take over waiting for the next delayed key.
+                        // Wake another worker. More keys may be ready, because notifications are merged.
+                        // Also, some worker must take over waiting for the next delayed key.
                         self.0.notify.notify_one();
                     }
                     return Some(Processing {
@@ -315,8 +319,8 @@ impl<T: Ord + Clone> State<T> {
     }
 }
 
-/// A key that is being processed. If this guard is dropped before a result is reported, for example by a leader that
-/// lost its lease, the key returns to the queue at once.
+/// A key that is being processed. If this guard is dropped before a result is reported, for example by a
+/// leader that lost its lease, the key returns to the queue at once.
 pub struct Processing<T: Ord + Clone> {
     key: T,
     queue: Queue<T>,
@@ -427,7 +431,8 @@ mod tests {
         assert_eq!(*queue.next().await.expect("a key").key(), "a");
     }
 
-    /// For example, a controller that loses its leadership in the middle of its work must process the key again later.
+    /// For example, a controller that loses its leadership in the middle of its work must process
+    /// the key again later.
     #[tokio::test]
     async fn work_that_is_cancelled_comes_again() {
         let queue = queue();

@@ -5,8 +5,8 @@ use std::fmt;
 
 /// A failed API request.
 ///
-/// It displays only the server's message, whereas [`kube::Error`] displays the whole `Status` as debug output. It also
-/// doesn't repeat the text of its cause.
+/// It displays only the server's message, whereas [`kube::Error`] displays the whole `Status` as debug
+/// output. It also doesn't repeat the text of its cause.
 #[derive(Debug)]
 pub struct RequestError(pub kube::Error);
 

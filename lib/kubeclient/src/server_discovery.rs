@@ -9,8 +9,8 @@ const NAMESPACE: &str = "default";
 const NAME: &str = "kubernetes";
 
 impl Servers {
-    /// Keeps the list of API servers in sync with the EndpointSlice `default/kubernetes` until the future is dropped.
-    /// Calls `learned` with each new list.
+    /// Keeps the list of API servers in sync with the EndpointSlice `default/kubernetes` until the future is
+    /// dropped. Calls `learned` with each new list.
     pub async fn sync_with(&self, slices: &Informer<EndpointSlice>, mut learned: impl FnMut(&[String])) {
         let mut changes = slices.subscribe();
         let mut last = Vec::new();

@@ -1,5 +1,5 @@
-//! The list of API servers. It is updated at run time, so clients keep working even if all the configured servers are
-//! replaced.
+//! The list of API servers. It is updated at run time, so clients keep working even if all the configured
+//! servers are replaced.
 
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ impl Servers {
         }))
     }
 
-    /// Replaces the discovered servers. An empty list is ignored, because at least the server that sent it exists.
+    /// Replaces the discovered servers. An empty list is ignored, because at least the server
+    /// that sent it exists.
     pub fn learn(&self, servers: Vec<String>) {
         if !servers.is_empty() {
             *self.0.learned.write() = servers;

@@ -1,8 +1,8 @@
 //! Fences a leader's writes, so that none takes effect after its term has ended.
 //!
-//! Each write names the term in a header, and the API server commits the write only if that term is still current. If a
-//! server doesn't support fencing, only timing protects the write. The write then waits until the leader has renewed
-//! the lease with a longer duration, and is sent only well before that lease expires.
+//! Each write names the term in a header, and the API server commits the write only if that term is still
+//! current. If a server doesn't support fencing, only timing protects the write. The write then waits until
+//! the leader has renewed the lease with a longer duration, and is sent only well before that lease expires.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The fencing header. In a request, it is `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response, it signals that the
-/// server supports fencing.
+/// The fencing header. In a request, it is `NAMESPACE/NAME ACQUIRE-TIME HOLDER`.
+/// In a response, it signals that the server supports fencing.
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
-/// How long the leader keeps using the longer lease duration after it last used a server without fencing. This is as
-/// long as the longest request.
+/// How long the leader keeps using the longer lease duration after it last used a server without fencing.
+/// This is as long as the longest request.
 const UNFENCED_PERIOD: Duration = Duration::from_secs(65);
 /// Without fencing, a leader stops writing this long before its lease expires, as upstream.
 pub(crate) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
@@ -50,9 +50,9 @@ struct Margin {
     valid_until: Option<Instant>,
 }
 
-/// Adds the fencing header to a write that is made within [`Leadership::fenced`](crate::Leadership::fenced). The
-/// clients of this crate do that automatically. This function is for other clients, whose servers must all support
-/// fencing.
+/// Adds the fencing header to a write that is made within [`Leadership::fenced`](crate::Leadership::fenced).
+/// The clients of this crate do that automatically. This function is for other clients, whose servers must
+/// all support fencing.
 pub fn add_fence<B>(request: &mut Request<B>) {
     if let Some(term) = Term::current().filter(|_| !request.method().is_safe()) {
         term.add_fence(request.headers_mut());
@@ -105,8 +105,9 @@ impl Term {
         });
     }
 
-    /// Returns the lease duration for the next renewal. Call this before sending the renewal. A renewal may shorten the
-    /// lease even if its response is lost, so this also moves the deadline for unfenced writes earlier if necessary.
+    /// Returns the lease duration for the next renewal. Call this before sending the renewal. A renewal may
+    /// shorten the lease even if its response is lost, so this also moves the deadline for unfenced writes
+    /// earlier if necessary.
     pub(crate) fn announce(
         &self,
         duration_of: impl FnOnce(Protection) -> Duration,

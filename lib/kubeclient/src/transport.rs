@@ -1,15 +1,16 @@
-//! The HTTP transport to the API servers: one HTTP/2 connection for watches, one for other calls, and HTTP/1.1 for
-//! upgrades.
+//! The HTTP transport to the API servers: one HTTP/2 connection for watches, one for other calls, and
+//! HTTP/1.1 for upgrades.
 //!
 //! Invariants:
 //! - A request is retried only if no server can have seen it, or if it only reads.
-//! - A connection gets no further requests once it fails, misses a ping, or is so slow that a caller gives up. The next
-//!   request goes to the next server ([`choice`]). While all servers are slow, a slow one is kept ([`congestion`]).
-//! - Watches have their own connection, so that a burst of events doesn't delay other responses. If their server is
-//!   unready or has high latency and another server is ready, the watches are ended ([`prober`]). Their callers then
-//!   resume them on the other server.
-//! - A leader's write carries the fencing header. If a server doesn't support fencing, the write is sent only while the
-//!   lease is valid.
+//! - A connection gets no further requests once it fails, misses a ping, or is so slow that a caller gives
+//!   up. The next request goes to the next server ([`choice`]). While all servers are slow, a slow one is
+//!   kept ([`congestion`]).
+//! - Watches have their own connection, so that a burst of events doesn't delay other responses. If their
+//!   server is unready or has high latency and another server is ready, the watches are ended ([`prober`]).
+//!   Their callers then resume them on the other server.
+//! - A leader's write carries the fencing header. If a server doesn't support fencing, the write is sent only
+//!   while the lease is valid.
 
 mod channel;
 mod choice;
@@ -56,29 +57,29 @@ use tower::BoxError;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// If a caller drops its request after waiting this long, the connection is no longer used.
 const SUSPECT_THRESHOLD: Duration = Duration::from_millis(400);
-/// While no server completes a write, a slow connection is kept until it has this age. Even an only server isn't kept
-/// forever, because its address may be that of a load balancer.
+/// While no server completes a write, a slow connection is kept until it has this age.
+/// Even an only server isn't kept forever, because its address may be that of a load balancer.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(10);
 const LARGE_CLUSTER_MIN_CONNECTION_AGE: Duration = Duration::from_secs(30);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const FALLBACK_DELAY: Duration = Duration::from_millis(500);
 /// The minimum time between switches to another API server while all servers reject requests.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a client that is one of many keeps opening its watches on a working server that it no longer prefers. Each
-/// move leaves a connection behind, for as long as its watches last.
+/// How long a client that is one of many keeps opening its watches on a working server that it no longer
+/// prefers. Each move leaves a connection behind, for as long as its watches last.
 const WATCH_AFFINITY_PERIOD: Duration = Duration::from_secs(1200);
 /// A path that every API server can serve without accessing the store.
 const PING: &str = "/livez/ping";
 
 pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, BoxError>;
 
-/// An `http` request extension. If the request gets no response within this time, later requests go to another server.
-/// The request itself isn't cancelled.
+/// An `http` request extension. If the request gets no response within this time, later requests go to
+/// another server. The request itself isn't cancelled.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LateAfter(pub Duration);
 
-/// An `http` request extension for a watch that its caller waits for and then ends. It uses the connection for calls,
-/// which leaves a dead server sooner.
+/// An `http` request extension for a watch that its caller waits for and then ends.
+/// It uses the connection for calls, which leaves a dead server sooner.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ShortWatch;
 
@@ -238,8 +239,8 @@ impl Transport {
         uri: &Uri,
         response: Response<Body>,
     ) -> Response<ResponseBody> {
-        // These statuses mean that another server may be able to serve the request. A watch gets 429 from a stale watch
-        // cache.
+        // These statuses mean that another server may be able to serve the request.
+        // A watch gets 429 from a stale watch cache.
         let is_unable = match response.status() {
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => true,
             StatusCode::TOO_MANY_REQUESTS => is_watch(uri),
@@ -310,8 +311,8 @@ impl Transport {
         }
     }
 
-    /// Whether the connection's server supports fencing. A header in every response shows this, so a connection that
-    /// has had no response yet is pinged first.
+    /// Whether the connection's server supports fencing.
+    /// A header in every response shows this, so a connection that has had no response yet is pinged first.
     async fn understands_fences(
         &self,
         channel: &Channel,
@@ -363,7 +364,8 @@ impl Transport {
         self.0.suspected.notify_one();
     }
 
-    /// Leaves a connection that was too slow for a caller, unless all servers have been tried and were no better.
+    /// Leaves a connection that was too slow for a caller, unless all servers have been tried and
+    /// were no better.
     fn abandon_connection(&self, channel: &Channel, connection: &Connection) {
         let min_age = match connection.is_one_of_many {
             true => LARGE_CLUSTER_MIN_CONNECTION_AGE,
@@ -384,8 +386,9 @@ impl Transport {
         self.0.congestion.lock().slow_handshake()
     }
 
-    /// Sends further requests to `server`, and ends the watches on other servers. Watches stay on a server whose
-    /// failure no probe has confirmed yet. Those of a client that is one of many move only when they end.
+    /// Sends further requests to `server`, and ends the watches on other servers. Watches stay on
+    /// a server whose failure no probe has confirmed yet. Those of a client that is one of many
+    /// move only when they end.
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
@@ -409,8 +412,8 @@ impl Transport {
         }
     }
 
-    /// Ends the watches whose connection pings at a former interval. A node opens its first watches before it knows the
-    /// cluster's size.
+    /// Ends the watches whose connection pings at a former interval.
+    /// A node opens its first watches before it knows the cluster's size.
     fn end_outdated_watches(&self) {
         let is_one_of_many = self.0.handle.active().is_one_of_many;
         let mut watched = self.0.watched.lock();
@@ -438,9 +441,9 @@ impl Transport {
         Ok(connection)
     }
 
-    /// Connects to the first server that responds. Attempts overlap: a silent server delays the next attempt only by
-    /// `FALLBACK_DELAY`, so each attempt can have a long timeout. That delay grows while all servers are
-    /// slow.
+    /// Connects to the first server that responds. Attempts overlap: a silent server delays the
+    /// next attempt only by `FALLBACK_DELAY`, so each attempt can have a long timeout. That delay
+    /// grows while all servers are slow.
     async fn connect_any<T, F: Future<Output = io::Result<T>>>(
         &self,
         connect: impl Fn(String) -> F,

@@ -120,8 +120,8 @@ impl Kubeconfig {
         Ok(yaml::from_slice(bytes)?)
     }
 
-    /// Adds the entries of a file in `directory`, and resolves their relative paths. As with the files of `KUBECONFIG`,
-    /// the first entry of a name and the first current context win.
+    /// Adds the entries of a file in `directory`, and resolves their relative paths.
+    /// As with the files of `KUBECONFIG`, the first entry of a name and the first current context win.
     pub fn merge(&mut self, mut later: Self, directory: &Path) {
         let resolve = |path: &mut String| {
             if !path.is_empty() {
@@ -157,7 +157,8 @@ impl Kubeconfig {
         Some(&*current.context.namespace).filter(|namespace| !namespace.is_empty())
     }
 
-    /// Returns the cluster and the user of the current context. If the context names no user, the user is empty.
+    /// Returns the cluster and the user of the current context.
+    /// If the context names no user, the user is empty.
     ///
     /// # Errors
     /// When there is no current context, or an entry is missing.
@@ -185,7 +186,8 @@ impl Kubeconfig {
 }
 
 impl Cluster {
-    /// Returns the cluster's CA bundle. A relative path is resolved against `directory`, the kubeconfig's directory.
+    /// Returns the cluster's CA bundle. A relative path is resolved against `directory`, the
+    /// kubeconfig's directory.
     pub fn ca(&self, directory: &Path) -> Result<Option<Pem>, Error> {
         Pem::choose(
             "certificate-authority",
@@ -214,7 +216,8 @@ impl User {
 }
 
 impl Pem {
-    /// Returns the inline `data` if it isn't empty, otherwise the path of `file`. `key` names the setting in errors.
+    /// Returns the inline `data` if it isn't empty, otherwise the path of `file`.
+    /// `key` names the setting in errors.
     fn choose(key: &'static str, data: &str, file: &str, directory: &Path) -> Result<Option<Self>, Error> {
         // The `base64` program wraps its output, and Go ignores the line breaks.
         let bytes = STANDARD.decode(data.replace(['\r', '\n'], "")).ok();

@@ -1,8 +1,9 @@
 //! Compiles the JSON decoders and encoders of built-in kinds once, instead of in every crate that uses them.
 //!
-//! At the optimisation levels 0, 1, `s` and `z`, rustc reuses the instances of generic functions that a dependency has
-//! compiled at one of these levels. So a crate that depends on this one calls `serde_json::from_str` as usual, and gets
-//! the code from here. A kind that isn't listed works too, but each crate compiles it again.
+//! At the optimisation levels 0, 1, `s` and `z`, rustc reuses the instances of generic functions that a
+//! dependency has compiled at one of these levels. So a crate that depends on this one calls
+//! `serde_json::from_str` as usual, and gets the code from here. A kind that isn't listed works too, but each
+//! crate compiles it again.
 
 use k8s_openapi::api::{apps, autoscaling, batch, certificates, coordination, core, discovery};
 use k8s_openapi::api::{networking, policy, rbac, resource, storage};

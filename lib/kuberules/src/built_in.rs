@@ -1,7 +1,7 @@
 //! The parts that Trireme has built in, and the cluster's list of those that are turned off.
 //!
-//! The list is an annotation of the Namespace `kube-system`. That object can't be deleted, it exists before any
-//! component has a permission, nodes may read it, and the roles `admin` and `edit` can't change it.
+//! The list is an annotation of the Namespace `kube-system`. That object can't be deleted, it exists before
+//! any component has a permission, nodes may read it, and the roles `admin` and `edit` can't change it.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::fmt;
@@ -13,8 +13,8 @@ pub const NAMESPACE: &str = "kube-system";
 pub const ANNOTATION: &str = "trireme.io/disabled";
 /// The name of the Service with the cluster's DNS address, and of the ConfigMap with the DNS settings.
 pub const DNS_NAME: &str = "kube-dns";
-/// The label of that Service while the nodes answer for it. Service proxies skip a Service with this label. Otherwise they
-/// would reject its traffic, because it has no endpoints.
+/// The label of that Service while the nodes answer for it. Service proxies skip a Service with this label.
+/// Otherwise they would reject its traffic, because it has no endpoints.
 pub const DNS_MARK: (&str, &str) = ("service.kubernetes.io/service-proxy-name", "trireme-dns");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

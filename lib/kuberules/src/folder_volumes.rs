@@ -1,5 +1,5 @@
-//! The names by which the built-in provisioner, the scheduler and node agents agree on volumes that are directories on
-//! a node. They are Trireme's own.
+//! The names by which the built-in provisioner, the scheduler and node agents agree on volumes that are
+//! directories on a node. They are Trireme's own.
 
 /// The provisioner's name in StorageClasses.
 pub const PROVISIONER: &str = "trireme.io/folder";

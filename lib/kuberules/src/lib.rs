@@ -1,11 +1,11 @@
 //! The rules of Kubernetes that several components must apply in the same way.
 //!
-//! Every rule is a pure function, without I/O, a clock or hash maps. Each module names its source in Kubernetes 1.36,
-//! and assumes that release's default feature gates.
+//! Every rule is a pure function, without I/O, a clock or hash maps.
+//! Each module names its source in Kubernetes 1.36, and assumes that release's default feature gates.
 //!
 //! Most rules take the types of `k8s-openapi`. The API server keeps objects as JSON, so it implements
-//! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON. It decodes objects into those
-//! types only for quotas.
+//! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON.
+//! It decodes objects into those types only for quotas.
 
 pub mod built_in;
 pub mod dns_settings;

@@ -56,8 +56,8 @@ fn is_qualified_part(text: &str) -> bool {
         && bytes[bytes.len() - 1].is_ascii_alphanumeric()
 }
 
-/// Masks the trailing dash of a `generateName` prefix before validation. The dash is valid, because a suffix will
-/// follow.
+/// Masks the trailing dash of a `generateName` prefix before validation.
+/// The dash is valid, because a suffix will follow.
 fn masked(name: &str, prefix: bool) -> std::borrow::Cow<'_, str> {
     match name.strip_suffix('-') {
         Some(start) if prefix && name.len() > 1 => format!("{start}a").into(),

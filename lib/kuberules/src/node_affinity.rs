@@ -32,8 +32,8 @@ impl NodeTerms {
         self.0.iter().map(NodeTerm::size).sum()
     }
 
-    /// If every term selects nodes by name, returns those names; no other node can match. DaemonSet pods are pinned
-    /// this way.
+    /// If every term selects nodes by name, returns those names; no other node can match.
+    /// DaemonSet pods are pinned this way.
     pub fn names(&self) -> Option<Vec<&str>> {
         let mut names = Vec::new();
         for term in &self.0 {

@@ -22,10 +22,11 @@ impl QosClass {
     }
 }
 
-/// Computes the class from CPU and memory: from the pod-level resources if there are any, otherwise from all containers.
+/// Computes the class from CPU and memory: from the pod-level resources if there are any,
+/// otherwise from all containers.
 ///
-/// A missing request is taken to equal the limit, as it would after defaulting. Unlike in upstream's `ComputePodQOS`,
-/// an empty `spec.resources` doesn't hide the containers' resources.
+/// A missing request is taken to equal the limit, as it would after defaulting.
+/// Unlike in upstream's `ComputePodQOS`, an empty `spec.resources` doesn't hide the containers' resources.
 pub fn qos_class(pod: &impl PodResources) -> QosClass {
     let mut any = false;
     let mut guaranteed = true;

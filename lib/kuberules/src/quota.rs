@@ -1,5 +1,5 @@
-//! Computes an object's ResourceQuota usage, and which quotas' scopes it matches. Admission and the quota controller
-//! both write `status.used`, so they must agree. Source: `pkg/quota/v1/evaluator/core`.
+//! Computes an object's ResourceQuota usage, and which quotas' scopes it matches. Admission and the quota
+//! controller both write `status.used`, so they must agree. Source: `pkg/quota/v1/evaluator/core`.
 //!
 //! A resource is named with its group, as in `pods` or `deployments.apps`.
 
@@ -59,8 +59,8 @@ impl Usage {
         Self { amounts, scopes }
     }
 
-    /// Returns the usage of an object in JSON. The JSON is decoded only for kinds, such as pods, that use more quota
-    /// than their object count.
+    /// Returns the usage of an object in JSON. The JSON is decoded only for kinds, such as pods, that use
+    /// more quota than their object count.
     ///
     /// # Errors
     /// Fails if the object doesn't fit its type in `k8s-openapi`.
@@ -163,8 +163,8 @@ impl Usage {
         usage
     }
 
-    /// Returns the usage of a ResourceClaim: the number of devices in each class. If a request has alternatives, each
-    /// class is charged the largest count that any alternative asks for.
+    /// Returns the usage of a ResourceClaim: the number of devices in each class.
+    /// If a request has alternatives, each class is charged the largest count that any alternative asks for.
     pub fn of_device_claim(claim: &ResourceClaim) -> Self {
         let mut usage = Self::of_object(DEVICE_CLAIMS);
         let devices = claim.spec.devices.iter();
@@ -197,7 +197,8 @@ impl Usage {
     }
 }
 
-/// Returns when a terminating pod stops counting towards quotas, so that a stuck pod doesn't block its replacement.
+/// Returns when a terminating pod stops counting towards quotas, so that a stuck pod doesn't
+/// block its replacement.
 pub fn expiry(pod: &Pod) -> Option<Timestamp> {
     let deleted = pod.metadata.deletion_timestamp.as_ref()?.0;
     let grace = SignedDuration::from_secs(pod.metadata.deletion_grace_period_seconds?);
@@ -232,7 +233,8 @@ pub fn applies_to(name: &str, resource: &str) -> bool {
         }
 }
 
-/// Returns a claim's size in whole bytes. A claim that is reduced after a failed expansion keeps its allocated size.
+/// Returns a claim's size in whole bytes. A claim that is reduced after a failed expansion keeps
+/// its allocated size.
 fn storage(claim: &PersistentVolumeClaim) -> Option<Quantity> {
     let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref();
     let requested = parse(requests).remove("storage")?;

@@ -54,15 +54,15 @@ pub trait PodResources {
 /// What a total includes (`PodResourcesOptions`). By default, that is the spec with its overhead.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// Whether to use the largest of a container's desired, allocated and actual amounts, which differ during a resize.
-    /// The desired amounts are ignored if the resize is infeasible.
+    /// Whether to use the largest of a container's desired, allocated and actual amounts, which differ during
+    /// a resize. The desired amounts are ignored if the resize is infeasible.
     pub use_status: bool,
     /// Extends `use_status` to pod-level resources.
     pub use_pod_level_status: bool,
     pub skip_pod_level: bool,
     pub exclude_overhead: bool,
-    /// Whether a missing request defaults to the limit. This is for pods that no API server has defaulted, such as
-    /// static pods.
+    /// Whether a missing request defaults to the limit.
+    /// This is for pods that no API server has defaulted, such as static pods.
     pub requests_from_limits: bool,
     /// The default amount of each listed resource, for containers that don't specify that resource.
     pub container_defaults: &'a [(&'a str, Quantity)],
@@ -113,8 +113,8 @@ fn total(pod: &impl PodResources, side: Side, options: Options<'_>) -> Amounts {
     total
 }
 
-/// Returns the peak amount of each resource that the containers need at any one time. Regular containers and sidecars
-/// run together. An init container runs beside the sidecars that started before it.
+/// Returns the peak amount of each resource that the containers need at any one time. Regular containers and
+/// sidecars run together. An init container runs beside the sidecars that started before it.
 fn aggregate<'a>(containers: impl Iterator<Item = Container<'a>>) -> Amounts {
     let mut running = Amounts::new();
     let mut sidecars = Amounts::new();
@@ -124,7 +124,8 @@ fn aggregate<'a>(containers: impl Iterator<Item = Container<'a>>) -> Amounts {
             ContainerKind::Regular => add(&mut running, container.amounts),
             ContainerKind::Sidecar => add(&mut sidecars, container.amounts),
             ContainerKind::Init => {
-                // Resources that only sidecars use are skipped here, because the running pod's total includes them.
+                // Resources that only sidecars use are skipped here, because the running pod's
+                // total includes them.
                 for (name, amount) in &mut container.amounts {
                     *amount = *amount + sidecars.get(name).copied().unwrap_or_default();
                 }
@@ -173,7 +174,8 @@ impl<'a> Resize<'a> {
         }
     }
 
-    /// Adjusts the pod-level amounts in `desired` for a resize. Resources that aren't in `desired` aren't added.
+    /// Adjusts the pod-level amounts in `desired` for a resize.
+    /// Resources that aren't in `desired` aren't added.
     fn apply_to_pod(&self, desired: &mut Amounts) {
         if let Some(status) = self.status
             && let Some(actual) = &status.resources

@@ -1,6 +1,7 @@
 //! Label selectors. Source: apimachinery's `labels.Selector` and `metav1.LabelSelectorAsSelector`.
 //!
-//! A [`Selector`] is built once and matched often. [`selects`] matches the API's `LabelSelector` without allocating.
+//! A [`Selector`] is built once and matched often.
+//! [`selects`] matches the API's `LabelSelector` without allocating.
 
 mod parser;
 #[cfg(test)]
@@ -221,7 +222,8 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)
 }
 
-/// Whether the labels contain all `wanted` pairs, as the selectors of Services and ReplicationControllers require.
+/// Whether the labels contain all `wanted` pairs, as the selectors of Services and
+/// ReplicationControllers require.
 pub fn includes(labels: Option<&Labels>, wanted: &Labels) -> bool {
     let has = |(key, value)| labels.and_then(|labels| labels.get::<String>(key)) == Some(value);
     wanted.iter().all(has)

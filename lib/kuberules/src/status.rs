@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Pod, PodCondition, PodStatus};
 
-/// The reason of the condition `Ready` of a node that keeps its pods, but whose network plugin fails for new ones.
+/// The reason of the condition `Ready` of a node that keeps its pods, but whose network plugin
+/// fails for new ones.
 pub const NETWORK_PLUGIN_FAILS: &str = "NetworkPluginFails";
 /// The start of `status.message` if a node hasn't admitted a pod. `status.reason` varies with the cause.
 pub const POD_REJECTED: &str = "Pod was rejected";

@@ -1,4 +1,5 @@
-//! Equality of pod templates, which decides whether a workload rolls out. Source: `deployment/util.EqualIgnoreHash`.
+//! Equality of pod templates, which decides whether a workload rolls out.
+//! Source: `deployment/util.EqualIgnoreHash`.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
@@ -6,17 +7,19 @@ use serde_json::Value;
 /// The label that the Deployment controller adds to a template. It is ignored when templates are compared.
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
-/// The fields that hold a label selector. An empty selector selects everything, so it differs from an absent one.
+/// The fields that hold a label selector. An empty selector selects everything, so it differs
+/// from an absent one.
 const SELECTORS: [&str; 3] = ["labelSelector", "namespaceSelector", "selector"];
 
-/// Normalizes a template, so that equivalent templates compare as equal. The hash label and empty fields are removed,
-/// but empty selectors are kept.
+/// Normalizes a template, so that equivalent templates compare as equal.
+/// The hash label and empty fields are removed, but empty selectors are kept.
 pub fn canonical(template: &PodTemplateSpec) -> Value {
     pruned(template, &SELECTORS)
 }
 
-/// Returns the bytes that a template's hash is computed from. The names of stored objects contain the hash, so this
-/// encoding must never change. The encoding omits even empty selectors, so different templates can have the same bytes.
+/// Returns the bytes that a template's hash is computed from. The names of stored objects contain the hash,
+/// so this encoding must never change. The encoding omits even empty selectors, so different templates can
+/// have the same bytes.
 pub fn hash_input(template: &PodTemplateSpec) -> Vec<u8> {
     pruned(template, &[]).to_string().into_bytes()
 }

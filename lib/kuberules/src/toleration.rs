@@ -1,5 +1,6 @@
-//! Matches tolerations against the taints of nodes and devices. Source: `Toleration.ToleratesTaint`, in `api/core/v1`
-//! and `dynamic-resource-allocation/resourceclaim`. The operators `Gt` and `Lt` are alpha, and tolerate nothing.
+//! Matches tolerations against the taints of nodes and devices. Source: `Toleration.ToleratesTaint`, in
+//! `api/core/v1` and `dynamic-resource-allocation/resourceclaim`. The operators `Gt` and `Lt` are alpha, and
+//! tolerate nothing.
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};

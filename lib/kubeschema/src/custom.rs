@@ -1,8 +1,8 @@
 //! Builds the schema tables of custom resources from the structural schemas of their CRDs.
 //!
-//! Follows apiextensions-apiserver `pkg/controller/openapi/builder` (1.36) for what apply and strict decoding need:
-//! properties, list types, map types, free-form parts and embedded resources. Validation and defaulting don't use these
-//! tables; they read the JSON schema directly.
+//! Follows apiextensions-apiserver `pkg/controller/openapi/builder` (1.36) for what apply and strict decoding
+//! need: properties, list types, map types, free-form parts and embedded resources. Validation and defaulting
+//! don't use these tables; they read the JSON schema directly.
 
 use crate::schema::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Table, Type, TypeDef,
@@ -13,8 +13,8 @@ use std::borrow::Cow;
 /// Parts of a schema that are nested deeper than this are treated as free-form.
 const MAX_DEPTH: usize = 64;
 
-/// Builds the schema table of one custom kind from `spec.versions[].schema.openAPIV3Schema`. Without a schema,
-/// everything but the metadata is free-form.
+/// Builds the schema table of one custom kind from `spec.versions[].schema.openAPIV3Schema`.
+/// Without a schema, everything but the metadata is free-form.
 pub fn table(kind: GroupVersionKind, schema: Option<&Value>) -> Table {
     let mut table = Table::default();
     let empty = Map::new();

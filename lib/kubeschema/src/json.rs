@@ -1,7 +1,7 @@
 //! Writes JSON as Go does.
 
-/// Serializes a JSON value with the escapes of Go's `json.Marshal`. kube-controller-manager compares the data of
-/// ControllerRevisions byte for byte with what it has serialized itself.
+/// Serializes a JSON value with the escapes of Go's `json.Marshal`. kube-controller-manager compares the data
+/// of ControllerRevisions byte for byte with what it has serialized itself.
 pub fn to_go_string(value: &dyn std::fmt::Display) -> String {
     let mut text = String::new();
     for c in value.to_string().chars() {

@@ -1,9 +1,9 @@
-//! Converts between Kubernetes protobuf (the `k8s\0` envelope and its messages) and JSON values, using the schema
-//! table.
+//! Converts between Kubernetes protobuf (the `k8s\0` envelope and its messages) and JSON values,
+//! using the schema table.
 //!
-//! Follows apimachinery `pkg/runtime/serializer/protobuf` (1.36). [`decode`] returns the JSON that a Go client would
-//! have sent, with two differences that the API treats alike: a zero time is absent instead of `null`, and a missing
-//! required list is absent instead of `null`.
+//! Follows apimachinery `pkg/runtime/serializer/protobuf` (1.36). [`decode`] returns the JSON that a Go
+//! client would have sent, with two differences that the API treats alike: a zero time is absent instead of
+//! `null`, and a missing required list is absent instead of `null`.
 //!
 //! Hostile input gives an error: lengths are checked against the input, nesting is limited.
 

@@ -3,8 +3,8 @@
 //! A [`Table`] owns type definitions; types refer to each other by [`TypeId`], so recursive types such as
 //! `JSONSchemaProps` need no special handling. A [`Schema`] is a `Copy` pair of table and type.
 //!
-//! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (inlined messages are flattened);
-//! `TypeDef::wire` is sorted by number and holds the protobuf view.
+//! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (inlined messages are
+//! flattened); `TypeDef::wire` is sorted by number and holds the protobuf view.
 
 mod parse;
 
@@ -112,7 +112,8 @@ pub enum ListKind {
 pub enum Type {
     Scalar(Scalar),
     Any(AnyKind),
-    /// A list. If `wrapped` is set, its wire form is a message with the list in field 1 (`ExtraValue`, `Verbs`).
+    /// A list. If `wrapped` is set, its wire form is a message with the list in field 1
+    /// (`ExtraValue`, `Verbs`).
     List {
         item: Box<Type>,
         kind: ListKind,
@@ -142,8 +143,8 @@ pub enum Presence {
     NonZero,
     /// An absent field differs from a zero one, as with a pointer in Go.
     Optional,
-    /// The field is written even when it is zero. If it holds an object, that is a non-pointer struct in Go and is
-    /// never absent. If it holds a list, a map or a time, an absent one is written as `null`.
+    /// The field is written even when it is zero. If it holds an object, that is a non-pointer struct in Go
+    /// and is never absent. If it holds a list, a map or a time, an absent one is written as `null`.
     Always,
 }
 
@@ -165,7 +166,8 @@ pub struct Field {
     pub null_if_absent: bool,
     pub strategy: Strategy,
     pub merge_key: Option<Name>,
-    /// The default of a key field in a list of type `map`. An item that omits the field is keyed by this value.
+    /// The default of a key field in a list of type `map`.
+    /// An item that omits the field is keyed by this value.
     pub default: Option<Value>,
 }
 
@@ -210,7 +212,8 @@ pub struct TypeDef {
     pub atomic: bool,
     /// Whether unknown fields are kept (`x-kubernetes-preserve-unknown-fields`).
     pub preserve_unknown: bool,
-    /// Whether the object has its own `apiVersion`, `kind` and `metadata`, as kinds and embedded resources do.
+    /// Whether the object has its own `apiVersion`, `kind` and `metadata`, as kinds and embedded
+    /// resources do.
     pub resource: bool,
     /// The discriminated unions, as in the `x-kubernetes-unions` extension.
     pub unions: Vec<Value>,
@@ -233,7 +236,8 @@ impl TypeDef {
     }
 
     pub fn field(&self, json: &str) -> Option<&Field> {
-        // Comparing for equality mostly ends at the lengths, so a short list is faster to walk than to bisect.
+        // Comparing for equality mostly ends at the lengths, so a short list is faster to walk
+        // than to bisect.
         if self.fields.len() <= 48 {
             let rest = self.fields.get(usize::from(self.starts[bucket(json)])..)?;
             return rest.iter().find(|field| field.json == json);

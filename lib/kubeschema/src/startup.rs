@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 static STARTUP: &str = include_str!("../data/startup.json");
 
-/// Returns the start-up objects by plural resource name, such as `clusterroles`. They are parsed at each call, because
-/// they are rarely needed and would otherwise stay in memory.
+/// Returns the start-up objects by plural resource name, such as `clusterroles`.
+/// They are parsed at each call, because they are rarely needed and would otherwise stay in memory.
 ///
-/// Objects that depend on the cluster (`services`, `endpoints`, `endpointslices`, `servicecidrs`, `ipaddresses`) carry
-/// example addresses: use them only as templates.
+/// Objects that depend on the cluster (`services`, `endpoints`, `endpointslices`, `servicecidrs`,
+/// `ipaddresses`) carry example addresses: use them only as templates.
 pub fn startup_objects() -> BTreeMap<String, Vec<Value>> {
     serde_json::from_str(STARTUP).unwrap_or_default()
 }

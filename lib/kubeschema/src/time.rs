@@ -1,14 +1,15 @@
 //! Converts between RFC 3339 and Unix time, for the two time types of the Kubernetes API.
 //!
-//! This module uses jiff's `civil` types, because `jiff::Timestamp` ends 26 hours before the end of the year 9999. It
-//! checks the syntax itself, because jiff also accepts leap seconds and many forms of ISO 8601.
+//! This module uses jiff's `civil` types, because `jiff::Timestamp` ends 26 hours before the end of the
+//! year 9999. It checks the syntax itself, because jiff also accepts leap seconds and many forms of ISO 8601.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// Parses an RFC 3339 time with any offset into seconds and nanoseconds since 1970. Returns `None` if it is invalid.
+/// Parses an RFC 3339 time with any offset into seconds and nanoseconds since 1970.
+/// Returns `None` if it is invalid.
 pub fn parse_rfc3339(text: &str) -> Option<(i64, u32)> {
     let (civil, mut rest) = text.split_at_checked(19)?;
     if !has_shape(civil, "0000-00-00T00:00:00") {

@@ -1,8 +1,8 @@
 //! The protocols of exec, attach and port-forward, for node agents and API servers.
 //!
 //! Invariants:
-//! - The end of one direction doesn't end the other. What a peer sent before it left is still delivered, and a peer
-//!   that is still sending gets the rest of its output.
+//! - The end of one direction doesn't end the other. What a peer sent before it left is still delivered, and
+//!   a peer that is still sending gets the rest of its output.
 //! - Once a peer is gone, its streams end within [`LINGER_TIMEOUT`].
 
 mod linger;

@@ -94,8 +94,8 @@ impl Writer {
     }
 }
 
-/// Serves a SPDY session, in which the client opens a pair of streams for each connection. `dial` connects to a port of
-/// the pod.
+/// Serves a SPDY session, in which the client opens a pair of streams for each connection.
+/// `dial` connects to a port of the pod.
 pub async fn over_spdy<F>(io: BoxedIo, dial: impl Fn(u16) -> F)
 where
     F: Future<Output = io::Result<BoxedIo>> + Send + 'static,
@@ -159,8 +159,8 @@ async fn serve_pair(
     }
 }
 
-/// Serves a WebSocket with one connection to each of `ports`, until the pod has closed them all. The n-th port has the
-/// channel 2n for data and 2n + 1 for errors.
+/// Serves a WebSocket with one connection to each of `ports`, until the pod has closed them all.
+/// The n-th port has the channel 2n for data and 2n + 1 for errors.
 pub async fn over_channels<F>(
     socket: WebSocket,
     subprotocol: Subprotocol,

@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 /// The buffer size for each direction.
 const BUFFER: usize = 64 << 10;
 
-/// Copies bytes in both directions until both have ended. An error in one direction doesn't end the other at once.
+/// Copies bytes in both directions until both have ended.
+/// An error in one direction doesn't end the other at once.
 pub async fn relay(first: BoxedIo, second: BoxedIo) {
     let (first_read, first_write) = tokio::io::split(first);
     let (second_read, second_write) = tokio::io::split(second);
@@ -30,8 +31,8 @@ async fn copy(mut from: ReadHalf<BoxedIo>, mut to: WriteHalf<BoxedIo>, broken: &
     let mut buffer = vec![0; BUFFER];
     let mut writable = true;
     while let Ok(length @ 1..) = from.read(&mut buffer).await.map_err(failed) {
-        // Bytes for a peer that is gone are read and dropped. Closing a socket with unread bytes would reset the
-        // connection, and the sender would lose what it hasn't read yet.
+        // Bytes for a peer that is gone are read and dropped. Closing a socket with unread bytes would reset
+        // the connection, and the sender would lose what it hasn't read yet.
         if writable {
             let written = async {
                 to.write_all(&buffer[..length]).await?;

@@ -1,8 +1,8 @@
 //! Translates exec and attach from WebSocket channels to SPDY streams.
 //!
-//! In SPDY, closing a stream signals the end of stdin. WebSocket can signal that only in subprotocol version 5, which
-//! container runtimes and kubelets before 1.36 don't support. Follows `remotecommand/websocket.go` of
-//! `k8s.io/cri-streaming` and `streamtranslator.go` of `k8s.io/apiserver` (Kubernetes 1.36).
+//! In SPDY, closing a stream signals the end of stdin. WebSocket can signal that only in subprotocol version
+//! 5, which container runtimes and kubelets before 1.36 don't support. Follows `remotecommand/websocket.go`
+//! of `k8s.io/cri-streaming` and `streamtranslator.go` of `k8s.io/apiserver` (Kubernetes 1.36).
 
 use crate::spdy::{Headers, Role, Session, Stream, StreamWriter};
 use crate::subprotocol::Subprotocol;
@@ -44,8 +44,8 @@ pub struct Streams {
     pub tty: bool,
 }
 
-/// Connects a client to `backend`, a connection that has been upgraded to [`SPDY_PROTOCOL`]. An error in place of the
-/// connection is reported to the client as the command's result.
+/// Connects a client to `backend`, a connection that has been upgraded to [`SPDY_PROTOCOL`].
+/// An error in place of the connection is reported to the client as the command's result.
 pub async fn translate(
     socket: WebSocket,
     subprotocol: Subprotocol,

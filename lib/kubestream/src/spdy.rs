@@ -1,7 +1,7 @@
 //! SPDY/3.1, as much of it as Kubernetes' streaming protocols use, for both ends of a connection.
 //!
-//! Follows draft-mbelshe-httpbis-spdy-00 and the behaviour of moby/spdystream, which is what kubectl and container
-//! runtimes speak: no flow control windows are kept on either side, priorities are ignored.
+//! Follows draft-mbelshe-httpbis-spdy-00 and the behaviour of moby/spdystream, which is what kubectl and
+//! container runtimes speak: no flow control windows are kept on either side, priorities are ignored.
 //!
 //! - The opener of a connection uses odd stream IDs, the acceptor even ones.
 //! - A half-closed side sends nothing more. A stream is dropped once both sides are closed.

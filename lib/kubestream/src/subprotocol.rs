@@ -1,8 +1,8 @@
 //! The WebSocket subprotocols of exec, attach and port-forward.
 //!
-//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; earlier versions
-//! send plain text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand`, and
-//! `wsstream/conn.go` of `k8s.io/streaming` (Kubernetes 1.36).
+//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; earlier
+//! versions send plain text there, and only when the command failed. Follows apimachinery's
+//! `pkg/util/remotecommand`, and `wsstream/conn.go` of `k8s.io/streaming` (Kubernetes 1.36).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,8 +12,8 @@ use tokio_tungstenite::tungstenite::Message;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subprotocol {
-    /// Whether messages are text, with the channel as a digit and the data in base64. Otherwise they are binary, with
-    /// the channel as the first byte.
+    /// Whether messages are text, with the channel as a digit and the data in base64.
+    /// Otherwise they are binary, with the channel as the first byte.
     base64: bool,
     /// Whether the command's result is sent as a `Status` object.
     has_status: bool,
@@ -57,7 +57,8 @@ impl Subprotocol {
 
     /// Decodes a message into its channel and data. Returns `None` for control and malformed messages.
     pub(crate) fn read(self, message: Message) -> Option<(u8, Bytes)> {
-        // The kind of frame doesn't matter. The Python client sends strings as text frames in every subprotocol.
+        // The kind of frame doesn't matter. The Python client sends strings as text frames in
+        // every subprotocol.
         let payload = match message {
             Message::Binary(data) => data,
             Message::Text(text) => text.into(),

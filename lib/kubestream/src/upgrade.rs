@@ -49,8 +49,8 @@ pub fn requested(headers: &HeaderMap) -> UpgradeRequest {
     }
 }
 
-/// Returns the first of the client's protocols that we support. If the client offers none, returns the protocol with
-/// the empty name, provided that `ours` has it.
+/// Returns the first of the client's protocols that we support.
+/// If the client offers none, returns the protocol with the empty name, provided that `ours` has it.
 pub fn choose<'a>(ours: &[&'a str], theirs: &[String]) -> Option<&'a str> {
     if theirs.is_empty() {
         return ours.iter().find(|own| own.is_empty()).copied();

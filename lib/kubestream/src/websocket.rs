@@ -30,8 +30,8 @@ pub struct WebSocket {
     sink: WebSocketStream<Join<Empty, WriteHalf<BoxedIo>>>,
 }
 
-/// The client's messages, all as binary ones. A large one may arrive as several. They end when the client closes
-/// the socket or disconnects.
+/// The client's messages, all as binary ones. A large one may arrive as several.
+/// They end when the client closes the socket or disconnects.
 pub(crate) type Incoming = mpsc::Receiver<Message>;
 
 /// The queue of messages for the client.
@@ -55,8 +55,8 @@ impl WebSocket {
         Self { source, sink }
     }
 
-    /// Runs `work` on messages that start with a channel, and then closes the socket. If the client leaves first,
-    /// `work` goes on for a limited time.
+    /// Runs `work` on messages that start with a channel, and then closes the socket.
+    /// If the client leaves first, `work` goes on for a limited time.
     pub(crate) async fn serve<F: Future<Output = ()>>(self, work: impl FnOnce(Incoming, Outgoing) -> F) {
         self.serve_as(Payload::Channel, work).await;
     }
@@ -74,8 +74,8 @@ impl WebSocket {
         let (reply, mut replies) = mpsc::channel(1);
         let ending = CancellationToken::new();
         let read = async {
-            // Reading goes on after `work` has ended. Closing a socket with unread bytes would reset the connection,
-            // and the client would lose the end of its output.
+            // Reading goes on after `work` has ended. Closing a socket with unread bytes would reset the
+            // connection, and the client would lose the end of its output.
             let last = loop {
                 match reader.next().await {
                     Ok(Received::Data(data)) => drop(received.send(Message::Binary(data)).await),
@@ -96,7 +96,8 @@ impl WebSocket {
                 && sink.send(message).await.is_ok()
             {}
             drop((replies, queued));
-            // Without the code for success, kubectl reports an error. Sending only fails if the client is gone.
+            // Without the code for success, kubectl reports an error.
+            // Sending only fails if the client is gone.
             let code = CloseCode::Normal;
             let reason = "".into();
             let _ = sink.send(Message::Close(Some(CloseFrame { code, reason }))).await;
@@ -106,7 +107,8 @@ impl WebSocket {
     }
 }
 
-/// Returns a reply if there is one, and otherwise the next of the queue. Returns `None` once the queue has ended.
+/// Returns a reply if there is one, and otherwise the next of the queue.
+/// Returns `None` once the queue has ended.
 async fn next_to_send(
     replies: &mut mpsc::Receiver<Message>,
     queued: &mut mpsc::Receiver<Message>,

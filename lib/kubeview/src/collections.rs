@@ -1,4 +1,5 @@
-//! Typed, read-only access to JSON lists and maps. An absent one reads as empty, like a nil slice or map in Go.
+//! Typed, read-only access to JSON lists and maps.
+//! An absent one reads as empty, like a nil slice or map in Go.
 
 use crate::Read;
 use jsontree::Value;

@@ -1,7 +1,8 @@
 //! Typed views of built-in Kubernetes objects. `build.rs` generates them from the schema of `kubeschema`.
 //!
-//! A view borrows a JSON tree and has a method for each field, so a misspelt field doesn't compile. It is one pointer
-//! wide: nothing is decoded or copied, and patches, apply and the store keep working on the same tree.
+//! A view borrows a JSON tree and has a method for each field, so a misspelt field doesn't
+//! compile. It is one pointer wide: nothing is decoded or copied, and patches, apply and the
+//! store keep working on the same tree.
 //!
 //! | field in Go | the method returns |
 //! |---|---|
@@ -12,11 +13,12 @@
 //! | a time | `Option<&str>` |
 //! | a quantity, an integer or string, raw JSON | `Option<&Value>` |
 //!
-//! `null` reads as absent. A value of the wrong type reads as the zero value; the API server rejects it earlier.
+//! `null` reads as absent. A value of the wrong type reads as the zero value; the API server
+//! rejects it earlier.
 //!
-//! An [`Edit`] has the same methods. Those of scalars return a [`Slot`], which takes only values of the field's type.
-//! The slots of maps and raw JSON take unchecked JSON. So do [`Edit::set`] and [`Items::set`], which replace a whole
-//! struct and a whole list of structs.
+//! An [`Edit`] has the same methods. Those of scalars return a [`Slot`], which takes only values of the
+//! field's type. The slots of maps and raw JSON take unchecked JSON. So do [`Edit::set`] and [`Items::set`],
+//! which replace a whole struct and a whole list of structs.
 //!
 //! Each field also has a [`Field`] constant, which identifies it in calls of generic functions.
 //!

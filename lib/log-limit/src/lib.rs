@@ -1,7 +1,8 @@
 //! Rate limits for log lines that every request can cause.
 //!
-//! Each use of a macro logs at most 5 lines in 10 seconds, and counts the others. Its next line has that count in the
-//! field `lines_left_out`. No task or timer is involved, so logging can't change the course of a simulation.
+//! Each use of a macro logs at most 5 lines in 10 seconds, and counts the others. Its next line
+//! has that count in the field `lines_left_out`. No task or timer is involved, so logging can't
+//! change the course of a simulation.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -60,7 +61,8 @@ impl Limit {
         }))
     }
 
-    /// Returns `None` if a line must be left out, or else the number of lines left out since the previous one.
+    /// Returns `None` if a line must be left out, or else the number of lines left out since the
+    /// previous one.
     pub fn admit(&self) -> Option<u64> {
         let mut counts = self.0.lock();
         let now = Instant::now();

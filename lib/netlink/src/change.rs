@@ -22,7 +22,8 @@ pub enum Verb {
     Delete,
 }
 
-/// Each `String` is the name of a device. A change is displayed as the equivalent arguments of `ip` or `bridge`.
+/// Each `String` is the name of a device. A change is displayed as the equivalent arguments of
+/// `ip` or `bridge`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     AddLink(String, LinkKind),

@@ -1,4 +1,5 @@
-//! Tracked connections. The numbers are those of Linux's `include/uapi/linux/netfilter/nfnetlink_conntrack.h`.
+//! Tracked connections. The numbers are those of Linux's
+//! `include/uapi/linux/netfilter/nfnetlink_conntrack.h`.
 
 use crate::message::{Attribute, Attributes, Request};
 use netlink_packet_core::{NLA_F_NESTED, parse_u16_be};
@@ -53,7 +54,8 @@ impl Flow {
         })
     }
 
-    /// Returns the request that deletes a listed entry. The entry's ID spares a newer connection with the same ports.
+    /// Returns the request that deletes a listed entry.
+    /// The entry's ID spares a newer connection with the same ports.
     pub(crate) fn removal(family: u8, entry: Attributes<'_>) -> Option<Request> {
         // A request without a tuple would flush the whole table.
         let tuple = entry.bytes(CTA_TUPLE_ORIG)?.to_vec();

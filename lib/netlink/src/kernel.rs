@@ -1,7 +1,7 @@
 //! Lists and changes the kernel's objects.
 //!
-//! The kernel executes a request inside the system call that sends it, and may wait for a lock there. So requests run on
-//! another thread, which the caller can stop waiting for.
+//! The kernel executes a request inside the system call that sends it, and may wait for a lock there.
+//! So requests run on another thread, which the caller can stop waiting for.
 
 #[cfg(test)]
 mod tests;
@@ -29,7 +29,8 @@ pub struct Kernel {
     caller: Weak<()>,
 }
 
-/// Runs `work` on a blocking thread. Once the time is up or the future is dropped, `work` can send no further request.
+/// Runs `work` on a blocking thread. Once the time is up or the future is dropped, `work` can
+/// send no further request.
 pub async fn call<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce(&Kernel) -> io::Result<T> + Send + 'static,
@@ -159,7 +160,8 @@ impl Kernel {
         result
     }
 
-    /// Applies an encoded [`Batch`](crate::nftables::Batch). After an error, the socket must not be used again.
+    /// Applies an encoded [`Batch`](crate::nftables::Batch).
+    /// After an error, the socket must not be used again.
     pub fn commit(&self, socket: &Socket, batch: &[u8]) -> io::Result<()> {
         if batch.is_empty() {
             return Ok(());

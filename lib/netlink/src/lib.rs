@@ -1,8 +1,8 @@
 //! The kernel's network configuration as types, and their netlink messages.
 //!
-//! Core crates compare what the kernel lists with what they want, and return [`Change`]s. With the feature `kernel`,
-//! the type `Kernel` lists and applies them. Only the attributes that Trireme reads are decoded, so an unusual device of
-//! another program can't break a listing.
+//! Core crates compare what the kernel lists with what they want, and return [`Change`]s. With the feature
+//! `kernel`, the type `Kernel` lists and applies them. Only the attributes that Trireme reads are decoded, so
+//! an unusual device of another program can't break a listing.
 
 // Most codecs have no caller without the sockets.
 #![cfg_attr(not(feature = "kernel"), allow(dead_code))]

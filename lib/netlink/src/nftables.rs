@@ -166,7 +166,8 @@ impl Batch {
         let Some((_, last_flags)) = self.requests.last_mut() else {
             return Some(Vec::new());
         };
-        // The kernel reports all errors before this acknowledgement, so its first response is the batch's result.
+        // The kernel reports all errors before this acknowledgement, so its first response is the
+        // batch's result.
         *last_flags |= NLM_F_ACK;
         let frame = |kind| {
             [(

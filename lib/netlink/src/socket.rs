@@ -11,7 +11,8 @@ use std::{fmt, io};
 
 /// The kernel fills the datagrams of a dump up to this size, unless a single message is larger.
 const DATAGRAM_BYTES: usize = 32 << 10;
-/// The kernel queues each response before we ask for it, so this limit only ends the wait for one that was lost.
+/// The kernel queues each response before we ask for it, so this limit only ends the wait for one
+/// that was lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A netlink socket in the network namespace of the thread that has opened it.
@@ -52,7 +53,8 @@ impl Socket {
         let mut socket = netlink_sys::Socket::new(protocol)?;
         let port = socket.bind_auto()?.port_number();
         set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
-        // These options shorten errors, explain them, and let the kernel filter dumps. Everything works without them.
+        // These options shorten errors, explain them, and let the kernel filter dumps.
+        // Everything works without them.
         let _ = socket.set_cap_ack(true);
         let _ = socket.set_ext_ack(true);
         let _ = socket.set_netlink_get_strict_chk(true);
@@ -72,8 +74,8 @@ impl Socket {
         netdevice::index_to_name(&self.socket, device).ok()
     }
 
-    /// Sends a request for a dump or an acknowledgement, and passes the payload of each object to `receive`. After an
-    /// error, the socket may hold unread responses, and must not be used again.
+    /// Sends a request for a dump or an acknowledgement, and passes the payload of each object to `receive`.
+    /// After an error, the socket may hold unread responses, and must not be used again.
     pub(crate) fn exchange(
         &self,
         request: &[u8],

@@ -22,7 +22,8 @@ pub enum Format {
 pub struct Quantity {
     pub(crate) nanos: i128,
     pub(crate) format: Format,
-    /// The digits and the power of ten of a parsed amount for which `nanos` saturates. Only printing uses them.
+    /// The digits and the power of ten of a parsed amount for which `nanos` saturates.
+    /// Only printing uses them.
     pub(crate) huge: Option<(i64, i32)>,
 }
 
@@ -74,8 +75,8 @@ impl Quantity {
         self.nanos % NANO == 0
     }
 
-    /// Builds the result of an operation on `self` and `other`. It has the notation of `self`, or that of `other` if
-    /// `self` is zero.
+    /// Builds the result of an operation on `self` and `other`.
+    /// It has the notation of `self`, or that of `other` if `self` is zero.
     fn joined_with(self, other: Self, nanos: i128) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self {

@@ -1,8 +1,8 @@
 //! Amounts of resources: `100m`, `1.5Gi`, `2e3`.
 //!
-//! Follows `apimachinery/pkg/api/resource` (1.36): exact down to 1e-9, rounded away from zero beyond that, and printed
-//! in the canonical form of the notation in which it was read. Where upstream's numbers grow without limit or overflow,
-//! this crate's numbers saturate.
+//! Follows `apimachinery/pkg/api/resource` (1.36): exact down to 1e-9, rounded away from zero beyond that,
+//! and printed in the canonical form of the notation in which it was read. Where upstream's numbers grow
+//! without limit or overflow, this crate's numbers saturate.
 //!
 //! This crate reads no clock and does no I/O. Only printing allocates memory.
 

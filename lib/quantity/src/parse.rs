@@ -59,8 +59,8 @@ impl FromStr for Quantity {
     }
 }
 
-/// Writes `whole.fraction * 10^power` as digits and a power of ten that is a multiple of three. Returns `None` if
-/// either doesn't fit.
+/// Writes `whole.fraction * 10^power` as digits and a power of ten that is a multiple of three.
+/// Returns `None` if either doesn't fit.
 fn scientific(whole: &str, fraction: &str, power: i32) -> Option<(i64, i32)> {
     let all = whole.bytes().chain(fraction.bytes());
     let zeros = all.clone().rev().take_while(|digit| *digit == b'0').count();
@@ -153,15 +153,16 @@ fn decimal(whole: &str, fraction: &str, power: i32) -> i128 {
     nanos.saturating_add(i128::from(finer))
 }
 
-/// Computes `whole.fraction * 1024^power` in billionths, rounded up. As upstream, it is capped at `i64::MAX` whole
-/// units.
+/// Computes `whole.fraction * 1024^power` in billionths, rounded up.
+/// As upstream, it is capped at `i64::MAX` whole units.
 fn binary(whole: &str, fraction: &str, power: u32) -> i128 {
     const CAP: i128 = i64::MAX as i128 * NANO;
     let unit = NANO << (10 * power);
     let units = whole.bytes().fold(0i128, |units, digit| {
         units.saturating_mul(10).saturating_add(value(digit))
     });
-    // The fraction is summed from its last digit, rounding up at each step. That equals rounding the exact sum up once.
+    // The fraction is summed from its last digit, rounding up at each step.
+    // That equals rounding the exact sum up once.
     let part = fraction.bytes().rev().fold(0i128, |part, digit| {
         let sum = value(digit) * unit + part;
         sum / 10 + i128::from(sum % 10 != 0)

@@ -4,8 +4,9 @@ use crate::amount::{Format, NANO, Quantity};
 use std::fmt;
 
 impl Quantity {
-    /// Returns the text that stays the same when it is parsed and printed again. Upstream's clients see that one,
-    /// because its API server decodes what it has stored: `62.5Ki` is stored as `64000`, and served as `64k`.
+    /// Returns the text that stays the same when it is parsed and printed again. Upstream's
+    /// clients see that one, because its API server decodes what it has stored: `62.5Ki` is
+    /// stored as `64000`, and served as `64k`.
     pub fn to_stable_string(mut self) -> String {
         if self.format == Format::BinarySi && self.nanos % (1024 * NANO) != 0 {
             self.format = Format::DecimalSi;
@@ -44,8 +45,8 @@ impl fmt::Display for Quantity {
         match SUFFIXES.get(thousands) {
             Some(suffix) if self.format != Format::DecimalExponent => write!(f, "{value}{suffix}"),
             _ if thousands == 3 => write!(f, "{value}"),
-            // Values beyond the suffix `E` also get an exponent. Kubernetes 1.36 prints no suffix for such values, but
-            // later releases print the exponent.
+            // Values beyond the suffix `E` also get an exponent.
+            // Kubernetes 1.36 prints no suffix for such values, but later releases print the exponent.
             _ => write!(f, "{value}e{}", 3 * thousands as i32 - 9),
         }
     }

@@ -1,8 +1,9 @@
 //! Accepts clients whose HTTP/2 `:authority` header is invalid.
 //!
 //! Clients of etcd up to 3.4 send a member's whole URL as the authority when they address a single member
-//! (`clientv3/client.go`, `Dial`). On unix sockets, gRPC clients send the socket's path. grpc-go ignores the authority,
-//! but `h2` resets the stream. This module changes the bytes of such clients before `h2` sees them.
+//! (`clientv3/client.go`, `Dial`). On unix sockets, gRPC clients send the socket's path. grpc-go
+//! ignores the authority, but `h2` resets the stream. This module changes the bytes of such
+//! clients before `h2` sees them.
 //!
 //! - If the authority in the first header block is valid, the rest of the connection is passed on unchecked.
 //! - Only the authority is changed. `h2` keeps the header table, and enforces all limits.
@@ -117,8 +118,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Inspects newly received `bytes` and appends them to `seen`, but holds back an incomplete preface or header
-    /// block. Returns false when the rest of the stream needs no inspection.
+    /// Inspects newly received `bytes` and appends them to `seen`, but holds back an incomplete preface or
+    /// header block. Returns false when the rest of the stream needs no inspection.
     fn pass(&mut self, bytes: &[u8], seen: &mut BytesMut) -> bool {
         self.held.extend_from_slice(bytes);
         if !self.begun {
@@ -192,8 +193,8 @@ enum NoBlock {
     Invalid,
 }
 
-/// Joins the HEADERS frame at the start of `bytes` with its CONTINUATION frames. Returns the header block, and the
-/// length of these frames.
+/// Joins the HEADERS frame at the start of `bytes` with its CONTINUATION frames.
+/// Returns the header block, and the length of these frames.
 fn assemble(bytes: &[u8], stream: u32) -> Result<(Vec<u8>, usize), NoBlock> {
     let mut block = Vec::new();
     let mut end = 0;

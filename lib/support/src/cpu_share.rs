@@ -1,7 +1,7 @@
 //! Limits how much of a thread's time one party's work takes.
 //!
-//! A runtime can't interrupt a task, so taking turns isn't fair if one party's turns are long. That party has to rest
-//! instead. Simulated time stands still during a poll, so nothing ever rests in a simulation.
+//! A runtime can't interrupt a task, so taking turns isn't fair if one party's turns are long. That party has
+//! to rest instead. Simulated time stands still during a poll, so nothing ever rests in a simulation.
 
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -34,8 +34,8 @@ impl CpuShare {
         }
     }
 
-    /// Waits until earlier work is paid for, and then runs `work` and charges its long polls. Callers start in the order
-    /// of their arrival.
+    /// Waits until earlier work is paid for, and then runs `work` and charges its long polls.
+    /// Callers start in the order of their arrival.
     pub async fn run<F: Future + Unpin>(&self, mut work: F) -> F::Output {
         self.throttle().await;
         poll_fn(|context| {

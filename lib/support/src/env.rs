@@ -4,8 +4,8 @@ use crate::shortcut::Shortcuts;
 use crate::{InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
-/// Everything that a component gets from outside: network, randomness, wall clock. Cheap to clone, and passed to
-/// every constructor.
+/// Everything that a component gets from outside: network, randomness, wall clock.
+/// Cheap to clone, and passed to every constructor.
 #[derive(Clone)]
 pub struct Env {
     pub net: Arc<dyn Network>,
@@ -13,7 +13,8 @@ pub struct Env {
     pub clock: Arc<dyn WallClock>,
     /// Components that share these send their requests to each other through memory.
     pub shortcuts: Option<Arc<Shortcuts>>,
-    /// A deliberate bug that a simulation test is expected to detect. Otherwise, this is [`InjectedBug::NONE`].
+    /// A deliberate bug that a simulation test is expected to detect.
+    /// Otherwise, this is [`InjectedBug::NONE`].
     pub injected_bug: InjectedBug,
 }
 

@@ -19,8 +19,8 @@ use tower::Service;
 
 /// How long connecting may take, TLS handshake included, before it counts as failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A peer that doesn't respond to a ping within the timeout is disconnected. Otherwise, a lost segment or a host that
-/// died without a FIN would block an HTTP/2 connection forever.
+/// A peer that doesn't respond to a ping within the timeout is disconnected.
+/// Otherwise, a lost segment or a host that died without a FIN would block an HTTP/2 connection forever.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for sending a batch of spans to a trace collector.
@@ -38,14 +38,14 @@ pub fn grpc_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel
         .connect_with_connector_lazy(connector(env, address, tls))
 }
 
-/// Like [`grpc_channel`], for large uploads. It sends no pings, because on a slow link they would wait behind the data
-/// until they time out. The caller has to detect a lack of progress.
+/// Like [`grpc_channel`], for large uploads. It sends no pings, because on a slow link they would wait behind
+/// the data until they time out. The caller has to detect a lack of progress.
 pub fn upload_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
     wide_endpoint(address).connect_with_connector_lazy(connector(env, address, tls))
 }
 
-/// Like [`grpc_channel`], for a trace collector. It sends no pings, because grpc-go closes connections on which pings
-/// are frequent.
+/// Like [`grpc_channel`], for a trace collector. It sends no pings, because grpc-go closes connections on
+/// which pings are frequent.
 pub(crate) fn collector_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
     endpoint(address)
         .timeout(COLLECTOR_TIMEOUT)
@@ -201,8 +201,8 @@ impl Security {
     }
 }
 
-/// Accepts connections. Each handshake has its own task, so that a slow client doesn't delay others. The receiver ends
-/// when the listener fails for good; dropping the receiver closes the listener.
+/// Accepts connections. Each handshake has its own task, so that a slow client doesn't delay others.
+/// The receiver ends when the listener fails for good; dropping the receiver closes the listener.
 pub fn incoming(
     listener: Box<dyn Listener>,
     security: impl Into<Security>,

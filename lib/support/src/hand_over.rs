@@ -4,10 +4,10 @@
 //! - A leader is stalled if work waits and its position hasn't moved for as long as its stall timeout. A
 //!   position that moves slowly never stalls.
 //! - A stalled leader hands over to a candidate that does better. If there is none, it goes on leading.
-//! - Afterwards it counts as stalled until it has done work again, so leadership doesn't return to it. It campaigns
-//!   only if nobody else takes the leadership.
-//! - Each hand-over doubles the time that it waits before it turns to an untried candidate. So work that takes long
-//!   everywhere eventually gets enough time.
+//! - Afterwards it counts as stalled until it has done work again, so leadership doesn't return to it.
+//!   It campaigns only if nobody else takes the leadership.
+//! - Each hand-over doubles the time that it waits before it turns to an untried candidate.
+//!   So work that takes long everywhere eventually gets enough time.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -58,8 +58,8 @@ impl HandOver {
         }
     }
 
-    /// The best of `candidates`, if a leader whose work has stood still for `standstill` must hand over. Of equally fit
-    /// candidates, the last one is chosen.
+    /// The best of `candidates`, if a leader whose work has stood still for `standstill` must hand over.
+    /// Of equally fit candidates, the last one is chosen.
     pub fn successor<T>(
         &self,
         standstill: Duration,
@@ -86,13 +86,14 @@ impl HandOver {
         self.stays_out = false;
     }
 
-    /// Whether this candidate has handed over and hasn't worked since. Leaders must see it as [`Fitness::Stalled`].
+    /// Whether this candidate has handed over and hasn't worked since.
+    /// Leaders must see it as [`Fitness::Stalled`].
     pub fn stays_out(&self) -> bool {
         self.stays_out
     }
 
-    /// Whether this candidate may campaign for a leadership that has been vacant for `vacancy`. `election` is the time
-    /// that the others need to fill it.
+    /// Whether this candidate may campaign for a leadership that has been vacant for `vacancy`.
+    /// `election` is the time that the others need to fill it.
     pub fn may_campaign(&self, vacancy: Duration, election: Duration) -> bool {
         !self.stays_out || vacancy >= election * 2
     }

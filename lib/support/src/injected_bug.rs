@@ -1,7 +1,7 @@
 //! Known bugs that a simulation can inject into a component, to prove that the simulation detects them.
 //!
-//! A component calls [`InjectedBug::is`] at the place where the bug would be. Without the feature `simulation`, the
-//! call returns a constant `false`, so a release contains neither the bugs nor their names.
+//! A component calls [`InjectedBug::is`] at the place where the bug would be. Without the feature
+//! `simulation`, the call returns a constant `false`, so a release contains neither the bugs nor their names.
 
 /// The bug that is injected into a component, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

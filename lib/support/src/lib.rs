@@ -1,8 +1,8 @@
 //! Code that all components share: the injectable environment, TLS, gRPC, telemetry and backoff.
 //!
 //! Invariants:
-//! - Components open sockets, read the wall clock and use randomness only through [`Env`]. In production, it is
-//!   [`Env::production`]; under turmoil, the simulated world provides its own.
+//! - Components open sockets, read the wall clock and use randomness only through [`Env`].
+//!   In production, it is [`Env::production`]; under turmoil, the simulated world provides its own.
 //! - Monotonic time is `tokio::time::Instant`, which the simulation pauses and advances.
 //! - This crate depends on no component, and contains nothing specific to Kubernetes.
 

@@ -25,7 +25,8 @@ pub trait Network: Send + Sync + 'static {
     /// Listens on `address`, `host:port`; port 0 picks a free one.
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
 
-    /// Returns the local IP from which connections to `address` (`host:port`) would be made, without opening one.
+    /// Returns the local IP from which connections to `address` (`host:port`) would be made,
+    /// without opening one.
     async fn source_ip(&self, address: &str) -> io::Result<IpAddr> {
         let _ = address;
         Err(io::ErrorKind::Unsupported.into())
@@ -44,8 +45,8 @@ pub trait Listener: Send + Sync + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// Real sockets. An address that begins with `unix:` is a Unix domain socket. The peer of such a socket is reported as
-/// the loopback address with port 0.
+/// Real sockets. An address that begins with `unix:` is a Unix domain socket.
+/// The peer of such a socket is reported as the loopback address with port 0.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TokioNetwork;
 

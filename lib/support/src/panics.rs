@@ -1,11 +1,11 @@
 //! Keeps a panic within one unit of work: for example a request, a pod worker or a background loop.
 //!
 //! Invariants:
-//! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call. It is logged and
-//!   counted.
-//! - Once [`install_hook`] has run, any other panic ends the process. The key-value store deliberately catches no
-//!   panics: a member that has broken an invariant must not write or vote again. Exiting also keeps a process from
-//!   looking healthy after one of its tasks has died.
+//! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call.
+//!   It is logged and counted.
+//! - Once [`install_hook`] has run, any other panic ends the process. The key-value store deliberately
+//!   catches no panics: a member that has broken an invariant must not write or vote again. Exiting also
+//!   keeps a process from looking healthy after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
 use crate::prometheus::{declare, describe, sample};
@@ -19,7 +19,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// The delay before a loop restarts. It keeps a loop that panics at once from using a whole CPU and flooding the log.
+/// The delay before a loop restarts. It keeps a loop that panics at once from using a whole CPU
+/// and flooding the log.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 static COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
@@ -116,8 +117,8 @@ pub fn metrics() -> String {
     text
 }
 
-/// Logs every panic, and ends the process if the panic is outside `contain` and its variants. Every long-running
-/// component calls this at startup.
+/// Logs every panic, and ends the process if the panic is outside `contain` and its variants.
+/// Every long-running component calls this at startup.
 pub fn install_hook() {
     panic::set_hook(Box::new(|info| {
         let location = info.location().map(ToString::to_string).unwrap_or_default();

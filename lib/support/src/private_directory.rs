@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Creates `path` with mode 0700. If the directory already exists, the permissions of its group and of other users are
-/// removed. Missing parent directories are created with the default mode.
+/// Creates `path` with mode 0700. If the directory already exists, the permissions of its group and of other
+/// users are removed. Missing parent directories are created with the default mode.
 pub fn private_directory(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;

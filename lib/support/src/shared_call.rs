@@ -1,7 +1,7 @@
 //! Lets concurrent callers share one call.
 //!
-//! All who wait for a result are woken together. If they took it from an async mutex, each would wake only the next, and
-//! a busy runtime would serve one caller for each pass through its queue.
+//! All who wait for a result are woken together. If they took it from an async mutex, each would wake only
+//! the next, and a busy runtime would serve one caller for each pass through its queue.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Mutex, watch};
@@ -26,8 +26,9 @@ impl<T> Default for SharedCall<T> {
 }
 
 impl<T: Clone> SharedCall<T> {
-    /// Returns the result of `call`, or of another caller's that began after this function was first polled. An earlier
-    /// call could miss a change that the caller knows of. If a call is cancelled, a waiting caller runs its own.
+    /// Returns the result of `call`, or of another caller's that began after this function was
+    /// first polled. An earlier call could miss a change that the caller knows of. If a call is
+    /// cancelled, a waiting caller runs its own.
     pub async fn run(&self, call: impl Future<Output = T>) -> T {
         let earlier = self.begun.load(Ordering::SeqCst);
         let mut results = self.last.subscribe();

@@ -1,11 +1,12 @@
 //! Lets HTTP requests between two components of one process bypass TCP, TLS and HTTP/2.
 //!
-//! The client connects as usual, and asks for a shortcut with [`HEADER`]. The server responds with a token for that
-//! connection. If the client finds the token in its own [`Shortcuts`], it passes further requests through memory.
+//! The client connects as usual, and asks for a shortcut with [`HEADER`]. The server responds
+//! with a token for that connection. If the client finds the token in its own [`Shortcuts`], it
+//! passes further requests through memory.
 //!
 //! Invariants:
-//! - A shortcut has the identity of its connection, and accepts requests only while that is open. So handshakes,
-//!   certificates and the choice of a server work as they do without it.
+//! - A shortcut has the identity of its connection, and accepts requests only while that is open.
+//!   So handshakes, certificates and the choice of a server work as they do without it.
 //! - Handlers and response bodies run on the server's threads. Neither side keeps the other alive.
 //! - A request that [`Shortcut::send`] has refused as [`SendError::Closed`] wasn't seen by the server.
 
@@ -57,8 +58,8 @@ impl Shortcuts {
         })
     }
 
-    /// Returns the shortcut that a response offers, if its server runs in this process. The response must be the
-    /// server's own, and not one that it relays.
+    /// Returns the shortcut that a response offers, if its server runs in this process.
+    /// The response must be the server's own, and not one that it relays.
     pub fn find(&self, response: &HeaderMap) -> Option<Shortcut> {
         self.by_token.lock().get(response.get(HEADER)?).cloned()
     }
@@ -81,8 +82,8 @@ impl Shortcuts {
 #[derive(Clone)]
 pub struct Shortcut {
     queue: UnboundedSender<Call>,
-    /// A permit for each request that the server may have. It is held until the server has dropped the request, so the
-    /// queue of a blocked server is bounded too.
+    /// A permit for each request that the server may have.
+    /// It is held until the server has dropped the request, so the queue of a blocked server is bounded too.
     streams: Arc<Semaphore>,
 }
 
@@ -136,7 +137,8 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// `server` is the label in the metrics. `max_streams` is the server's limit of concurrent requests on a connection.
+    /// `server` is the label in the metrics. `max_streams` is the server's limit of concurrent
+    /// requests on a connection.
     pub fn new(shortcuts: Arc<Shortcuts>, server: &'static str, max_streams: u32) -> Self {
         Self {
             shortcuts,
@@ -146,8 +148,8 @@ impl Offer {
         }
     }
 
-    /// Returns the value of [`HEADER`] for the response, if the request asks for a shortcut. The first such request
-    /// opens it, and passes its calls to `serve`.
+    /// Returns the value of [`HEADER`] for the response, if the request asks for a shortcut.
+    /// The first such request opens it, and passes its calls to `serve`.
     pub fn token(&self, request: &HeaderMap, serve: impl FnOnce(Calls)) -> Option<HeaderValue> {
         let open = || {
             let token = HeaderValue::try_from(self.shortcuts.random.uuid()).expect("a UUID is visible ASCII");
@@ -186,7 +188,8 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// Returns `None` once `stop` is cancelled or the [`Offer`] is dropped, and all earlier calls have been taken.
+    /// Returns `None` once `stop` is cancelled or the [`Offer`] is dropped, and all earlier calls
+    /// have been taken.
     pub async fn next(&mut self, stop: &CancellationToken) -> Option<Call> {
         let next = stop.run_until_cancelled(self.closed.run_until_cancelled(self.queue.recv()));
         let call = match next.await.flatten() {

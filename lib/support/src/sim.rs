@@ -1,12 +1,12 @@
 //! The simulated environment: turmoil TCP, a simulated wall clock, and a trace that proves determinism.
 //!
 //! Rules that make one seed always give the same trace:
-//! - tokio must be built with `tokio_unstable`. Otherwise, `select!` and the order of wake-ups use the operating
-//!   system's randomness.
-//! - A process runs only one simulation, because tokio's task ids are global and determine the order of drops in a
-//!   crash.
-//! - Bytes on the wire must not depend on the operating system's randomness. So simulated clusters use plain TCP,
-//!   except on [`TLS_PORT`].
+//! - tokio must be built with `tokio_unstable`. Otherwise, `select!` and the order of wake-ups use the
+//!   operating system's randomness.
+//! - A process runs only one simulation, because tokio's task ids are global and determine the
+//!   order of drops in a crash.
+//! - Bytes on the wire must not depend on the operating system's randomness.
+//!   So simulated clusters use plain TCP, except on [`TLS_PORT`].
 
 #[cfg(not(tokio_unstable))]
 compile_error!("deterministic simulation needs `--cfg tokio_unstable` (see .cargo/config.toml)");
@@ -22,8 +22,8 @@ pub use trace::{Trace, TraceSummary};
 use crate::{Env, InjectedBug, Random};
 use std::sync::Arc;
 
-/// The environment of one simulated process. `seed` determines all its randomness. Derive it from the simulation's
-/// seed, the host and its restart count.
+/// The environment of one simulated process. `seed` determines all its randomness.
+/// Derive it from the simulation's seed, the host and its restart count.
 pub fn sim_env(seed: u64, trace: &Trace) -> Env {
     Env {
         net: Arc::new(SimNetwork::new(trace.clone())),

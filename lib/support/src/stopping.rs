@@ -4,7 +4,8 @@ use std::io;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Returns a token that is cancelled when the process gets SIGTERM or SIGINT. Must be called inside a tokio runtime.
+/// Returns a token that is cancelled when the process gets SIGTERM or SIGINT.
+/// Must be called inside a tokio runtime.
 pub fn shutdown_signal() -> io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,4 +1,5 @@
-//! Spawns futures in a box. tokio compiles its task machinery for each type of future, and boxed futures have one type.
+//! Spawns futures in a box. tokio compiles its task machinery for each type of future, and boxed
+//! futures have one type.
 //!
 //! The box costs an allocation, so a task for each request uses tokio directly.
 

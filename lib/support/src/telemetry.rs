@@ -16,16 +16,17 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Filter directives that silence openraft's many messages about an unreachable member. The store logs an unreachable
-/// member itself, once. Append these directives to a log filter.
+/// Filter directives that silence openraft's many messages about an unreachable member.
+/// The store logs an unreachable member itself, once. Append these directives to a log filter.
 pub const SILENCED: &str = "openraft::replication=error,openraft::core::heartbeat=error,\
                             openraft::engine::handler::replication_handler=error";
 
-/// The filter for level `info`. It limits openraft to warnings, because it logs dozens of lines for each election.
+/// The filter for level `info`. It limits openraft to warnings, because it logs dozens of lines
+/// for each election.
 pub const INFO: &str = "info,openraft=warn";
 
-/// Crates that log whole bodies, which may hold Secrets. Their logs are dropped whatever the filter says. Their errors
-/// are still returned to our own code.
+/// Crates that log whole bodies, which may hold Secrets. Their logs are dropped whatever the filter says.
+/// Their errors are still returned to our own code.
 const NEVER_LOGGED: [&str; 4] = ["kube_client", "kube_core", "kube_runtime", "tungstenite"];
 
 /// The format of log lines.

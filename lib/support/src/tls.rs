@@ -1,9 +1,9 @@
 //! TLS identities: a certificate authority, the certificates that it issues, and both ends of a connection.
 //!
 //! - Keys are ECDSA P-256. Private keys never reach a log, because they are omitted from all `Debug` output.
-//! - A client or server that is configured with files checks them before every handshake and reloads them after a
-//!   change. If a file is invalid, the error is logged and the old configuration stays in use. It also stays while the
-//!   disk hangs.
+//! - A client or server that is configured with files checks them before every handshake and reloads them
+//!   after a change. If a file is invalid, the error is logged and the old configuration stays in use. It
+//!   also stays while the disk hangs.
 
 mod ca;
 mod check;

@@ -1,8 +1,8 @@
 //! OpenTelemetry tracing of requests across components.
 //!
 //! - Until [`TraceExport::start`] is called, a [`Span`] is empty and costs one atomic load.
-//! - A span belongs to the trace that the request names in its `traceparent` header (W3C Trace Context), and requests
-//!   that are made inside a span carry that header themselves.
+//! - A span belongs to the trace that the request names in its `traceparent` header (W3C Trace Context), and
+//!   requests that are made inside a span carry that header themselves.
 
 mod export;
 
@@ -38,8 +38,8 @@ impl Span {
         Self::start(tracer, name.to_owned(), SpanKind::Server, &caller)
     }
 
-    /// Starts the client span of a call to another component. If there is no current span, nothing is recorded, so that
-    /// background work isn't traced.
+    /// Starts the client span of a call to another component.
+    /// If there is no current span, nothing is recorded, so that background work isn't traced.
     pub fn for_call(name: &'static str) -> Self {
         match TRACER.get() {
             Some(tracer) if Context::map_current(|current| current.has_active_span()) => {

@@ -1,7 +1,8 @@
 //! Coalesces the small writes of a connection into few system calls.
 //!
-//! `h2` writes each response with a system call of its own, and on a busy connection these calls cost more than the
-//! responses. Here, output is held while the connection's task runs, and is sent when the task yields.
+//! `h2` writes each response with a system call of its own, and on a busy connection these calls
+//! cost more than the responses. Here, output is held while the connection's task runs, and is
+//! sent when the task yields.
 
 use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
@@ -24,7 +25,8 @@ const USUAL: usize = 4 << 10;
 struct Coalescer<S> {
     stream: S,
     held: BytesMut,
-    /// Whether the `during` method is polling the connection and will send the buffer. If not, nothing is held.
+    /// Whether the `during` method is polling the connection and will send the buffer.
+    /// If not, nothing is held.
     is_coalescing: bool,
 }
 
@@ -46,8 +48,8 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
         })))
     }
 
-    /// Polls `connection`, which writes to this stream, and sends the buffered output after each poll. To be sure that
-    /// the last output is sent, the connection must shut the stream down.
+    /// Polls `connection`, which writes to this stream, and sends the buffered output after each poll.
+    /// To be sure that the last output is sent, the connection must shut the stream down.
     pub async fn during<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = std::pin::pin!(connection);
         poll_fn(|cx| {

@@ -34,8 +34,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Whether the request is a write that may trigger a fault. Leases and Events don't count, because they are written
-    /// all the time.
+    /// Whether the request is a write that may trigger a fault.
+    /// Leases and Events don't count, because they are written all the time.
     pub fn writes(&self) -> bool {
         let quiet = self
             .kind

@@ -16,8 +16,8 @@ pub struct Faults {
     pub slow: u64,
     /// The longest delay of an event on a slow watch.
     pub stall: Duration,
-    /// The rate at which a watch ends with 410 instead of delivering events. The client lists again and misses
-    /// intermediate states.
+    /// The rate at which a watch ends with 410 instead of delivering events.
+    /// The client lists again and misses intermediate states.
     pub gone: u64,
     /// The rate of writes just before or after which the process crashes.
     pub crashes: u64,
@@ -62,8 +62,8 @@ impl Faults {
         }
     }
 
-    /// Random kinds and frequencies of faults for one run of a process. If everything went wrong all the time, there
-    /// would be no progress. If each fault were rare, combinations of two would be missed.
+    /// Random kinds and frequencies of faults for one run of a process. If everything went wrong all the
+    /// time, there would be no progress. If each fault were rare, combinations of two would be missed.
     pub fn drawn(random: &Random) -> Self {
         let some = |from: u64, to: u64| match random.below(0..2) {
             0 => 0,

@@ -151,7 +151,8 @@ impl Kind {
     }
 }
 
-/// Builds the aggregated discovery document of `/api` (if `core`) or `/apis`, with only the resources in `shown`.
+/// Builds the aggregated discovery document of `/api` (if `core`) or `/apis`, with only the
+/// resources in `shown`.
 pub(crate) fn discovery(core: bool, shown: &[&str]) -> Value {
     let mut items: Vec<Value> = Vec::new();
     for kind in KINDS.iter().filter(|kind| kind.group.is_empty() == core) {

@@ -67,7 +67,8 @@ struct State {
     log: Vec<Event>,
     checks: Vec<InvariantCheck>,
     violation: Option<String>,
-    /// Whether objects need an existing namespace. This is enforced once the first Namespace has been created.
+    /// Whether objects need an existing namespace.
+    /// This is enforced once the first Namespace has been created.
     has_namespaces: bool,
     /// The resources whose watches report nothing.
     stalled: Vec<&'static str>,

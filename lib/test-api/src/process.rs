@@ -208,8 +208,8 @@ impl Process {
     }
 }
 
-/// Runs a component and restarts it after each crash. Each run gets the faults that `draw` returns, until `healed` is
-/// cancelled. Never returns.
+/// Runs a component and restarts it after each crash.
+/// Each run gets the faults that `draw` returns, until `healed` is cancelled. Never returns.
 pub async fn keep_alive<F>(
     world: World,
     name: &'static str,

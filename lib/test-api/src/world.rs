@@ -24,8 +24,8 @@ pub struct World {
 }
 
 impl World {
-    /// Runs the test `story` with paused time, in a runtime that is deterministic for the seed. Discovery lists the
-    /// resources in `discovered`. `bug` is injected into every component.
+    /// Runs the test `story` with paused time, in a runtime that is deterministic for the seed.
+    /// Discovery lists the resources in `discovered`. `bug` is injected into every component.
     ///
     /// # Panics
     /// When the test panics, or an invariant is violated.

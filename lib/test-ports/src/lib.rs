@@ -1,9 +1,9 @@
 //! Loopback ports for tests and benchmarks that start servers.
 //!
-//! Asking the kernel for port 0 and releasing it isn't enough: the kernel may give the same port to another process or
-//! to an outgoing connection before the server binds it, or while it restarts. Ports from this crate are below those of
-//! outgoing connections (`net.ipv4.ip_local_port_range` starts at 32768 unless changed), and each belongs to one
-//! process until it ends.
+//! Asking the kernel for port 0 and releasing it isn't enough: the kernel may give the same port to another
+//! process or to an outgoing connection before the server binds it, or while it restarts. Ports from this
+//! crate are below those of outgoing connections (`net.ipv4.ip_local_port_range` starts at 32768 unless
+//! changed), and each belongs to one process until it ends.
 
 use parking_lot::Mutex;
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,11 +11,12 @@ use std::ops::Range;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-/// The ports to allocate: above those of well-known services, and below node ports (30000) and ephemeral ports.
+/// The ports to allocate: above those of well-known services, and below node ports (30000) and
+/// ephemeral ports.
 const PORTS: Range<u16> = 12_000..30_000;
 
-/// The port claims of this process. A claim is an abstract Unix socket, so it always ends with the process and belongs
-/// to a network namespace, as ports do.
+/// The port claims of this process. A claim is an abstract Unix socket, so it always ends with the process
+/// and belongs to a network namespace, as ports do.
 static CLAIMS: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
 
 /// A TCP port that nothing listens on, and that no other caller on this machine was given or will be given
@@ -37,8 +38,8 @@ pub fn free_address() -> String {
     format!("{}:{}", Ipv4Addr::LOCALHOST, free_port())
 }
 
-/// Claims a port for this process and returns whether it is free. The claim is kept either way, so the port isn't tried
-/// again.
+/// Claims a port for this process and returns whether it is free.
+/// The claim is kept either way, so the port isn't tried again.
 fn claim(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("trireme-test-port-{port}"))
         .expect("the name is short enough for a socket");

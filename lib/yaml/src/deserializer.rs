@@ -19,8 +19,8 @@ pub(crate) enum Strings {
 #[derive(Debug)]
 pub struct Object<T> {
     pub value: T,
-    /// The ignored parts of the file, which the caller should warn about: unknown fields, duplicate keys and further
-    /// documents.
+    /// The ignored parts of the file, which the caller should warn about: unknown fields, duplicate keys and
+    /// further documents.
     pub ignored: Vec<Error>,
 }
 
@@ -99,7 +99,8 @@ impl<'de> Deserializer<'de> for Cursor<'_> {
         };
         match (scalar.as_bool(), scalar.as_str()) {
             _ if scalar.is_null() => visitor.visit_unit(),
-            // In a Kubernetes object, an untyped field is an int-or-string, so a port named `on` must stay a string.
+            // In a Kubernetes object, an untyped field is an int-or-string, so a port named `on`
+            // must stay a string.
             (Some(_), Some(text)) if self.strings == Strings::Exact => visitor.visit_str(text),
             (Some(value), _) => visitor.visit_bool(value),
             (None, Some(text)) if scalar.as_number().is_none() => visitor.visit_str(text),

@@ -4,7 +4,8 @@ use crate::deserializer::{Object, Strings, deserialize};
 use crate::{Document, Error, Node, decode, syntax};
 use serde::de::DeserializeOwned;
 
-/// Reads a file as upstream's `Unmarshal` does. A string field takes any scalar, and null is the same as an absent key.
+/// Reads a file as upstream's `Unmarshal` does. A string field takes any scalar, and null is the
+/// same as an absent key.
 ///
 /// # Errors
 /// When the text isn't YAML, exceeds a limit, or doesn't fit the type.
@@ -12,7 +13,8 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     Ok(deserialize(&Document::parse(bytes)?.root, "", Strings::Coerced)?.value)
 }
 
-/// Like [`from_slice`], but doesn't ignore any part of the file. Whether unknown fields are errors depends on `T`.
+/// Like [`from_slice`], but doesn't ignore any part of the file.
+/// Whether unknown fields are errors depends on `T`.
 ///
 /// # Errors
 /// As `from_slice`, and also when a key is repeated or a second document has content.

@@ -3,8 +3,8 @@
 use serde::de::{Expected, Unexpected};
 use std::fmt::{self, Display};
 
-/// A YAML error, which prints like `line 5: rules[0].users: expected a list, found a string`. The caller adds the name
-/// of the file.
+/// A YAML error, which prints like `line 5: rules[0].users: expected a list, found a string`.
+/// The caller adds the name of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     line: Option<usize>,

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_DEPTH: usize = 128;
 /// The maximum number of values that all aliases and merges of a document may copy.
 const MAX_COPIED_VALUES: usize = 100_000;
-/// The maximum number of bytes that aliases and merges may copy. This is the size of the largest request body.
+/// The maximum number of bytes that aliases and merges may copy.
+/// This is the size of the largest request body.
 const MAX_COPIED_BYTES: usize = 3 << 20;
 /// The maximum number of duplicate keys that are reported.
 const MAX_REPEATED_KEYS: usize = 100;

@@ -8,15 +8,15 @@ use std::rc::Rc;
 /// The first document of a text.
 pub struct Document {
     pub root: Node,
-    /// The duplicate keys, each printed like `line 3: key "a" already set in map`. A key that overrides one from a `<<`
-    /// merge isn't a duplicate.
+    /// The duplicate keys, each printed like `line 3: key "a" already set in map`.
+    /// A key that overrides one from a `<<` merge isn't a duplicate.
     pub repeated_keys: Vec<Error>,
     /// The line at which further content follows the first document. Empty documents don't count.
     pub unread_line: Option<usize>,
 }
 
-/// A value in a document. Prefer deserializing into a struct. Use a `Node` when the keys and types are only known at
-/// run time, for example from a table of flags.
+/// A value in a document. Prefer deserializing into a struct.
+/// Use a `Node` when the keys and types are only known at run time, for example from a table of flags.
 #[derive(Clone)]
 pub struct Node {
     /// The line on which the value starts, counted from 1.
@@ -47,8 +47,8 @@ impl Node {
         self.as_scalar().is_some_and(Scalar::is_null)
     }
 
-    /// Returns a map's entries, with each key as it is written. A repeated key has its last value. Null is an empty
-    /// map.
+    /// Returns a map's entries, with each key as it is written. A repeated key has its last value.
+    /// Null is an empty map.
     ///
     /// # Errors
     /// When this isn't a map. The error reports `path` as its location.
@@ -84,7 +84,8 @@ impl Node {
         node
     }
 
-    /// Returns a copy without the fields that are null, or an empty list or map. Go can't tell them from absent ones.
+    /// Returns a copy without the fields that are null, or an empty list or map.
+    /// Go can't tell them from absent ones.
     #[must_use]
     pub fn without_empty(&self) -> Self {
         let content = match &self.content {

@@ -48,8 +48,8 @@ impl Scalar {
         (self.kind == Kind::Number).then(|| number(&self.text))?
     }
 
-    /// Returns the text if a string field accepts this scalar: `no`, `0123` and `1_000` qualify, but not `false` or
-    /// `123`.
+    /// Returns the text if a string field accepts this scalar: `no`, `0123` and `1_000` qualify, but not
+    /// `false` or `123`.
     pub fn as_str(&self) -> Option<&str> {
         let text = self.text();
         let is_string = match self.kind {
@@ -66,15 +66,16 @@ impl Scalar {
         is_string.then_some(text)
     }
 
-    /// Formats the scalar as the value of a string flag. A scalar that [isn't a string](Self::as_str) is printed in
-    /// canonical form: `True` is `true`, `0x10` is `16`, `1.50` is `1.5`.
+    /// Formats the scalar as the value of a string flag. A scalar that [isn't a string](Self::as_str) is
+    /// printed in canonical form: `True` is `true`, `0x10` is `16`, `1.50` is `1.5`.
     pub fn to_argument(&self) -> String {
         let text = self.text();
         let canonical = match self.kind {
             _ if self.as_str().is_some() => None,
             Kind::Null => Some(String::new()),
             Kind::Bool(value) => Some(value.to_string()),
-            // A string of digits is kept as it is, because an identifier may have more digits than a number can hold.
+            // A string of digits is kept as it is, because an identifier may have more digits
+            // than a number can hold.
             _ if is_digits(text, 10) => None,
             _ => integer(text)
                 .or_else(|| Number::from_f64(text.parse().ok()?))
@@ -194,7 +195,8 @@ fn number(text: &str) -> Option<Number> {
     let plain = text.replace('_', "");
     integer(&plain).or_else(|| {
         let float: f64 = plain.parse().ok()?;
-        // Upstream converts YAML to JSON first, and Go prints whole floats without a fraction, so they become integers.
+        // Upstream converts YAML to JSON first, and Go prints whole floats without a fraction, so
+        // they become integers.
         integer(&float.to_string()).or_else(|| Number::from_f64(float))
     })
 }

@@ -1,7 +1,7 @@
 //! Parses YAML, including syntax that the specification forbids but upstream's parser accepts.
 //!
-//! The parser follows the specification. When it rejects such syntax, the text is corrected and parsed again. A
-//! correction changes neither values nor line numbers.
+//! The parser follows the specification. When it rejects such syntax, the text is corrected and parsed again.
+//! A correction changes neither values nor line numbers.
 
 use crate::loader::{Failure, load};
 use crate::{Document, Error};
@@ -10,9 +10,11 @@ use std::borrow::Cow;
 
 /// The maximum number of corrections of nonstandard syntax in one text. Any further case is a syntax error.
 const MAX_CORRECTIONS: usize = 256;
-/// Each correction parses the text again. No more corrections are made once this many bytes have been reparsed.
+/// Each correction parses the text again. No more corrections are made once this many bytes have
+/// been reparsed.
 const MAX_REPARSED_BYTES: usize = 1 << 20;
-/// The spaces that are added to an under-indented line inside quotes or brackets, where they don't change the value.
+/// The spaces that are added to an under-indented line inside quotes or brackets, where they
+/// don't change the value.
 const INDENTATION: &str = "                ";
 
 pub(crate) fn parse(text: &str) -> Result<Document, Error> {

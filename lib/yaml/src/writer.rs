@@ -6,7 +6,8 @@ use serde::Serialize;
 /// A width that no line reaches. Certificates in a kubeconfig stay on one line, where scripts look for them.
 const LINE_WIDTH: usize = 1 << 30;
 
-/// Serializes a value as one YAML document. Strings that look like another type, such as `no` and `1_000`, are quoted.
+/// Serializes a value as one YAML document. Strings that look like another type, such as `no` and
+/// `1_000`, are quoted.
 pub fn to_string(value: &impl Serialize) -> Result<String, Error> {
     let write = |blocks: bool| {
         let options =

@@ -1,4 +1,5 @@
-//! Reads a tar archive of images: an OCI layout, or the output of `docker save`. Nothing is extracted to disk.
+//! Reads a tar archive of images: an OCI layout, or the output of `docker save`.
+//! Nothing is extracted to disk.
 //!
 //! Follows containerd's `core/images/archive/importer.go` (2.3).
 

@@ -74,8 +74,8 @@ impl Client {
         Ok(())
     }
 
-    /// The CRI learns of a name by an event, and would pull the image until then. If it isn't up, it reads all names
-    /// when it starts.
+    /// The CRI learns of a name by an event, and would pull the image until then.
+    /// If it isn't up, it reads all names when it starts.
     async fn wait_for_cri(&self, name: &str, id: &str) {
         // Pods find only complete names.
         if oci::full_name(name) != name || name.contains('@') {

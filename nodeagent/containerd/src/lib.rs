@@ -1,10 +1,11 @@
 //! Does what the CRI can't do with images, through containerd's own API: import, export and mount them.
 //!
-//! containerd 1.6 has no transfer service, so the client does the work, as containerd's `client/import.go` does (2.3).
+//! containerd 1.6 has no transfer service, so the client does the work, as containerd's
+//! `client/import.go` does (2.3).
 //!
 //! Invariants:
-//! - A lease protects each blob and snapshot until a label of its parent refers to it. Garbage collection follows these
-//!   labels from an image's name to its manifest, configuration, layers and snapshots.
+//! - A lease protects each blob and snapshot until a label of its parent refers to it. Garbage collection
+//!   follows these labels from an image's name to its manifest, configuration, layers and snapshots.
 //! - An image gets its name last, so a failed import replaces no image with an incomplete one.
 
 mod archive;

@@ -15,7 +15,8 @@ use std::path::Path;
 const MAX_OPTIONS_BYTES: usize = 4095;
 
 impl Client {
-    /// Mounts an image at `dir`. Its files stay for as long as the image exists, and at least until a lease expires.
+    /// Mounts an image at `dir`. Its files stay for as long as the image exists, and at least
+    /// until a lease expires.
     pub async fn mount(&self, name: &str, dir: &Path) -> Result<()> {
         let leased = self.leased().await?;
         let mounted = leased.mount_shared(name, dir).await;
@@ -25,7 +26,8 @@ impl Client {
         mounted
     }
 
-    /// Reads a file of a trusted image, which is mounted at `dir` meanwhile. The inner error is that of the file.
+    /// Reads a file of a trusted image, which is mounted at `dir` meanwhile.
+    /// The inner error is that of the file.
     pub async fn read_file(&self, name: &str, path: &str, dir: &Path) -> Result<io::Result<Vec<u8>>> {
         let leased = self.leased().await?;
         let content = leased.read_leased(name, path, dir).await;

@@ -85,8 +85,8 @@ impl Descriptor {
         kinds.iter().any(|kind| self.media_type.starts_with(kind))
     }
 
-    /// Returns how well the image suits a `machine`, as Rust names it: 0 is best, and `None` can't run. The CRI must
-    /// choose the same image, so this follows containerd's `platforms.Only`.
+    /// Returns how well the image suits a `machine`, as Rust names it: 0 is best, and `None` can't run.
+    /// The CRI must choose the same image, so this follows containerd's `platforms.Only`.
     pub fn rank(&self, machine: &str) -> Option<usize> {
         let Some(platform) = &self.platform else {
             return Some(usize::MAX);
@@ -147,7 +147,8 @@ impl Index {
             .ok_or(Error::Platform)
     }
 
-    /// Returns the named images that `machine` can run. Of those with one name, the last that suits it best counts.
+    /// Returns the named images that `machine` can run.
+    /// Of those with one name, the last that suits it best counts.
     pub fn named(&self, machine: &str, repository: &str) -> Result<Vec<(String, Descriptor)>> {
         self.best(machine)?;
         let mut named: Vec<(String, Descriptor)> = Vec::new();

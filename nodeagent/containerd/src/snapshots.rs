@@ -51,7 +51,8 @@ impl Client {
         Ok(image)
     }
 
-    /// Creates the snapshot `name` from the image's top and a layer. What a failure leaves goes with the lease.
+    /// Creates the snapshot `name` from the image's top and a layer.
+    /// What a failure leaves goes with the lease.
     async fn apply(&self, image: &Unpacked, layer: &Descriptor, diff_id: String, name: &str) -> Result<()> {
         // Some snapshotters recognise an extraction by this form.
         let key = format!("extract-{} {name}", self.lease);
@@ -99,7 +100,8 @@ impl Client {
         Ok(self.snapshots().mounts(request).await?.into_inner().mounts)
     }
 
-    /// Keeps a snapshot for as long as the image exists. Each one needs its own `suffix`, which is empty or `/NAME`.
+    /// Keeps a snapshot for as long as the image exists.
+    /// Each one needs its own `suffix`, which is empty or `/NAME`.
     pub(crate) async fn keep_with(&self, image: &Unpacked, suffix: &str, key: &str) -> Result<()> {
         let label = format!("containerd.io/gc.ref.snapshot.{}{suffix}", image.snapshotter);
         self.label(&image.id, [(label, key.to_owned())].into()).await

@@ -1,7 +1,7 @@
 //! Applies Container Device Interface (CDI) specifications to a container's configuration.
 //!
-//! Most runtimes read these specifications themselves. For those that don't (containerd before 1.7), the node agent
-//! adds what the CRI can express: environment variables, device nodes and mounts. Follows
+//! Most runtimes read these specifications themselves. For those that don't (containerd before 1.7), the node
+//! agent adds what the CRI can express: environment variables, device nodes and mounts. Follows
 //! <https://github.com/cncf-tags/container-device-interface> `SPEC.md` (0.8).
 
 use nodeagent_pod_core::{ContainerConfig, Device, Mount, MountPropagation};

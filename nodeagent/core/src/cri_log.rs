@@ -115,10 +115,11 @@ impl LogSelector {
     }
 }
 
-/// Returns the offset at which the last `lines` lines of `data` begin. A line that is split into partial (`P`) entries
-/// counts as one line.
+/// Returns the offset at which the last `lines` lines of `data` begin.
+/// A line that is split into partial (`P`) entries counts as one line.
 ///
-/// Returns `None` if `data` has too few lines. `lines` then holds the number still to be found in earlier data.
+/// Returns `None` if `data` has too few lines. `lines` then holds the number still to be found in
+/// earlier data.
 pub fn tail_offset(data: &[u8], lines: &mut usize) -> Option<usize> {
     let mut end = data.len();
     for entry in data.split_inclusive(|b| *b == b'\n').rev() {

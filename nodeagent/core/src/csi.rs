@@ -156,7 +156,8 @@ impl CsiVolume {
             .collect()
     }
 
-    /// Whether the agent applies the pod's `fsGroup` to the volume's files. `policy` is the driver's `fsGroupPolicy`.
+    /// Whether the agent applies the pod's `fsGroup` to the volume's files.
+    /// `policy` is the driver's `fsGroupPolicy`.
     pub fn needs_fs_group(&self, policy: Option<&str>) -> bool {
         if self.is_block {
             return false;
@@ -173,7 +174,8 @@ impl CsiVolume {
 }
 
 impl CsiRecord {
-    /// A volume that was mounted with an attachment needs it until it is unmounted, whatever its CSIDriver says later.
+    /// A volume that was mounted with an attachment needs it until it is unmounted, whatever its
+    /// CSIDriver says later.
     pub fn keep_attachment_of(&mut self, earlier: &Self) {
         if earlier.needs_attachment() {
             self.unattached = None;
@@ -202,7 +204,8 @@ impl CsiRecord {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
     }
 
-    /// Whether the volume is staged, that is, mounted once for all pods of the node. Ephemeral volumes never are.
+    /// Whether the volume is staged, that is, mounted once for all pods of the node.
+    /// Ephemeral volumes never are.
     pub fn is_staged(&self) -> bool {
         self.mode != EPHEMERAL
     }

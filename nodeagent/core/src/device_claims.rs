@@ -1,7 +1,7 @@
 //! Tracks the ResourceClaims that the node has prepared for dynamic resource allocation (DRA).
 //!
-//! A claim is prepared once, by the drivers of its devices, for all pods of the node that use it, and unprepared
-//! after the last of them has ended. Follows kubelet `pkg/kubelet/cm/dra` (1.36).
+//! A claim is prepared once, by the drivers of its devices, for all pods of the node that use it, and
+//! unprepared after the last of them has ended. Follows kubelet `pkg/kubelet/cm/dra` (1.36).
 
 use crate::format_version::Version1;
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -199,8 +199,8 @@ impl ClaimTable {
         claims.flat_map(|claim| &claim.pods).map(String::as_str).collect()
     }
 
-    /// Removes a terminated pod from its claims. Returns the UIDs of the claims that no other pod uses. These claims
-    /// still list the pod until [`ClaimTable::remove`] is called.
+    /// Removes a terminated pod from its claims. Returns the UIDs of the claims that no other pod uses.
+    /// These claims still list the pod until [`ClaimTable::remove`] is called.
     pub fn leave(&mut self, pod: &str) -> Vec<String> {
         let mut unused = Vec::new();
         for (uid, claim) in &mut self.claims {

@@ -1,8 +1,8 @@
 //! Tracks which devices of device plugins are allocated to which containers.
 //!
 //! A pod's devices are chosen before its sandbox is created and are kept until the pod has ended, even across
-//! restarts of its containers and of the agent. Devices of init containers are reused by later containers of the pod.
-//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
+//! restarts of its containers and of the agent. Devices of init containers are reused by later containers of
+//! the pod. Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
 
 use crate::format_version::Version1;
 use nodeagent_pod_core::{ContainerConfig, ContainerKind, Device, Mount, PodContainer, PodModel};
@@ -42,8 +42,8 @@ pub struct DeviceRequest {
     pub amount: usize,
 }
 
-/// Returns the pod's device requests in the order in which its containers start. `is_served` tells whether a resource
-/// has a device plugin.
+/// Returns the pod's device requests in the order in which its containers start.
+/// `is_served` tells whether a resource has a device plugin.
 pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceRequest> {
     let needs = |container: &PodContainer| -> Vec<DeviceRequest> {
         let limits = container.spec.resources.as_ref().and_then(|r| r.limits.as_ref());
@@ -147,7 +147,8 @@ impl DeviceTable {
         users.map(|(pod, _)| pod.clone()).collect()
     }
 
-    /// Returns the healthy devices that a container can choose from. `None` if its devices are already allocated.
+    /// Returns the healthy devices that a container can choose from.
+    /// `None` if its devices are already allocated.
     ///
     /// # Errors
     /// When there aren't enough healthy devices.
@@ -200,8 +201,8 @@ impl DeviceTable {
         }))
     }
 
-    /// Returns the devices that the requesting container can reuse from earlier init containers. Devices that another
-    /// container will still be using are excluded.
+    /// Returns the devices that the requesting container can reuse from earlier init containers.
+    /// Devices that another container will still be using are excluded.
     fn reusable(&self, model: &PodModel, need: &DeviceRequest) -> BTreeSet<String> {
         let mut reusable = BTreeSet::new();
         let before = model
@@ -239,8 +240,8 @@ impl DeviceTable {
         self.pods.len() != before
     }
 
-    /// Adds the variables, mounts and device nodes of a container's devices to `config`, and returns their CDI IDs.
-    /// The pod's own settings take precedence.
+    /// Adds the variables, mounts and device nodes of a container's devices to `config`, and returns their
+    /// CDI IDs. The pod's own settings take precedence.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         let mut cdi_ids: Vec<String> = Vec::new();
         let given = self.of_container(pod, &config.name).into_iter().flatten();

@@ -1,7 +1,7 @@
 //! Selects the pod to evict when the node runs out of a resource, or when a pod exceeds its own disk limit.
 //!
-//! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
-//! by priority, then by how far they exceed their requests. Critical pods are never evicted.
+//! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they
+//! requested, then by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
 mod tracker;
 
@@ -22,7 +22,8 @@ pub struct Candidate<'a> {
     pub used: i64,
 }
 
-/// Returns the index of the pod to evict. A pod that uses none of the resource stays, because its end wouldn't help.
+/// Returns the index of the pod to evict. A pod that uses none of the resource stays, because its
+/// end wouldn't help.
 pub fn victim(candidates: &[Candidate<'_>], scarce: Signal) -> Option<usize> {
     let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, scarce.resource()));
     let (index, _) = candidates
@@ -82,7 +83,8 @@ pub struct PodDiskUse {
     pub containers: BTreeMap<String, i64>,
 }
 
-/// Returns the kubelet's name for the limit and the eviction message if the pod exceeds one of its ephemeral storage limits.
+/// Returns the kubelet's name for the limit and the eviction message if the pod exceeds one of
+/// its ephemeral storage limits.
 pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<(&'static str, String)> {
     let spec = pod.spec.as_ref().filter(|_| !is_critical(pod))?;
     for volume in spec.volumes.iter().flatten() {
@@ -145,7 +147,8 @@ fn limit(container: &Container) -> Option<&str> {
     )
 }
 
-/// Returns the pod's total request. Overhead counts only if the pod requests the resource (`GetResourceRequestQuantity`).
+/// Returns the pod's total request. Overhead counts only if the pod requests the resource
+/// (`GetResourceRequestQuantity`).
 fn request(pod: &Pod, resource: &str) -> i64 {
     let total = |exclude_overhead| {
         let options = Options {

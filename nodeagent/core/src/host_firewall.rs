@@ -1,8 +1,8 @@
 //! Lets the traffic of pods through a firewall of the machine, such as that of Docker or ufw.
 //!
-//! An accept rule in our own table can't override a drop in another table, so our rules go into the firewall's chains.
-//! They follow the administrator's rules, so they override only the chain's default policy. No rules are added to a
-//! chain that accepts by default.
+//! An accept rule in our own table can't override a drop in another table, so our rules go into the
+//! firewall's chains. They follow the administrator's rules, so they override only the chain's default
+//! policy. No rules are added to a chain that accepts by default.
 
 use ipnet::IpNet;
 use nodeagent_network_core::Family;
@@ -12,7 +12,8 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The prefix of our rules' comments. A hash of the rule follows, because iptables normalizes rules when it lists them.
+/// The prefix of our rules' comments. A hash of the rule follows, because iptables normalizes
+/// rules when it lists them.
 const COMMENT: &str = "--comment trireme-pods-";
 const CHAINS: [&str; 3] = ["INPUT", "FORWARD", "OUTPUT"];
 /// The maximum depth to which jumps between chains are followed.
@@ -52,8 +53,8 @@ impl AllowedTraffic {
     }
 }
 
-/// Returns the input for `iptables-restore --noflush` that updates the `filter` table, or `None` if it is up to date.
-/// `listing` is the output of `iptables -S`.
+/// Returns the input for `iptables-restore --noflush` that updates the `filter` table, or `None` if it is up
+/// to date. `listing` is the output of `iptables -S`.
 pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &AllowedTraffic) -> Option<String> {
     let mut lines = Vec::new();
     for chain in CHAINS {
@@ -82,9 +83,9 @@ pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &Allowed
     (!lines.is_empty()).then(|| format!("*filter\n{}\nCOMMIT\n", lines.join("\n")))
 }
 
-/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none.
-/// `listing` is the output of `iptables -t nat -S`. The `portmap` plugin's shared chains are removed too if no other
-/// network uses them.
+/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has
+/// none. `listing` is the output of `iptables -t nat -S`. The `portmap` plugin's shared chains are removed
+/// too if no other network uses them.
 pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
     const SHARED: &str = "CNI-HOSTPORT-";
     let name = format!("name: \\\"{network}\\\"");
@@ -174,8 +175,8 @@ impl BaseChain {
     }
 }
 
-/// Returns true only if it is certain that no rule of the chain accepts new connections. `listing` is the output of
-/// `nft list chain`.
+/// Returns true only if it is certain that no rule of the chain accepts new connections.
+/// `listing` is the output of `nft list chain`.
 pub fn accepts_nothing_new(listing: &str) -> bool {
     let passes = |line: &&str| {
         let mut words = line.split_whitespace();

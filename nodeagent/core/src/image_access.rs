@@ -1,16 +1,21 @@
 //! Decides which pods may use an image that is already on the node without authenticating to its registry.
 //!
-//! Follows kubelet `pkg/kubelet/images/pullmanager` (1.36) with its default policy, `NeverVerifyPreloadedImages`.
+//! Follows kubelet `pkg/kubelet/images/pullmanager` (1.36) with its default policy,
+//! `NeverVerifyPreloadedImages`.
 //!
 //! Invariants:
-//! - An image that was pulled with credentials is private, under all its names. Other images are open to all pods.
-//! - A pull with credentials is recorded before it starts, so the image is private during the pull and after a crash.
-//! - Unlike upstream, no pull makes an open image private. A pod could otherwise deny other pods a preloaded image.
+//! - An image that was pulled with credentials is private, under all its names.
+//!   Other images are open to all pods.
+//! - A pull with credentials is recorded before it starts, so the image is private during the
+//!   pull and after a crash.
+//! - Unlike upstream, no pull makes an open image private.
+//!   A pod could otherwise deny other pods a preloaded image.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of credentials that are remembered for one image. Pods with forgotten ones must pull it again.
+/// The maximum number of credentials that are remembered for one image.
+/// Pods with forgotten ones must pull it again.
 const MAX_CREDENTIALS: usize = 100;
 
 /// An image in the runtime's store.
@@ -24,9 +29,11 @@ pub struct NamedImage<'a> {
 /// Identifies credentials for a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialId {
-    /// The UID of the pull Secret. Matching by UID lets the Secret keep its access when its password is rotated.
+    /// The UID of the pull Secret. Matching by UID lets the Secret keep its access when its
+    /// password is rotated.
     pub secret_uid: Option<String>,
-    /// A hash of the credentials. Matching by hash grants access to another Secret that holds the same credentials.
+    /// A hash of the credentials. Matching by hash grants access to another Secret that holds the
+    /// same credentials.
     pub hash: String,
 }
 
@@ -58,7 +65,8 @@ impl Pull {
         let mut names = image.tags.iter().chain(image.digests);
         let fits = match &self.repository {
             Some(pulled) => names.any(|name| repository(name) == *pulled),
-            // Match any image that came from a registry. Only images that were loaded from archives have no digests.
+            // Match any image that came from a registry.
+            // Only images that were loaded from archives have no digests.
             None => !image.digests.is_empty(),
         };
         fits && !self.open.contains(image.id)
@@ -66,7 +74,8 @@ impl Pull {
 }
 
 impl ImageAccess {
-    /// Returns the state to use if the stored record is unreadable. It treats every image from a registry as private.
+    /// Returns the state to use if the stored record is unreadable.
+    /// It treats every image from a registry as private.
     pub fn unknown() -> Self {
         Self {
             pulls: BTreeMap::from([(PullId(0), Pull::default())]),

@@ -1,7 +1,7 @@
 //! Image garbage collection: selects the least recently used images when the disk fills up.
 //!
-//! Follows kubelet `pkg/kubelet/images/image_gc_manager.go` of Kubernetes 1.36, with one difference: an image that
-//! was loaded from an archive can't be pulled again, so it is never removed.
+//! Follows kubelet `pkg/kubelet/images/image_gc_manager.go` of Kubernetes 1.36, with one difference: an image
+//! that was loaded from an archive can't be pulled again, so it is never removed.
 
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +12,8 @@ pub struct ImageGcPolicy {
     /// With 100, only disk pressure removes images.
     pub high_percent: i64,
     pub low_percent: i64,
-    /// Images that were first seen less than this long ago are kept, because they may belong to a pod that is about to
-    /// start.
+    /// Images that were first seen less than this long ago are kept, because they may belong to a
+    /// pod that is about to start.
     pub min_age: SignedDuration,
 }
 

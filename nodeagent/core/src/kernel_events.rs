@@ -45,16 +45,16 @@ pub fn changed_rules(event: Event) -> Option<(Watched, u32)> {
     Some((watched, sender))
 }
 
-/// Whether the change may have broken the routes to pods. The kernel doesn't report the routes that it removes together
-/// with a device or an address.
+/// Whether the change may have broken the routes to pods.
+/// The kernel doesn't report the routes that it removes together with a device or an address.
 pub fn may_affect_routes(event: Event) -> bool {
     match event {
         Event::Link(name) => !name.starts_with("veth"),
         // Ignore /32 addresses: they add no subnet, and a virtual IP is renewed all the time.
         Event::NewAddress(address) => address.net.prefix_len() != 32,
         Event::DeletedAddress | Event::Unreadable => true,
-        // Routes that the kernel created matter too, because one of them leads to this node's pods. The kernel's IPv6
-        // routes are ignored, because they are added and removed with each pod.
+        // Routes that the kernel created matter too, because one of them leads to this node's pods.
+        // The kernel's IPv6 routes are ignored, because they are added and removed with each pod.
         Event::DeletedRoute(route) => match route.protocol {
             KERNEL_PROTOCOL => route.table == MAIN_TABLE && route.destination.addr().is_ipv4(),
             protocol => protocol == ROUTE_PROTOCOL,

@@ -1,6 +1,7 @@
 //! Finds the credentials for an image in Docker's configuration files, which pull Secrets hold too.
 //!
-//! Follows `pkg/credentialprovider/{keyring,config}.go` (1.36). Unlike upstream, it also reads identity tokens.
+//! Follows `pkg/credentialprovider/{keyring,config}.go` (1.36).
+//! Unlike upstream, it also reads identity tokens.
 
 #[cfg(test)]
 mod tests;
@@ -104,8 +105,8 @@ impl<S: Clone> Keyring<S> {
         self.0.entry(key(location)).or_default().push((auth, source));
     }
 
-    /// Returns the credentials to try for an image: longer paths first, names before wildcards, and otherwise in
-    /// insertion order.
+    /// Returns the credentials to try for an image: longer paths first, names before wildcards, and otherwise
+    /// in insertion order.
     pub fn lookup(&self, image: &str) -> Vec<&(RegistryAuth, S)> {
         let (registry, path) = repository(image);
         let matching = self
@@ -208,7 +209,8 @@ fn split_port(host: &str) -> (&str, &str) {
     parts.unwrap_or((host, ""))
 }
 
-/// Matches one label of a host name against a pattern. `*` is the only wildcard that can occur in a URL's host.
+/// Matches one label of a host name against a pattern.
+/// `*` is the only wildcard that can occur in a URL's host.
 fn glob(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
         return pattern == text;

@@ -1,10 +1,12 @@
 //! The pure core of the node agent.
 //!
 //! Everything here is a plain function over data: no async, no I/O, no clock, no random numbers. The crate
-//! `nodeagent-server` observes the container runtime, calls [`plan`], executes the actions and writes the status.
+//! `nodeagent-server` observes the container runtime, calls [`plan`], executes the actions and
+//! writes the status.
 //!
-//! This crate has the rules for the node itself: its volumes, devices, images, settings and evictions. It re-exports
-//! what the agent needs of [`nodeagent_pod_core`], [`nodeagent_network_core`] and [`nodeagent_services_core`].
+//! This crate has the rules for the node itself: its volumes, devices, images, settings and evictions. It
+//! re-exports what the agent needs of [`nodeagent_pod_core`], [`nodeagent_network_core`] and
+//! [`nodeagent_services_core`].
 
 mod cdi;
 mod cri_log;

@@ -22,7 +22,8 @@ const MAX_TARGETS: usize = 32;
 /// So many listeners are named.
 const MAX_NAMED: usize = 8;
 
-/// Returns a slice's ready endpoints on a node. Headless Services forward nothing, and often have a dummy port.
+/// Returns a slice's ready endpoints on a node. Headless Services forward nothing, and often have
+/// a dummy port.
 pub fn proxied_endpoints<'a>(slice: &'a EndpointSlice, node: &str) -> impl Iterator<Item = &'a Endpoint> {
     let labels = slice.metadata.labels.as_ref();
     let is_headless = labels.is_some_and(|labels| labels.contains_key(HEADLESS));
@@ -34,7 +35,8 @@ pub fn proxied_endpoints<'a>(slice: &'a EndpointSlice, node: &str) -> impl Itera
 
 type PortSet = BTreeSet<u16>;
 
-/// The TCP ports to which Services send connections on one node, by namespace and address. Each slice has a set.
+/// The TCP ports to which Services send connections on one node, by namespace and address.
+/// Each slice has a set.
 #[derive(Default)]
 pub struct ServiceTargets(BTreeMap<(Option<String>, IpAddr), BTreeSet<PortSet>>);
 
@@ -51,8 +53,8 @@ impl ServiceTargets {
         }
     }
 
-    /// Returns the targets at a pod's addresses. Pods in the host's network share theirs, so each has only the ports
-    /// that it declares.
+    /// Returns the targets at a pod's addresses. Pods in the host's network share theirs, so each has only
+    /// the ports that it declares.
     pub fn of(&self, pod: &Pod, addresses: &[String]) -> Vec<SocketAddr> {
         let is_shared = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
         let is_own =
@@ -95,8 +97,8 @@ pub struct PortCheck {
 }
 
 impl PortCheck {
-    /// Whether a port has been reported often enough, and each of its Services works at another port. Charts often list
-    /// ports that are only served on demand.
+    /// Whether a port has been reported often enough, and each of its Services works at another port.
+    /// Charts often list ports that are only served on demand.
     pub fn is_optional(&self, target: SocketAddr, pod: &Pod, all: &ServiceTargets) -> bool {
         let is_open = |port: &u16| self.open.contains(&SocketAddr::new(target.ip(), *port));
         let works = |ports: &PortSet| !ports.contains(&target.port()) || ports.iter().any(is_open);

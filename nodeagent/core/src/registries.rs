@@ -1,7 +1,8 @@
 //! `registries.yaml`: mirrors, CAs, client certificates, credentials of the node, and proxies.
 //!
-//! `mirrors` and `configs` have the form that k3s documents. Mirrors and TLS settings become containerd's `hosts.toml`
-//! files. Credentials are sent with each image pull instead, so that they aren't copied to another file.
+//! `mirrors` and `configs` have the form that k3s documents. Mirrors and TLS settings become
+//! containerd's `hosts.toml` files. Credentials are sent with each image pull instead, so that
+//! they aren't copied to another file.
 
 #[cfg(test)]
 mod tests;
@@ -110,8 +111,8 @@ struct Endpoint {
 }
 
 impl Registries {
-    /// Validates the file and merges it with `flags`, the mirrors of `--registry-mirror`. A flag replaces the file's
-    /// mirrors for the same registry.
+    /// Validates the file and merges it with `flags`, the mirrors of `--registry-mirror`.
+    /// A flag replaces the file's mirrors for the same registry.
     ///
     /// # Errors
     /// When a host, URL or path is malformed.
@@ -152,15 +153,15 @@ impl Registries {
         self.tls.values().flat_map(Tls::files)
     }
 
-    /// Returns the node's credentials for the mirrors and the registry of an image, in the order in which these are
-    /// tried.
+    /// Returns the node's credentials for the mirrors and the registry of an image, in the order in which
+    /// these are tried.
     pub fn credentials(&self, image: &str) -> Vec<RegistryAuth> {
         let hosts = self.endpoints(registry_of(image)).into_iter();
         hosts.filter_map(|e| self.auth.get(&e.host).cloned()).collect()
     }
 
-    /// Returns the proxy environment variables for containerd. If any are set, they replace all proxy variables that
-    /// containerd would inherit from the agent.
+    /// Returns the proxy environment variables for containerd.
+    /// If any are set, they replace all proxy variables that containerd would inherit from the agent.
     pub fn proxy_variables(&self) -> Vec<(&'static str, String)> {
         if self.proxy == Proxy::default() {
             return Vec::new();
@@ -383,7 +384,8 @@ fn check_name(name: &str) -> Result<(), Problem> {
     ))
 }
 
-/// Whether `text` is a host name or IP address with an optional port. Such a text is safe as a directory name.
+/// Whether `text` is a host name or IP address with an optional port.
+/// Such a text is safe as a directory name.
 fn is_host(text: &str) -> bool {
     let with_port = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
     let (host, port) = with_port.unwrap_or((text, "443"));

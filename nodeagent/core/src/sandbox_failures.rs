@@ -1,5 +1,5 @@
-//! Notices that no ordinary pod gets a sandbox. The trial sandbox can't use a third party's network plugin, so only pods
-//! show that it fails. Users choose those, so this never makes a node unready.
+//! Notices that no ordinary pod gets a sandbox. The trial sandbox can't use a third party's network plugin,
+//! so only pods show that it fails. Users choose those, so this never makes a node unready.
 
 use nodeagent_pod_core::SandboxConfig;
 use std::time::Duration;

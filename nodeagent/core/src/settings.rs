@@ -1,7 +1,7 @@
 //! Settings of a node, with the names and the syntax of the kubelet's flags.
 //!
-//! Each flag is a list of entries. Empty entries are skipped, and spaces around keys and values are ignored, as in
-//! `component-base/cli/flag` (1.36).
+//! Each flag is a list of entries. Empty entries are skipped, and spaces around keys and values are ignored,
+//! as in `component-base/cli/flag` (1.36).
 
 mod labels;
 mod reserved;

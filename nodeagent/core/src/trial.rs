@@ -1,7 +1,7 @@
 //! Decides from the agent's own attempts whether a node can start pods.
 //!
-//! The pods of a node that isn't Ready leave their Services and are evicted. So one failure proves nothing, and a pod's
-//! failure is never an input: it only prompts a trial.
+//! The pods of a node that isn't Ready leave their Services and are evicted.
+//! So one failure proves nothing, and a pod's failure is never an input: it only prompts a trial.
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -64,8 +64,8 @@ impl Trial {
     }
 }
 
-/// Returns how many more pods are sure to get an address of each of the node's ranges, or `None` if it has no range.
-/// A lease may outlast its sandbox, and the sandboxes of a simulated node have none.
+/// Returns how many more pods are sure to get an address of each of the node's ranges, or `None` if it has no
+/// range. A lease may outlast its sandbox, and the sandboxes of a simulated node have none.
 pub fn free_addresses(node: &Node, leases: &[IpAddr], sandboxes: usize) -> Option<usize> {
     let spec = node.spec.as_ref()?;
     let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());

@@ -201,7 +201,8 @@ impl Files {
     }
 }
 
-/// Returns the name of a volume's PersistentVolumeClaim. That of an ephemeral volume is derived from the pod's name.
+/// Returns the name of a volume's PersistentVolumeClaim.
+/// That of an ephemeral volume is derived from the pod's name.
 pub fn claim_name(model: &PodModel, volume: &Volume) -> Option<String> {
     let named = volume
         .persistent_volume_claim
@@ -335,8 +336,8 @@ pub fn volume_plan(
     })
 }
 
-/// Returns the mode of a token file: 0600 if the pod has a common user or an `fsGroup`, otherwise the volume's mode,
-/// so that any user can read it. Follows `collectData` in `pkg/volume/projected`.
+/// Returns the mode of a token file: 0600 if the pod has a common user or an `fsGroup`, otherwise the
+/// volume's mode, so that any user can read it. Follows `collectData` in `pkg/volume/projected`.
 fn token_mode(model: &PodModel, owner: Option<u32>, mode: i32) -> i32 {
     if model.fs_group().is_some() || owner.is_some() {
         0o600

@@ -1,12 +1,14 @@
 //! The program of the hello and pause images: one static file, standard library only.
 //!
-//! - `hello` serves HTTP on `$PORT` (default 80). `/healthz` returns `ok`, and other paths greet with the pod's name.
+//! - `hello` serves HTTP on `$PORT` (default 80). `/healthz` returns `ok`, and other paths greet
+//!   with the pod's name.
 //! - `hello pause` holds a pod's namespaces and reaps its orphans.
 //! - `hello wait` does nothing until it is stopped.
-//! - Any other command runs a small tool for inspecting a pod (see `tools.rs`). The program also works as `sh`.
+//! - Any other command runs a small tool for inspecting a pod (see `tools.rs`).
+//!   The program also works as `sh`.
 //!
-//! The server stops gracefully: after SIGTERM it keeps serving until requests stop coming, because nodes remove the
-//! pod's endpoint with a short delay. Then it exits with code 0.
+//! The server stops gracefully: after SIGTERM it keeps serving until requests stop coming, because nodes
+//! remove the pod's endpoint with a short delay. Then it exits with code 0.
 
 mod http;
 mod resolver;

@@ -1,5 +1,5 @@
-//! Resolves a name to an IPv4 address with `/etc/hosts` and `/etc/resolv.conf`. A static program can't use the C
-//! library's resolver, which loads modules at run time.
+//! Resolves a name to an IPv4 address with `/etc/hosts` and `/etc/resolv.conf`.
+//! A static program can't use the C library's resolver, which loads modules at run time.
 
 use std::io::{self, Error, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

@@ -1,5 +1,5 @@
-//! Waits for signals. A container's first process (PID 1) has no default signal actions, so the kernel ignores a
-//! SIGTERM that the process doesn't handle. That process must also reap orphaned processes.
+//! Waits for signals. A container's first process (PID 1) has no default signal actions, so the kernel
+//! ignores a SIGTERM that the process doesn't handle. That process must also reap orphaned processes.
 
 const SIGINT: i32 = 2;
 const SIGTERM: i32 = 15;
@@ -25,8 +25,8 @@ pub enum Signal {
     Child,
 }
 
-/// Blocks the signals so that [`Signals::wait`] receives them. Call it before starting any thread, because threads
-/// inherit the mask.
+/// Blocks the signals so that [`Signals::wait`] receives them.
+/// Call it before starting any thread, because threads inherit the mask.
 pub fn block() -> Signals {
     let mut set = Signals([0; 16]);
     for signal in [SIGINT, SIGTERM, SIGCHLD] {

@@ -1,5 +1,5 @@
-//! Tools for inspecting a pod that has no other programs, and a minimal shell that runs them. The shell splits words at
-//! whitespace, and has no quoting, variables or pipes.
+//! Tools for inspecting a pod that has no other programs, and a minimal shell that runs them.
+//! The shell splits words at whitespace, and has no quoting, variables or pipes.
 
 use crate::{http, resolver};
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};

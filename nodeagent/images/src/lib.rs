@@ -1,7 +1,8 @@
-//! Builds the images that every node has. They contain a program that is embedded in the binary, so they need no pull.
+//! Builds the images that every node has. They contain a program that is embedded in the binary,
+//! so they need no pull.
 //!
-//! Each image is a reproducible tar archive in the OCI layout. It holds one gzip layer without timestamps or owners, a
-//! configuration, a manifest, and an index whose annotations carry the image's name.
+//! Each image is a reproducible tar archive in the OCI layout. It holds one gzip layer without timestamps or
+//! owners, a configuration, a manifest, and an index whose annotations carry the image's name.
 
 use anyhow::Context as _;
 use flate2::Compression;

@@ -1,6 +1,8 @@
-//! Measures the time to write the kernel rules for 5,000 Services with 5 endpoints each, and to apply one change.
+//! Measures the time to write the kernel rules for 5,000 Services with 5 endpoints each, and to
+//! apply one change.
 //!
-//! Run `cargo bench -p nodeagent-server` as root. The benchmark creates its own network namespace for the rules.
+//! Run `cargo bench -p nodeagent-server` as root. The benchmark creates its own network namespace
+//! for the rules.
 
 // The benchmark measures real processes on the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -55,7 +57,8 @@ fn service(index: usize) -> Arc<Service> {
     Arc::new(serde_json::from_value(service).expect("a service"))
 }
 
-/// Builds the EndpointSlice of Service number `index`. The address of its first endpoint changes with `round`.
+/// Builds the EndpointSlice of Service number `index`.
+/// The address of its first endpoint changes with `round`.
 fn slice(index: usize, round: usize) -> Arc<EndpointSlice> {
     let endpoints: Vec<Value> = (0..ENDPOINTS)
         .map(|endpoint| {

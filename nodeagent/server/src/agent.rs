@@ -55,8 +55,8 @@ pub struct NodeAgent {
     runtime: Arc<dyn Runtime>,
     host: Arc<dyn NodeHost>,
     service_rules: Option<Arc<dyn RulesetSink>>,
-    /// The nftables client. It is set only on a real machine, where the agent also maintains the host network and
-    /// serves cluster DNS.
+    /// The nftables client. It is set only on a real machine, where the agent also maintains the host network
+    /// and serves cluster DNS.
     machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
     registries: watch::Receiver<Registries>,
@@ -99,7 +99,8 @@ impl NodeAgent {
         self
     }
 
-    /// Makes the agent send its requests through the client that `layer` builds around that of each connection.
+    /// Makes the agent send its requests through the client that `layer` builds around that of
+    /// each connection.
     #[must_use]
     pub fn with_client_layer(
         mut self,
@@ -271,8 +272,8 @@ impl NodeAgent {
                 Ok(())
             });
         }
-        // Start the watches for Services and DNS before the node is registered, because running pods need both even
-        // while no API server responds.
+        // Start the watches for Services and DNS before the node is registered, because running pods need
+        // both even while no API server responds.
         let slices = service_proxy::watch_slices(&client, &env);
         if let Some(sink) = service_rules.clone() {
             tasks.spawn(supervised(
@@ -294,7 +295,8 @@ impl NodeAgent {
             tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone())));
         }
         let endpoint_slices = slices.store().clone();
-        // The task that watches the API servers also keeps the EndpointSlice informer alive for the other tasks.
+        // The task that watches the API servers also keeps the EndpointSlice informer alive for
+        // the other tasks.
         let input = (shared(), Arc::new(slices));
         tasks.spawn(supervised("server list", input, |(context, slices)| {
             watch_api_servers(context, slices)

@@ -60,7 +60,8 @@ pub(crate) async fn serve(
     let listen = context.config.listen.clone();
     let listener = loop {
         match context.env.net.listen(&listen).await {
-            // Wait until the machine has the listen address. Meanwhile, the node's status reports the missing address.
+            // Wait until the machine has the listen address.
+            // Meanwhile, the node's status reports the missing address.
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY_DELAY).await,
             result => break result.with_context(|| format!("failed to listen on {listen}"))?,
         }

@@ -1,10 +1,13 @@
 //! The node agent: runs the pods that are bound to its node and reports their status.
 //!
 //! Invariants:
-//! - Only `nodeagent_core::plan` decides what to do for a pod. This crate observes pods, executes plans and reports.
-//! - Pods keep running when the agent or the container runtime restarts. The agent finds them again by their labels.
-//! - The agent reaches the container runtime through [`Runtime`], the machine through [`NodeHost`], and the network
-//!   through `support::Env`. So the whole agent can run in a simulation with [`FakeRuntime`] and [`FakeHost`].
+//! - Only `nodeagent_core::plan` decides what to do for a pod.
+//!   This crate observes pods, executes plans and reports.
+//! - Pods keep running when the agent or the container runtime restarts.
+//!   The agent finds them again by their labels.
+//! - The agent reaches the container runtime through [`Runtime`], the machine through
+//!   [`NodeHost`], and the network through `support::Env`. So the whole agent can run in a
+//!   simulation with [`FakeRuntime`] and [`FakeHost`].
 //!
 //! The agent doesn't schedule pods, evict pods for taints, or change other nodes.
 

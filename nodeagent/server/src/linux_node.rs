@@ -20,8 +20,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The `oom_score_adj` that the kubelet also uses. It makes the kernel OOM-kill any pod before the agent or its
-/// containerd.
+/// The `oom_score_adj` that the kubelet also uses.
+/// It makes the kernel OOM-kill any pod before the agent or its containerd.
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
 /// Runs a node in this process's network namespace until cancelled. The future is boxed like that of
@@ -152,7 +152,8 @@ fn agent(
         .with_registries(settings)
 }
 
-/// Spawns a task that imports images once the runtime is `ready`. Dropping the returned handle aborts the task.
+/// Spawns a task that imports images once the runtime is `ready`.
+/// Dropping the returned handle aborts the task.
 fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,

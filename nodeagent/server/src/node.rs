@@ -1,4 +1,5 @@
-//! Manages the Node object and what belongs to it: certificates, registration, status, lease and routes to other nodes.
+//! Manages the Node object and what belongs to it: certificates, registration, status, lease and
+//! routes to other nodes.
 
 mod certificates;
 mod disk_trial;

@@ -1,7 +1,7 @@
 //! Runs a simulated node: the real agent on an in-memory machine and runtime. One process can run thousands.
 //!
-//! The node has its own identity, connections and watches, so the control plane does the same work for it as for a
-//! real node.
+//! The node has its own identity, connections and watches, so the control plane does the same work for it as
+//! for a real node.
 
 mod narrowing;
 mod network;
@@ -37,7 +37,8 @@ const CPUS: u32 = 32;
 const MEMORY_BYTES: i64 = 128 << 30;
 /// How many lists of a whole collection the nodes of one process may receive at a time.
 const PARALLEL_LISTS: usize = 8;
-/// How many nodes of one process may be starting at a time, so that they start no faster than the servers can follow.
+/// How many nodes of one process may be starting at a time, so that they start no faster than the
+/// servers can follow.
 const PARALLEL_STARTS: usize = 8;
 /// The duration of a waiting node's Lease. It is the longest that an agent chooses, which shortens it again.
 const WAITING_LEASE_SECONDS: i32 = 40;
@@ -133,8 +134,8 @@ impl Simulation {
     }
 }
 
-/// Renews the Lease from a node's last run, so that the node isn't declared lost while it waits for its start.
-/// Returns if there is none.
+/// Renews the Lease from a node's last run, so that the node isn't declared lost while it waits for its
+/// start. Returns if there is none.
 async fn keep_lease(env: Env, api: ClientConfig, name: String) -> Result<(), ClientError> {
     let leases: Api<Lease> = Api::namespaced(kubeclient::client(&env, &api)?, "kube-node-lease");
     let params = PatchParams::default();

@@ -4,7 +4,8 @@ use crate::resources::Amounts;
 
 const BALANCED: i64 = 100;
 
-/// Returns 100 if equal fractions of CPU and memory are used, down to 50 if one is fully used and the other is unused.
+/// Returns 100 if equal fractions of CPU and memory are used, down to 50 if one is fully used and
+/// the other is unused.
 pub(crate) fn balance(has: &Amounts, cpu: i64, memory: i64) -> i64 {
     if has.milli_cpu == 0 || has.memory == 0 {
         return BALANCED;

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A node's `requested` is the sum over its pods, including assumed and nominated ones.
 //! - A pod is on at most one node. An older version of a pod never replaces a newer one.
-//! - Nodes and pods are addressed by array indexes, called slots. Slots are reused, so a slot is only valid until the
-//!   next change.
+//! - Nodes and pods are addressed by array indexes, called slots.
+//!   Slots are reused, so a slot is only valid until the next change.
 
 mod accounting;
 mod classes;
@@ -48,13 +48,15 @@ pub struct Cluster {
     pods: Vec<Option<PlacedPod>>,
     pod_slots: BTreeMap<String, PodSlot>,
     free_pods: Vec<PodSlot>,
-    /// The slots that reserve resources for nominated pods, by pod key. A pod that is placed on a node has none.
+    /// The slots that reserve resources for nominated pods, by pod key.
+    /// A pod that is placed on a node has none.
     nominations: BTreeMap<String, PodSlot>,
     /// The slots of nominated pods, ordered by priority.
     nomination_ranks: BTreeSet<(i32, PodSlot)>,
     classes: PodClasses,
 
-    /// The topology indexes by label key. Pods can name any number of keys, so only keys that a node has are indexed.
+    /// The topology indexes by label key. Pods can name any number of keys, so only keys that a
+    /// node has are indexed.
     topologies: BTreeMap<String, Topology>,
     /// How many nodes have each label.
     label_nodes: BTreeMap<String, usize>,

@@ -19,7 +19,8 @@ pub struct NoFit {
     pub candidates: Vec<NodeSlot>,
 }
 
-/// Picks the best node for `pod`. In a large cluster, that is the best of a sample of the nodes on which it fits.
+/// Picks the best node for `pod`. In a large cluster, that is the best of a sample of the nodes
+/// on which it fits.
 ///
 /// `group` selects the pods of the same Service or controller, for the default spread constraints. `pick`
 /// returns a random number below its argument, to break ties. Resources reserved for other nominated pods
@@ -84,7 +85,8 @@ fn decide(
     let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
-    // Consecutive nodes are mostly rejected for the same reason. Counting each such sequence at once saves map lookups.
+    // Consecutive nodes are mostly rejected for the same reason.
+    // Counting each such sequence at once saves map lookups.
     let mut run: Option<(Reason, usize)> = None;
     let check = |slot: NodeSlot, info: &NodeInfo| {
         state.check(cluster, slot, info)?;

@@ -1,4 +1,5 @@
-//! The DynamicResources plugin (DRA): allocates the devices that drivers publish to the ResourceClaims of pods.
+//! The DynamicResources plugin (DRA): allocates the devices that drivers publish to the
+//! ResourceClaims of pods.
 //!
 //! Follows upstream's `dynamicresources/dynamicresources.go` and the allocator in
 //! `dynamic-resource-allocation/structured` (1.36). An allocated claim restricts its pods to the nodes that
@@ -76,8 +77,8 @@ pub(crate) enum NotReady {
 }
 
 impl NotReady {
-    /// Whether this error is normal for a new pod, and so isn't reported. For example, the pod's status may name a
-    /// generated claim before the claim informer has seen that claim.
+    /// Whether this error is normal for a new pod, and so isn't reported. For example, the pod's status may
+    /// name a generated claim before the claim informer has seen that claim.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self,
@@ -214,7 +215,8 @@ impl Devices {
         Ok(needs)
     }
 
-    /// Returns the claim writes needed to bind `pod` to `node`: the new allocations, and a reservation of every claim.
+    /// Returns the claim writes needed to bind `pod` to `node`: the new allocations, and a
+    /// reservation of every claim.
     pub fn actions(&self, pod: &PodInfo, node: &str, info: &NodeInfo) -> Vec<ClaimAction> {
         if pod.device_claims.is_empty() {
             return Vec::new();
@@ -272,7 +274,8 @@ impl Devices {
         })
     }
 
-    /// Returns a deallocated copy of the claim, or `None` if it isn't allocated or is reserved for another pod.
+    /// Returns a deallocated copy of the claim, or `None` if it isn't allocated or is reserved
+    /// for another pod.
     pub fn without_devices(claim: &ResourceClaim, pod: &PodInfo) -> Option<ResourceClaim> {
         let mut next = claim.clone();
         let status = next.status.as_mut()?;

@@ -1,5 +1,5 @@
-//! Explains why a pod fits on no node. Users see how many nodes failed for each reason, and the queue learns which
-//! plugins rejected the pod.
+//! Explains why a pod fits on no node. Users see how many nodes failed for each reason, and the queue learns
+//! which plugins rejected the pod.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,8 +37,8 @@ impl Plugins {
     }
 }
 
-/// The standard resources that a node lacks. This type avoids heap allocation, because it is built for thousands of
-/// nodes.
+/// The standard resources that a node lacks. This type avoids heap allocation, because it is built for
+/// thousands of nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
     pub pods: bool,
@@ -58,7 +58,8 @@ pub enum Reason {
     },
     NodeAffinity,
     Ports,
-    /// The node lacks these resources. `larger_than_node` means that a request exceeds even its allocatable amount.
+    /// The node lacks these resources. `larger_than_node` means that a request exceeds even its
+    /// allocatable amount.
     Insufficient {
         common: Shortage,
         extended: Vec<String>,
@@ -83,7 +84,8 @@ pub enum Reason {
     NoDevices,
     /// Device allocation failed with this error message.
     Devices(String),
-    /// A device selector failed with this error message. The pod then gets no other node, which would hide the mistake.
+    /// A device selector failed with this error message.
+    /// The pod then gets no other node, which would hide the mistake.
     DeviceSelector(String),
     /// The named plugin excluded the node before any node was examined.
     Preselected(&'static str),

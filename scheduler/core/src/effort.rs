@@ -1,8 +1,8 @@
 //! Limits the work of scheduling one pod, because all other pods wait meanwhile.
 //!
-//! The API accepts tens of thousands of rules in a pod, and each may be compared with every node, pod or volume. The
-//! work is estimated in advance as a number of comparisons, not as time, so that decisions stay deterministic. The
-//! search for DRA devices has its own limits.
+//! The API accepts tens of thousands of rules in a pod, and each may be compared with every node, pod or
+//! volume. The work is estimated in advance as a number of comparisons, not as time, so that decisions stay
+//! deterministic. The search for DRA devices has its own limits.
 
 use crate::cluster::Cluster;
 use crate::pod_info::{AffinityTerm, PodInfo};
@@ -13,11 +13,12 @@ use kuberules::node_affinity::NodeTerms;
 const ORDINARY_RULES: usize = 256;
 /// The limit on comparisons for one scheduling attempt, and separately for one preemption.
 pub(crate) const MAX_COMPARISONS: usize = 50_000_000;
-/// In the work estimate, a scheduling rule that allocates memory for each node counts as this many ordinary rules.
+/// In the work estimate, a scheduling rule that allocates memory for each node counts as this
+/// many ordinary rules.
 const ALLOCATING: usize = 8;
 
-/// Returns how many times the filters may run for `pod` within `MAX_COMPARISONS`. Zero means that the pod is too
-/// expensive to schedule.
+/// Returns how many times the filters may run for `pod` within `MAX_COMPARISONS`.
+/// Zero means that the pod is too expensive to schedule.
 pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo) -> usize {
     let spread = pod.spread.len();
     let required = pod.node_selector.size()
@@ -25,7 +26,8 @@ pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo
         + pod.tolerations.size();
     let preferred: usize = pod.preferred_nodes.iter().map(|(_, term)| term.size()).sum();
     let allocating = spread + pod.affinity.terms().count() + pod.scalars.len();
-    // For each spread constraint, the pod's required rules and the other constraints are checked on every node again.
+    // For each spread constraint, the pod's required rules and the other constraints are checked
+    // on every node again.
     let for_nodes = (required + spread) * (1 + spread)
         + ALLOCATING * allocating
         + preferred

@@ -20,7 +20,8 @@ pub(crate) struct PreFiltered<'a> {
     pod: &'a PodInfo,
     /// The only nodes that can match, if the pod's node affinity lists nodes by name.
     pub(crate) only: Option<Vec<NodeSlot>>,
-    /// The node selector as ids of label values, which spares a search in each node's labels. `None` if one has no id.
+    /// The node selector as ids of label values, which spares a search in each node's labels.
+    /// `None` if one has no id.
     selected: Option<Vec<(&'a Topology, u32)>>,
     spread: SpreadState,
     affinity: AffinityState,
@@ -54,7 +55,8 @@ impl<'a> PreFiltered<'a> {
         Ok(Self { devices, ..others })
     }
 
-    /// Like [`PreFiltered::new`], but skips the DRA checks. Use it for nodes that are known to have the pod's devices.
+    /// Like [`PreFiltered::new`], but skips the DRA checks.
+    /// Use it for nodes that are known to have the pod's devices.
     pub(crate) fn without_devices(
         cluster: &'a Cluster,
         volumes: &'a Volumes,
@@ -143,7 +145,8 @@ impl<'a> PreFiltered<'a> {
     }
 }
 
-/// Whether this node has enough free resources and free host ports for `pod`. The state of other nodes isn't examined.
+/// Whether this node has enough free resources and free host ports for `pod`.
+/// The state of other nodes isn't examined.
 pub(crate) fn has_room(cluster: &Cluster, slot: NodeSlot, node: &NodeInfo, pod: &PodInfo) -> bool {
     resources::check(cluster, slot, node, pod).is_ok()
         && (pod.host_ports.is_empty() || ports_are_free(cluster, slot, pod))

@@ -19,8 +19,8 @@ use kuberules::status::is_terminal_phase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The scheduling data of a pod. It is immutable, and shared by the informer, the queue and the cluster cache.
-/// The fields of its template can be read as if they were its own.
+/// The scheduling data of a pod. It is immutable, and shared by the informer, the queue and the cluster
+/// cache. The fields of its template can be read as if they were its own.
 #[derive(Debug, Clone, Default)]
 pub struct PodInfo {
     /// The pod's `namespace/name`.
@@ -52,7 +52,8 @@ pub struct PodInfo {
     pub claims: Vec<String>,
     /// The PVCs in `claims` that belong to generic ephemeral volumes.
     pub ephemeral_claims: Vec<String>,
-    /// The pod's ResourceClaims in order. Entries that need no claim according to the pod's status are omitted.
+    /// The pod's ResourceClaims in order. Entries that need no claim according to the pod's
+    /// status are omitted.
     pub device_claims: Vec<DeviceClaim>,
     pub template: Arc<PodTemplate>,
 }

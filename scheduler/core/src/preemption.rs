@@ -34,7 +34,8 @@ pub struct Preemption {
     violations: usize,
 }
 
-/// The search stops once preemption is possible on this many nodes, or on a tenth of all nodes if that is more.
+/// The search stops once preemption is possible on this many nodes, or on a tenth of all nodes if
+/// that is more.
 const MIN_CANDIDATES: usize = 100;
 
 /// Finds the least disruptive preemption among `candidates`, the nodes where evicting pods could help.
@@ -80,8 +81,8 @@ fn least_harmful(
     best
 }
 
-/// Returns the candidate nodes that have devices for the pod's claims. Preemption frees no devices, so each node is
-/// searched only once.
+/// Returns the candidate nodes that have devices for the pod's claims.
+/// Preemption frees no devices, so each node is searched only once.
 fn with_devices(cluster: &Cluster, pod: &PodInfo, candidates: &[NodeSlot]) -> Vec<NodeSlot> {
     if pod.device_claims.is_empty() {
         return candidates.to_vec();
@@ -122,8 +123,9 @@ pub fn waits_for_victims(cluster: &Cluster, pod: &PodInfo) -> bool {
 }
 
 impl Preemption {
-    /// The sort key for choosing a node; lower is better. It compares PDB violations, the highest victim priority, the
-    /// sum of priorities and the number of victims. Ties go to the node whose highest-priority victims started last.
+    /// The sort key for choosing a node; lower is better. It compares PDB violations, the highest victim
+    /// priority, the sum of priorities and the number of victims. Ties go to the node whose highest-priority
+    /// victims started last.
     fn rank(&self) -> (usize, i32, i64, usize, Reverse<i64>) {
         let most = self.victims.iter().map(|v| v.priority).max().unwrap_or(i32::MIN);
         let earliest = self
@@ -160,7 +162,8 @@ fn on_node(
     if lesser.is_empty() {
         return None;
     }
-    // The filters run once with all lower-priority pods removed, and once more for each pod that may be reprieved.
+    // The filters run once with all lower-priority pods removed, and once more for each pod that
+    // may be reprieved.
     *passes = passes.checked_sub(lesser.len() + 1)?;
     for (slot, _) in &lesser {
         cluster.lift(*slot);

@@ -53,8 +53,8 @@ pub(crate) struct Profile {
 pub(crate) enum Strategy {
     LeastAllocated,
     MostAllocated,
-    /// The points of a broken line, as ascending percentages of use with their scores from 0 to 100. There is at least
-    /// one.
+    /// The points of a broken line, as ascending percentages of use with their scores from 0 to 100.
+    /// There is at least one.
     RequestedToCapacityRatio(Vec<(i64, i64)>),
 }
 

@@ -1,4 +1,5 @@
-//! The scheduling queue: ready pods ordered by priority, and unschedulable pods that wait for a cluster event.
+//! The scheduling queue: ready pods ordered by priority, and unschedulable pods that wait for a
+//! cluster event.
 //!
 //! Follows upstream's `backend/queue/scheduling_queue.go`. The caller provides the time as a duration since
 //! any fixed moment.
@@ -18,9 +19,9 @@ use std::time::Duration;
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// When no pod is ready, the backoff of a requeued pod is shortened to this time multiplied by the number of queued
-/// pods. Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but retrying thousands of unschedulable pods
-/// without a delay would keep this scheduler busy.
+/// When no pod is ready, the backoff of a requeued pod is shortened to this time multiplied by the number of
+/// queued pods. Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but retrying thousands of
+/// unschedulable pods without a delay would keep this scheduler busy.
 const IDLE_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
 /// An unschedulable pod is tried again after this long even if nothing seems to have changed.
@@ -34,10 +35,12 @@ pub struct SchedulingQueue {
     /// The pods in `backing_off`, ordered by when an idle scheduler may retry them.
     if_idle: BTreeSet<(Duration, String)>,
     unschedulable: BTreeSet<(Duration, String)>,
-    /// The unschedulable pods by the plugins that rejected them, so that an event touches only the pods it can help.
+    /// The unschedulable pods by the plugins that rejected them, so that an event touches only
+    /// the pods it can help.
     rejected_by: BTreeMap<Plugins, BTreeSet<String>>,
     sequence: u64,
-    /// The number of cluster events so far. For each plugin, `latest` holds this count as of the plugin's last event.
+    /// The number of cluster events so far. For each plugin, `latest` holds this count as of the
+    /// plugin's last event.
     events: u64,
     latest: [u64; 32],
 }
@@ -142,7 +145,8 @@ impl SchedulingQueue {
         })
     }
 
-    /// Ends an attempt that found no node. The pod waits until an event may change the result of one of `plugins`.
+    /// Ends an attempt that found no node. The pod waits until an event may change the result of
+    /// one of `plugins`.
     pub fn mark_unschedulable(&mut self, key: &str, plugins: Plugins, now: Duration) {
         let Some(entry) = self.entries.get_mut(key) else {
             return;
@@ -282,8 +286,8 @@ impl SchedulingQueue {
         IDLE_BACKOFF.saturating_mul(waiting).min(MAX_IDLE_BACKOFF)
     }
 
-    /// Puts a pod into backoff after an attempt that ended at `since`. If no other pod is ready, the pod may be retried
-    /// as early as `since + least`.
+    /// Puts a pod into backoff after an attempt that ended at `since`.
+    /// If no other pod is ready, the pod may be retried as early as `since + least`.
     fn back_off(&mut self, key: &str, since: Duration, least: Duration) {
         if let Some(entry) = self.entries.get_mut(key) {
             let until = since + backoff(entry.attempts);

@@ -6,7 +6,8 @@ use kuberules::resources::{self, Options, PodResources, Side};
 use quantity::Quantity;
 use std::collections::BTreeMap;
 
-/// The requests that scoring assumes for a container without any (upstream: `scheduler/util/pod_resources.go`).
+/// The requests that scoring assumes for a container without any (upstream:
+/// `scheduler/util/pod_resources.go`).
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 << 20;
 
@@ -19,7 +20,8 @@ pub struct Amounts {
     pub pods: i64,
 }
 
-/// A sum of amounts in `i128`. A saturating `i64` sum would end up too small when a huge request is subtracted again.
+/// A sum of amounts in `i128`. A saturating `i64` sum would end up too small when a huge request is
+/// subtracted again.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Total([i128; 4]);
 
@@ -79,8 +81,8 @@ impl Resources {
     }
 }
 
-/// Computes a pod's requests, and its requests for scoring, which have defaults for containers without any. Source:
-/// `PodInfo.CalculateResource` (1.36).
+/// Computes a pod's requests, and its requests for scoring, which have defaults for containers without any.
+/// Source: `PodInfo.CalculateResource` (1.36).
 pub fn pod_requests(pod: &Pod) -> (Resources, Amounts) {
     let options = Options {
         use_status: true,

@@ -17,9 +17,11 @@ pub(crate) fn size(nodes: usize, percentage: u8) -> usize {
     (nodes * percentage / 100).max(MIN_NODES)
 }
 
-/// Visits each of the `slots` once. `cursor` is where the last search ended, so that all nodes get their turn.
+/// Visits each of the `slots` once. `cursor` is where the last search ended, so that all nodes
+/// get their turn.
 ///
-/// Nodes of one zone often have adjacent slots. So the walk takes long steps, where upstream interleaves the zones.
+/// Nodes of one zone often have adjacent slots. So the walk takes long steps, where upstream
+/// interleaves the zones.
 pub(crate) fn walk(slots: usize, cursor: &mut NodeSlot) -> impl Iterator<Item = NodeSlot> {
     // Steps of the golden ratio spread evenly. They reach every slot if they share no divisor with `slots`.
     let step = (slots * 618 / 1000..slots)

@@ -13,7 +13,8 @@ use crate::profile::Score;
 /// The highest score of a plugin before its weight is applied.
 pub(crate) const MAX_SCORE: i64 = 100;
 
-/// Returns the total weighted score of each of `nodes`. `defaults` are the spread constraints for a pod without any.
+/// Returns the total weighted score of each of `nodes`.
+/// `defaults` are the spread constraints for a pod without any.
 pub(crate) fn score(
     cluster: &Cluster,
     pod: &PodInfo,

@@ -1,8 +1,9 @@
 //! The VolumeBinding plugin: determines on which nodes a pod's PVCs can be used.
 //!
-//! Follows upstream's `volumebinding/binder.go`. Bound claims restrict the nodes. Unbound `WaitForFirstConsumer` claims
-//! are matched to a volume, or provisioned, on the chosen node. All other claims must be bound before scheduling. This
-//! module also has VolumeZone, and the `ReadWriteOncePod` rule of VolumeRestrictions.
+//! Follows upstream's `volumebinding/binder.go`. Bound claims restrict the nodes. Unbound
+//! `WaitForFirstConsumer` claims are matched to a volume, or provisioned, on the chosen node. All other
+//! claims must be bound before scheduling. This module also has VolumeZone, and the `ReadWriteOncePod` rule
+//! of VolumeRestrictions.
 
 mod capacity;
 mod limits;
@@ -53,7 +54,8 @@ pub struct Volumes {
     assumed: Assumed,
 }
 
-/// Volume decisions that the API doesn't show yet: the PVC chosen for each PV, and the node chosen for each PVC.
+/// Volume decisions that the API doesn't show yet: the PVC chosen for each PV, and the node
+/// chosen for each PVC.
 #[derive(Debug, Default)]
 struct Assumed {
     claim_of: BTreeMap<String, String>,
@@ -84,7 +86,8 @@ pub struct Volume {
     modes: Vec<String>,
     labels: Labels,
     nodes: Option<NodeTerms>,
-    /// The PV's topology labels. Each entry has the label key, the key's non-legacy name, and the allowed values.
+    /// The PV's topology labels. Each entry has the label key, the key's non-legacy name, and the
+    /// allowed values.
     zones: Vec<(&'static str, &'static str, Vec<String>)>,
     block: bool,
     attributes_class: String,
@@ -103,7 +106,8 @@ pub struct Class {
     provisioner: String,
     waits_for_consumer: bool,
     provisions: bool,
-    /// The class's `allowedTopologies`. A node must match all labels of one term; an empty list allows every node.
+    /// The class's `allowedTopologies`. A node must match all labels of one term; an empty list
+    /// allows every node.
     topologies: Vec<Vec<(String, Vec<String>)>>,
 }
 
@@ -234,8 +238,8 @@ impl Volume {
                 .is_none_or(|selector| selector.matches(&self.labels))
     }
 
-    /// Whether a node with these labels is in the volume's zone and region. A node without such labels always matches.
-    /// Source: `volumezone/volume_zone.go`, `Filter` (1.36).
+    /// Whether a node with these labels is in the volume's zone and region.
+    /// A node without such labels always matches. Source: `volumezone/volume_zone.go`, `Filter` (1.36).
     fn is_in_zone_of(&self, labels: &Labels) -> bool {
         let says_where = || TOPOLOGY_LABELS.iter().any(|&(key, _)| labels.contains_key(key));
         self.zones.is_empty()
@@ -356,7 +360,8 @@ impl Volumes {
         Ok(needs)
     }
 
-    /// Returns the PV and PVC writes needed to bind `pod` to `node`. There are none if all its PVCs are bound.
+    /// Returns the PV and PVC writes needed to bind `pod` to `node`.
+    /// There are none if all its PVCs are bound.
     pub fn actions(&self, pod: &PodInfo, node: &str, info: &NodeInfo) -> Vec<VolumeAction> {
         self.needs(pod)
             .ok()
@@ -364,7 +369,8 @@ impl Volumes {
             .unwrap_or_default()
     }
 
-    /// Records the volume decisions for a pod on `node` before they are written, so that no other pod gets the volumes.
+    /// Records the volume decisions for a pod on `node` before they are written, so that no other
+    /// pod gets the volumes.
     pub fn assume(&mut self, actions: &[VolumeAction], node: &str) {
         for action in actions {
             match action {

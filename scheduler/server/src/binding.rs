@@ -20,8 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long the volumes of a pod may take to be bound (upstream: `bindTimeoutSeconds`).
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
-/// The initial interval for polling the informer cache until a pod's PVCs are bound. The interval doubles after each
-/// poll.
+/// The initial interval for polling the informer cache until a pod's PVCs are bound.
+/// The interval doubles after each poll.
 const MIN_VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of one write, after which the object is read to learn the outcome. It is long because slow
@@ -60,8 +60,8 @@ pub(crate) struct Binder {
 }
 
 impl Binder {
-    /// Binds a pod. Returns only when it is known whether the pod is bound, or when the lease is lost. Also returns
-    /// the written device claims.
+    /// Binds a pod. Returns only when it is known whether the pod is bound, or when the lease is lost.
+    /// Also returns the written device claims.
     pub(crate) async fn bind(
         self,
         binding: Arc<Binding>,
@@ -119,7 +119,8 @@ impl Binder {
             .await;
         match written {
             Ok(Ok(Ok(_))) => Outcome::Bound,
-            // Only a 4xx other than 409 is a definite failure. After other errors, the pod may be bound anyway.
+            // Only a 4xx other than 409 is a definite failure.
+            // After other errors, the pod may be bound anyway.
             Ok(Ok(Err(kube::Error::Api(status))))
                 if (400..500).contains(&status.code) && status.code != 409 =>
             {
@@ -187,9 +188,8 @@ impl Binder {
         permit.map_err(|_| BindError::ShuttingDown)
     }
 
-    /// Whether all of the pod's claims are bound. `requested` holds each claim's resourceVersion after its node
-    /// was selected.
-    /// Source: `checkBindings` in `volumebinding/binder.go` (1.36).
+    /// Whether all of the pod's claims are bound. `requested` holds each claim's resourceVersion after its
+    /// node was selected. Source: `checkBindings` in `volumebinding/binder.go` (1.36).
     ///
     /// # Errors
     /// Fails if the pod or a claim is being deleted, or if the provisioner has rejected this node.

@@ -28,14 +28,14 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-/// The maximum number of bindings that send requests at the same time. It is high enough to hide the store's latency at
-/// thousands of bindings per second, and low enough for one HTTP/2 connection. At the limit, scheduling pauses.
-/// Bindings that wait for volumes don't count.
+/// The maximum number of bindings that send requests at the same time. It is high enough to hide the store's
+/// latency at thousands of bindings per second, and low enough for one HTTP/2 connection. At the limit,
+/// scheduling pauses. Bindings that wait for volumes don't count.
 const MAX_BINDINGS: usize = 100;
 /// The limit on a namespace's concurrent status writes, and separately on concurrent evictions.
 const MAX_REPORTS: usize = 32;
-/// With more queued pods than this, a pod gets no `FailedScheduling` event that only repeats its status. The recorder
-/// can't aggregate the events of thousands of pods, so every retry would store new ones.
+/// With more queued pods than this, a pod gets no `FailedScheduling` event that only repeats its status.
+/// The recorder can't aggregate the events of thousands of pods, so every retry would store new ones.
 const MAX_PODS_WITH_REPEATED_EVENTS: usize = 1000;
 /// How many pods are scheduled before pending watch events are applied.
 const DECISIONS_PER_TURN: usize = 32;
@@ -60,7 +60,8 @@ pub(crate) struct Leading {
     report_lanes: Lanes<String>,
     /// Status changes that are still to be written, the latest for each pod.
     pending_statuses: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
-    /// The running preemptions. Each returns the preemptor's key, and whether all victims were seen terminating.
+    /// The running preemptions. Each returns the preemptor's key, and whether all victims were
+    /// seen terminating.
     evictions: JoinSet<(String, bool)>,
     /// The pods whose victims haven't been seen terminating yet.
     evicting: BTreeSet<String>,
@@ -390,7 +391,8 @@ impl Leading {
                 }
                 self.view.nominate(pod, &preemption.node);
                 change.nominated_node = Some(preemption.node);
-                // Retry the preemptor whenever any pod leaves a node, because that pod may be one of the victims.
+                // Retry the preemptor whenever any pod leaves a node, because that pod may be one
+                // of the victims.
                 plugins = plugins.with(freed_by_pod());
                 let eviction = preempting::evict(
                     self.client.clone(),
@@ -426,7 +428,8 @@ impl Leading {
         self.view.queue.mark_unschedulable(&pod.key, plugins, now);
     }
 
-    /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can get devices there.
+    /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can
+    /// get devices there.
     fn free_misplaced_devices(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         if !no_fit.diagnosis.names_misplaced_claims() {
             return;

@@ -1,7 +1,8 @@
 //! The scheduler service: watches pods and nodes, and binds pods while it is the elected leader.
 //!
 //! Invariants:
-//! - One task owns the cluster cache and makes all decisions. Writes run in other tasks and report back to it.
+//! - One task owns the cluster cache and makes all decisions.
+//!   Writes run in other tasks and report back to it.
 //! - Every write is fenced by the lease: a scheduler that has lost it writes nothing more.
 //! - A new leader refreshes its caches before its first decision, so that it knows every binding of the
 //!   previous leader, and which pods have ended.

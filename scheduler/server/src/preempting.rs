@@ -11,7 +11,8 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::Semaphore;
 
-/// How long to wait for the informer to show the victims as terminating. No other victims are chosen meanwhile.
+/// How long to wait for the informer to show the victims as terminating.
+/// No other victims are chosen meanwhile.
 const SEEN_TIMEOUT: Duration = Duration::from_secs(5);
 const SEEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -38,8 +38,8 @@ impl Scheduler {
         })
     }
 
-    /// Acquires the lease and schedules pods while this instance is the leader. When cancelled, releases the lease. The
-    /// future is boxed so that it is compiled once, not in every crate that runs it.
+    /// Acquires the lease and schedules pods while this instance is the leader. When cancelled, releases the
+    /// lease. The future is boxed so that it is compiled once, not in every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.run_until_cancelled(cancel))
     }

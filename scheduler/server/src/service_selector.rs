@@ -24,7 +24,8 @@ impl ServiceSelector {
         }
     }
 
-    /// The values of the index form a trie: a path is the namespace, followed by the selector's labels in order.
+    /// The values of the index form a trie: a path is the namespace, followed by the selector's
+    /// labels in order.
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut path = self.namespace.clone();
         let mut paths = Vec::new();

@@ -1,4 +1,5 @@
-//! The scheduler's view of the cluster. A standby keeps it up to date, so that it can decide as soon as it leads.
+//! The scheduler's view of the cluster. A standby keeps it up to date, so that it can decide as
+//! soon as it leads.
 //!
 //! A leader adds its assumptions to the view. So a view serves one term at most, and is then built again.
 
@@ -54,7 +55,8 @@ impl View {
         }
     }
 
-    /// Empties the view, because a panic may have left it inconsistent. The object that caused the panic is skipped.
+    /// Empties the view, because a panic may have left it inconsistent.
+    /// The object that caused the panic is skipped.
     pub(crate) fn reset_after_panic(&mut self) {
         let mut suspects = std::mem::take(&mut self.suspects);
         suspects.blame();
@@ -89,8 +91,8 @@ impl View {
         }
     }
 
-    /// Takes the nominations from the pods' statuses again. The view keeps a pod's first nomination, because a leader's
-    /// own is newer than the status. But a previous leader may have changed it since.
+    /// Takes the nominations from the pods' statuses again. The view keeps a pod's first nomination, because
+    /// a leader's own is newer than the status. But a previous leader may have changed it since.
     pub(crate) fn reload_nominations(&mut self) {
         let keys: Vec<String> = self.nominated.keys().cloned().collect();
         for key in keys {

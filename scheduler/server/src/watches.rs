@@ -81,7 +81,8 @@ impl Watches {
     }
 }
 
-/// Returns the conversion of pods. A pod that makes it panic is kept with its metadata only, and is never scheduled.
+/// Returns the conversion of pods. A pod that makes it panic is kept with its metadata only, and
+/// is never scheduled.
 fn pod_reader() -> impl Fn(Pod) -> PodInfo + Send + Sync {
     let templates = Mutex::new(PodTemplates::default());
     move |pod| {

@@ -1,9 +1,10 @@
 //! Custom resources and their CustomResourceDefinitions (CRDs).
 //!
-//! * [`Crd`]: a parsed CRD, for discovery, routing and its status. Schemas are compiled when the first object is
-//!   written or read, and cached until the CRD's spec changes. An unused CRD costs only the memory of its JSON.
-//! * [`CustomVersion`]: one version of a CRD, which a [`crate::Resource`] refers to. Its strategy defaults and
-//!   validates by the schema, so that custom resources take the same write pipeline as built-in ones.
+//! * [`Crd`]: a parsed CRD, for discovery, routing and its status. Schemas are compiled when the
+//!   first object is written or read, and cached until the CRD's spec changes. An unused CRD
+//!   costs only the memory of its JSON.
+//! * [`CustomVersion`]: one version of a CRD, which a [`crate::Resource`] refers to. Its strategy defaults
+//!   and validates by the schema, so that custom resources take the same write pipeline as built-in ones.
 //! * [`conditions`]: decides which names are accepted, and whether the CRD is established.
 //!
 //! Follows `apiextensions-apiserver/pkg` (1.36).

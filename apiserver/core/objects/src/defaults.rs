@@ -33,8 +33,9 @@ pub use devices::set_taint_times;
 pub use service::is_externally_accessible;
 pub use storage::copy_data_source;
 
-/// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases stored objects
-/// without these structs. Returns whether the object changed. `previous` is `null`, or a complete earlier version.
+/// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases
+/// stored objects without these structs. Returns whether the object changed. `previous` is `null`, or a
+/// complete earlier version.
 pub fn complete(object: &mut Value, previous: &Value) -> bool {
     let is_alike = |old: &&Value| old["kind"] == object["kind"] && old["apiVersion"] == object["apiVersion"];
     let previous = Some(previous).filter(is_alike).unwrap_or_default();
@@ -64,8 +65,8 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
 
 /// Like [`apply`], for an update of `old`. A spec that the update has left alone already has its defaults.
 ///
-/// Only the most frequently written kinds make use of that. Others have defaults that depend on the spec and lie outside
-/// of it, or their validation compares the spec with a newly defaulted copy of the old one.
+/// Only the most frequently written kinds make use of that. Others have defaults that depend on the spec and
+/// lie outside of it, or their validation compares the spec with a newly defaulted copy of the old one.
 pub fn apply_to_update(group: &str, plural: &str, new: &mut Value, old: &Value) {
     match (group, plural) {
         _ if !new["spec"].shares(&old["spec"]) => return apply(group, plural, new),
@@ -112,8 +113,8 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
     }
 }
 
-/// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of
-/// them. Invalid quantities are left unchanged, so that validation reports them.
+/// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity
+/// or a map of them. Invalid quantities are left unchanged, so that validation reports them.
 fn canonicalize<V: View<'static>>(holder: &mut Edit<'_, V>, fields: &[Field<V>]) {
     let rewrite = |value: &mut Value| {
         if let Ok(quantity) = Quantity::from_value(value) {
@@ -144,7 +145,8 @@ fn add_missing<V: View<'static>>(holder: &mut Edit<'_, V>, to: Field<V>, from: F
     }
 }
 
-/// Returns a copy of a template's `labels` as the default for `current`, if `current` is empty and `labels` isn't.
+/// Returns a copy of a template's `labels` as the default for `current`, if `current` is empty
+/// and `labels` isn't.
 fn inherited(labels: Map<'_, &str>, current: Map<'_, &str>) -> Option<Value> {
     labels
         .raw()
@@ -186,8 +188,8 @@ fn node(object: &mut Value) {
     }
 }
 
-/// Makes `podCIDR` the first of `podCIDRs`. If they disagree, `podCIDR` wins, because old clients only know that field
-/// (`Convert_v1_NodeSpec_To_core_NodeSpec`).
+/// Makes `podCIDR` the first of `podCIDRs`. If they disagree, `podCIDR` wins, because old clients only know
+/// that field (`Convert_v1_NodeSpec_To_core_NodeSpec`).
 fn pod_cidrs(mut spec: Edit<'_, NodeSpec<'static>>) {
     match (spec.view().pod_cidr(), spec.view().pod_cidrs().first()) {
         ("", None) => {}

@@ -133,8 +133,8 @@ pub struct FieldRule {
     namespaced: bool,
     /// The supported fields besides name and namespace. Most are the dotted path of their value.
     extra: Vec<String>,
-    /// Whether upstream has a field label conversion function for this resource. If so, the error for an unknown field
-    /// has a different message.
+    /// Whether upstream has a field label conversion function for this resource.
+    /// If so, the error for an unknown field has a different message.
     has_label_conversion: bool,
 }
 
@@ -241,7 +241,8 @@ impl FieldRule {
         }
     }
 
-    /// Returns a field's value as the string that selectors compare, with upstream's defaults for missing fields.
+    /// Returns a field's value as the string that selectors compare, with upstream's defaults for
+    /// missing fields.
     pub fn value_of(&self, field: &str, object: &Value) -> String {
         match field {
             "metadata.name" => return tree::name(object).to_owned(),

@@ -1,12 +1,13 @@
-//! Decodes request bodies: checks for unknown and duplicate fields and wrong types, and normalizes the result.
+//! Decodes request bodies: checks for unknown and duplicate fields and wrong types, and
+//! normalizes the result.
 //!
 //! [`decode`] is the only entry point for JSON, YAML and protobuf bodies. Its result is in **normal form**,
-//! the form in which upstream's typed objects would print: unknown fields are dropped (with a warning or an error,
-//! as `fieldValidation` says), `null`s, empty lists and maps and plain zero values are absent, times are in UTC and
-//! quantities canonical. [`normalize`] brings a patched tree to the same form.
+//! the form in which upstream's typed objects would print: unknown fields are dropped (with a warning or an
+//! error, as `fieldValidation` says), `null`s, empty lists and maps and plain zero values are absent, times
+//! are in UTC and quantities canonical. [`normalize`] brings a patched tree to the same form.
 //!
-//! Custom resources use their own schema, if they have one: unknown fields are dropped unless the schema preserves
-//! them, and nothing else changes. Schema validation reports wrong types later.
+//! Custom resources use their own schema, if they have one: unknown fields are dropped unless the schema
+//! preserves them, and nothing else changes. Schema validation reports wrong types later.
 //!
 //! Follows `apiserver/pkg/endpoints/handlers/{create,update,rest}.go` and `sigs.k8s.io/json` (1.36).
 
@@ -74,8 +75,8 @@ pub struct Decoded {
 /// Decodes and normalizes a request body.
 ///
 /// # Errors
-/// Returns 400 for a syntax error, an unexpected kind or a wrong type. With [`FieldValidation::Strict`], it also does
-/// so for unknown or duplicate fields.
+/// Returns 400 for a syntax error, an unexpected kind or a wrong type.
+/// With [`FieldValidation::Strict`], it also does so for unknown or duplicate fields.
 pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Decoded, ApiError> {
     let parsed = match format {
         BodyFormat::Json => parse_json(body, target.schema),

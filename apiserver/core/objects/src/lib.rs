@@ -1,4 +1,5 @@
-//! The objects of the Kubernetes API: their resources, decoding, defaults, conversion, selectors, tables and errors.
+//! The objects of the Kubernetes API: their resources, decoding, defaults, conversion, selectors,
+//! tables and errors.
 //!
 //! These are pure functions over [`jsontree::Value`] trees. The server uses them through `apiserver_core`.
 

@@ -90,7 +90,8 @@ fn validate_owners(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
                 "Only one reference can have Controller set to true. Found \"true\" in references for \
                  {first_kind}/{first} and {kind}/{name}"
             );
-            // Each error shows only its own reference, because the whole list would make the answer quadratic.
+            // Each error shows only its own reference, because the whole list would make the
+            // answer quadratic.
             errors.push(FieldError::invalid(path, owner.raw().cloned(), why));
         }
     }

@@ -1,7 +1,7 @@
 //! Determines the verb and resource of a request from method, path and query.
 //!
-//! Follows `apiserver/pkg/endpoints/request/requestinfo.go` (1.36). Authorization, audit and routing all use the
-//! result, so they can't disagree.
+//! Follows `apiserver/pkg/endpoints/request/requestinfo.go` (1.36).
+//! Authorization, audit and routing all use the result, so they can't disagree.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use crate::group_resource::{GroupResource, GroupVersionResource};
 /// The verb and the target of an HTTP request, parsed from its method and URL.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct RequestInfo {
-    /// False for paths such as `/healthz`, `/apis` and `/openapi/v3`: then only `path` and `verb` (the method in
-    /// lower case) are set.
+    /// False for paths such as `/healthz`, `/apis` and `/openapi/v3`: then only `path` and `verb` (the method
+    /// in lower case) are set.
     pub is_resource_request: bool,
     /// The path without the query.
     pub path: String,
@@ -139,7 +139,8 @@ impl RequestInfo {
         !self.deprecated_watch && matches!(self.verb.as_str(), "list" | "watch" | "deletecollection")
     }
 
-    /// Splits the path after the subresource. The remainder isn't percent-decoded, because a proxy forwards it as is.
+    /// Splits the path after the subresource. The remainder isn't percent-decoded, because a
+    /// proxy forwards it as is.
     pub fn split_after_subresource(&self) -> (&str, &str) {
         let path = self.path.trim_end_matches('/');
         let further_parts = self.parts.len().saturating_sub(3);
@@ -157,8 +158,8 @@ impl RequestInfo {
     }
 }
 
-/// Parses a boolean query parameter. Everything but `false` and `0` is true, including an empty value (upstream's
-/// `Convert_Slice_string_To_bool`).
+/// Parses a boolean query parameter. Everything but `false` and `0` is true, including an empty value
+/// (upstream's `Convert_Slice_string_To_bool`).
 pub fn truthy(value: &str) -> bool {
     !(value.eq_ignore_ascii_case("false") || value == "0")
 }
@@ -170,8 +171,9 @@ pub fn query_value(query: &str, name: &str) -> Option<String> {
         .map(|(_, value)| value)
 }
 
-/// Decodes the parameters of a raw query, in order. A repeated parameter yields only its first value, except for list
-/// parameters such as `command`. This ensures that authorization, admission and the handler see the same value.
+/// Decodes the parameters of a raw query, in order. A repeated parameter yields only its first
+/// value, except for list parameters such as `command`. This ensures that authorization,
+/// admission and the handler see the same value.
 pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> + '_ {
     let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

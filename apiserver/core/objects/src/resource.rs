@@ -18,8 +18,8 @@ use crate::strategy::Strategy;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subresource {
     pub name: String,
-    /// The kind of its request and response bodies, such as `autoscaling/v1 Scale`. Group and version are always filled
-    /// in, even where the discovery table omits them.
+    /// The kind of its request and response bodies, such as `autoscaling/v1 Scale`.
+    /// Group and version are always filled in, even where the discovery table omits them.
     pub kind: GroupVersionKind,
     pub verbs: Vec<String>,
 }
@@ -37,8 +37,8 @@ pub struct Resource {
     pub short_names: Vec<String>,
     pub categories: Vec<String>,
     pub subresources: Vec<Subresource>,
-    /// The key prefix of the resource's objects in the store, without a trailing slash, such as `/registry/pods`. Two
-    /// served resources with the same prefix expose the same stored objects.
+    /// The key prefix of the resource's objects in the store, without a trailing slash, such as
+    /// `/registry/pods`. Two served resources with the same prefix expose the same stored objects.
     pub storage_prefix: String,
     /// The kind and version that objects have in the store.
     pub storage_kind: GroupVersionKind,
@@ -50,7 +50,8 @@ pub struct Resource {
     pub custom: bool,
     /// The CRD version that defines this resource, if any.
     pub defined_by: Option<CustomVersion>,
-    /// Whether the resource belongs to an aggregated API, or is computed from other sources. It isn't stored here.
+    /// Whether the resource belongs to an aggregated API, or is computed from other sources.
+    /// It isn't stored here.
     pub aggregated: bool,
 }
 
@@ -165,7 +166,8 @@ impl Resource {
         }
     }
 
-    /// Returns the key prefix, ending in a slash, of the objects in `namespace`, or of all objects if it is empty.
+    /// Returns the key prefix, ending in a slash, of the objects in `namespace`, or of all
+    /// objects if it is empty.
     pub fn key_prefix(&self, namespace: &str) -> String {
         if self.namespaced && !namespace.is_empty() {
             [&self.storage_prefix, "/", namespace, "/"].concat()

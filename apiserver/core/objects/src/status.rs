@@ -1,7 +1,7 @@
 //! API errors: each becomes a `Status` object with upstream's code, reason, message and details.
 //!
-//! Follows `apimachinery/pkg/api/errors/errors.go` (1.36). Clients match on `reason` and `details`, people read
-//! `message`: all three are part of the contract.
+//! Follows `apimachinery/pkg/api/errors/errors.go` (1.36).
+//! Clients match on `reason` and `details`, people read `message`: all three are part of the contract.
 
 use std::fmt;
 
@@ -119,7 +119,8 @@ pub struct ApiError {
     pub reason: Reason,
     pub message: String,
     pub details: Option<Box<Details>>,
-    /// A continue token that resumes an expired list at the latest revision, so the pages may be inconsistent.
+    /// A continue token that resumes an expired list at the latest revision, so the pages may be
+    /// inconsistent.
     pub continue_token: Option<String>,
 }
 
@@ -208,7 +209,8 @@ impl ApiError {
         })
     }
 
-    /// Returns the 422 for an invalid object. `group` and `kind` are the object's, such as `apps` and `Deployment`.
+    /// Returns the 422 for an invalid object. `group` and `kind` are the object's, such as `apps`
+    /// and `Deployment`.
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> Self {
         let qualified = GroupResource::new(group, kind);
         let message = if errors.is_empty() {
@@ -257,8 +259,8 @@ impl ApiError {
         Self::expired(format!("too old resource version: {requested} ({oldest})"))
     }
 
-    /// Returns the 410 for a continue token whose revision was compacted. `token` resumes from the same key at the
-    /// latest revision.
+    /// Returns the 410 for a continue token whose revision was compacted.
+    /// `token` resumes from the same key at the latest revision.
     pub fn expired_continue(token: String) -> Self {
         let mut error = Self::expired(
             "The provided continue parameter is too old to display a consistent list result. You can start a new \

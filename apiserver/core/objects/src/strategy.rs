@@ -1,8 +1,8 @@
 //! Strategies: the resource-specific hooks of the write pipeline.
 //!
-//! A create calls `default`, `prepare_for_create`, admission and `validate`, in this order. An update calls `default`,
-//! `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their own hooks. Follows
-//! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
+//! A create calls `default`, `prepare_for_create`, admission and `validate`, in this order. An update calls
+//! `default`, `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their
+//! own hooks. Follows the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
 use jsontree::Value;
 use kubeview::{Object, View};
@@ -40,7 +40,8 @@ pub trait Strategy: Send + Sync {
     /// Clears the fields that a user may not set on create, and sets the first generation.
     fn prepare_for_create(&self, _object: &mut Value) {}
 
-    /// Restores the fields that an update of the main resource may not change, and increments the generation if needed.
+    /// Restores the fields that an update of the main resource may not change, and increments the
+    /// generation if needed.
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value) {}
 
     /// Restores the fields that an update of `subresource`, such as `status` or `approval`, may not change.

@@ -2,7 +2,8 @@
 //!
 //! Every kind has one [`Printer`]: its columns and a function from an object to a row's cells. Time is an
 //! argument; nothing here reads a clock. Columns, their order and priorities follow Kubernetes 1.36,
-//! `pkg/printers/internalversion/printers.go`. As there, some columns of type `string` hold numbers or booleans.
+//! `pkg/printers/internalversion/printers.go`. As there, some columns of type `string` hold
+//! numbers or booleans.
 
 mod admission;
 mod age;

@@ -1,7 +1,7 @@
 //! Reading and writing object trees.
 //!
-//! Reads never fail: a missing field or a field of another type reads as absent, like the zero value in a Go object.
-//! Schema validation reports wrong types earlier.
+//! Reads never fail: a missing field or a field of another type reads as absent, like the zero value in a Go
+//! object. Schema validation reports wrong types earlier.
 
 use jsontree::{Map, Value};
 

@@ -1,4 +1,5 @@
-//! The order of version names: `v10`, `v2`, `v1`, `v2beta1`, `v1beta2`, `v1alpha1`, then everything else by name.
+//! The order of version names: `v10`, `v2`, `v1`, `v2beta1`, `v1beta2`, `v1alpha1`, then
+//! everything else by name.
 //!
 //! Follows `apimachinery/pkg/version/helpers.go` (1.36).
 

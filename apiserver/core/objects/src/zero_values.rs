@@ -1,7 +1,7 @@
 //! Go's zero values in the JSON trees of built-in kinds.
 //!
-//! A struct that isn't a pointer always exists in Go, so upstream sends it even when it is empty, and `{}` is the same
-//! as leaving it out. For a pointer, `{}` and absent differ.
+//! A struct that isn't a pointer always exists in Go, so upstream sends it even when it is empty, and `{}` is
+//! the same as leaving it out. For a pointer, `{}` and absent differ.
 
 mod missing_structs;
 
@@ -16,8 +16,8 @@ fn is_plain_struct(field: &Field) -> bool {
     field.presence == Presence::Always && matches!(field.ty, Type::Object { .. })
 }
 
-/// Returns a type's zero value as Go writes it, or `None` if that is `null`. A struct includes the scalars that are
-/// always written, because generated clients require them.
+/// Returns a type's zero value as Go writes it, or `None` if that is `null`.
+/// A struct includes the scalars that are always written, because generated clients require them.
 fn zero(schema: Schema<'_>) -> Option<Value> {
     match schema.shape() {
         Shape::Scalar(Scalar::String) => Some("".into()),
@@ -37,7 +37,8 @@ fn zero(schema: Schema<'_>) -> Option<Value> {
     }
 }
 
-/// Returns what Go writes for an absent field, or `None` if it omits the field. A struct is returned without content.
+/// Returns what Go writes for an absent field, or `None` if it omits the field.
+/// A struct is returned without content.
 pub fn written_if_absent(field: &Field, schema: Schema<'_>) -> Option<Value> {
     if field.presence != Presence::Always {
         return field.null_if_absent.then_some(Value::Null);
@@ -50,8 +51,8 @@ pub fn written_if_absent(field: &Field, schema: Schema<'_>) -> Option<Value> {
     })
 }
 
-/// Returns `value` with every absent field that Go writes anyway, such as `name: ""` and `lastProbeTime: null`. What it
-/// shares with `other`, to which it is going to be compared, stays as it is.
+/// Returns `value` with every absent field that Go writes anyway, such as `name: ""` and
+/// `lastProbeTime: null`. What it shares with `other`, to which it is going to be compared, stays as it is.
 pub fn with_written_fields(value: &Value, other: &Value, schema: Schema<'_>) -> Value {
     filled(value, other, schema).unwrap_or_else(|| value.clone())
 }
@@ -121,7 +122,8 @@ fn schema_of_view<'a, V: View<'a>>() -> ObjectRef<'static> {
         .expect("views are generated from the schema")
 }
 
-/// Whether Go decodes two structs to equal values, apart from the fields `ignored`. An absent struct counts as empty.
+/// Whether Go decodes two structs to equal values, apart from the fields `ignored`.
+/// An absent struct counts as empty.
 pub fn same_structs(a: Option<&Value>, b: Option<&Value>, object: ObjectRef<'_>, ignored: &[&str]) -> bool {
     if a.zip(b).is_some_and(|(a, b)| a.shares(b)) {
         return true;

@@ -1,5 +1,5 @@
-//! Makes pods pull their images at each start, so that a pod can't use an image that another's credentials have pulled.
-//! Follows `plugin/pkg/admission/alwayspullimages`.
+//! Makes pods pull their images at each start, so that a pod can't use an image that another's credentials
+//! have pulled. Follows `plugin/pkg/admission/alwayspullimages`.
 
 use super::{Context, Outcome, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};

@@ -1,5 +1,5 @@
-//! Admission for CSRs: checks the permissions to approve and to sign, and restricts certificate subjects. Follows
-//! `plugin/pkg/admission/certificates`.
+//! Admission for CSRs: checks the permissions to approve and to sign, and restricts certificate subjects.
+//! Follows `plugin/pkg/admission/certificates`.
 
 use super::{Context, Operation, Outcome, Request};
 use crate::authorization::Attributes;
@@ -93,7 +93,8 @@ pub(super) fn validate_signing(
     permitted(request, object, context, "sign")
 }
 
-/// Checks that the user has the permission `verb` on the CSR's signer, or on all signers in the signer's domain.
+/// Checks that the user has the permission `verb` on the CSR's signer, or on all signers in the
+/// signer's domain.
 fn permitted(
     request: &Request<'_>,
     object: Option<&Value>,

@@ -1,4 +1,5 @@
-//! Assigns the default IngressClass to new Ingresses. Follows `plugin/pkg/admission/network/defaultingressclass`.
+//! Assigns the default IngressClass to new Ingresses.
+//! Follows `plugin/pkg/admission/network/defaultingressclass`.
 
 use super::{Context, Outcome, Request};
 use jsontree::Value;

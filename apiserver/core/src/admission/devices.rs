@@ -1,5 +1,5 @@
-//! Allows admin access to DRA devices, which other pods may be using, only in namespaces that are labelled for it.
-//! Follows `AuthorizedForAdmin` in `pkg/registry/resource/utils.go`.
+//! Allows admin access to DRA devices, which other pods may be using, only in namespaces that are labelled
+//! for it. Follows `AuthorizedForAdmin` in `pkg/registry/resource/utils.go`.
 
 use super::{Context, Outcome, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
@@ -20,7 +20,8 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         "resourceclaimtemplates" => ResourceClaimTemplate::new(object).spec().spec(),
         _ => return Ok(()),
     };
-    // Check only a new claim or a new allocation: the spec is immutable, and an allocation is only added or removed.
+    // Check only a new claim or a new allocation: the spec is immutable, and an allocation is
+    // only added or removed.
     let requested = match request.subresource {
         "" if request.old.is_none() => admin_request(spec),
         "status"
@@ -48,7 +49,8 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
     Err(request.resource.invalid(request.name, &[error]))
 }
 
-/// Returns the path of the first device request with admin access. As in upstream, it is a claim's path for a template too.
+/// Returns the path of the first device request with admin access.
+/// As in upstream, it is a claim's path for a template too.
 fn admin_request(spec: ResourceClaimSpec<'_>) -> Option<FieldPath> {
     let mut requests = spec.devices().requests().iter();
     let index = requests.position(|request| request.exactly().admin_access() == Some(true))?;

@@ -1,4 +1,5 @@
-//! CEL expressions of webhooks and admission policies: their variables, and the evaluation of `matchConditions`.
+//! CEL expressions of webhooks and admission policies: their variables, and the evaluation of
+//! `matchConditions`.
 //!
 //! Follows `admission/plugin/cel/{compile,activation}.go` and `admission/plugin/webhook/matchconditions` of
 //! `k8s.io/apiserver` 1.36.
@@ -113,7 +114,8 @@ impl Expression {
     }
 }
 
-/// The `matchConditions` of a webhook or policy. The webhook or policy applies only if all conditions are true.
+/// The `matchConditions` of a webhook or policy. The webhook or policy applies only if all
+/// conditions are true.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MatchConditions {
     expressions: Vec<Expression>,

@@ -50,7 +50,8 @@ pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Conte
     Ok(())
 }
 
-/// Returns the default requests and limits of containers. If a resource has several defaults, the last one wins.
+/// Returns the default requests and limits of containers.
+/// If a resource has several defaults, the last one wins.
 fn container_defaults(range: &Value) -> (BTreeMap<&str, &Value>, BTreeMap<&str, &Value>) {
     let mut requests = BTreeMap::new();
     let mut limits = BTreeMap::new();

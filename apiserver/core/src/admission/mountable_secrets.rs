@@ -1,6 +1,6 @@
 //! A service account can limit its pods to the Secrets that it lists. Follows `limitSecretReferences` in
-//! `plugin/pkg/admission/serviceaccount/admission.go`, which exempts projected volumes and the Secrets of volume
-//! drivers.
+//! `plugin/pkg/admission/serviceaccount/admission.go`, which exempts projected volumes and the
+//! Secrets of volume drivers.
 
 use super::Request;
 use apiserver_objects_core::pod::{self, Kind, Location};

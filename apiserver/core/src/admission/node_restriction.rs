@@ -45,7 +45,8 @@ struct Write<'a> {
     objects: &'a dyn Objects,
 }
 
-/// Runs [`validate`] among the mutating plugins, so that a request is denied before webhooks and validation see it.
+/// Runs [`validate`] among the mutating plugins, so that a request is denied before webhooks and
+/// validation see it.
 pub(super) fn validate_early(
     request: &Request<'_>,
     object: &mut Value,
@@ -118,8 +119,8 @@ fn volume_claim(write: &Write<'_>) -> Outcome {
     write.deny("is not allowed to update fields other than status.capacity and status.conditions")
 }
 
-/// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't check this, because it sees
-/// neither the body of a create nor the items of a collection delete.
+/// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't check this,
+/// because it sees neither the body of a create nor the items of a collection delete.
 fn slice(write: &Write<'_>) -> Outcome {
     let (slice, verb) = match write.request.operation {
         Operation::Create => (write.new, "create"),
@@ -143,8 +144,8 @@ fn named(write: &Write<'_>, kind: &str) -> Outcome {
     )))
 }
 
-/// Requires the only common name in a node's CSR to be the node's user name. If a CSR had several common names,
-/// different signers would use different ones.
+/// Requires the only common name in a node's CSR to be the node's user name.
+/// If a CSR had several common names, different signers would use different ones.
 fn signing_request(write: &Write<'_>) -> Outcome {
     let request = write.request;
     let spec = CertificateSigningRequest::new(write.new).spec();

@@ -31,7 +31,8 @@ pub(super) fn validate_node_selector(
     object.map_or(Ok(()), |pod| namespace_selector(request, pod, context).map(drop))
 }
 
-/// Returns the labels that the namespace requires of a new pod's node. Fails if the pod asks for other values.
+/// Returns the labels that the namespace requires of a new pod's node.
+/// Fails if the pod asks for other values.
 fn namespace_selector(
     request: &Request<'_>,
     pod: &Value,
@@ -68,7 +69,8 @@ fn labels(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
     text.split(',').filter(|_| !text.is_empty()).map(label).collect()
 }
 
-/// Lets a pod that requests an extended resource, such as a GPU, tolerate the taint with that resource's name.
+/// Lets a pod that requests an extended resource, such as a GPU, tolerate the taint with that
+/// resource's name.
 pub(super) fn tolerate_extended_resources(
     request: &Request<'_>,
     pod: &mut Value,

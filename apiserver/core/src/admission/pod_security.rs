@@ -75,8 +75,8 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
     Ok(())
 }
 
-/// Whether an update changes the pod's containers or images. Other updates, such as of labels or finalizers, aren't
-/// checked (`isSignificantPodUpdate`).
+/// Whether an update changes the pod's containers or images.
+/// Other updates, such as of labels or finalizers, aren't checked (`isSignificantPodUpdate`).
 fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
     fn images<'a>(containers: impl Iterator<Item = Container<'a>>) -> BTreeMap<&'a str, &'a str> {
         containers
@@ -96,7 +96,8 @@ fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
     new != old
 }
 
-/// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods that violate it.
+/// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods
+/// that violate it.
 fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Outcome {
     let PodSecurityConfig { defaults, exemptions } = context.pod_security;
     let (policies, errors) = policy::from_namespace(new, *defaults);
@@ -130,8 +131,9 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> O
     Ok(())
 }
 
-/// Returns one warning for each distinct set of violations among existing pods (`EvaluatePodsInNamespace`). A warning
-/// names one pod and counts the others. One pod of each controller is checked before the remaining pods.
+/// Returns one warning for each distinct set of violations among existing pods
+/// (`EvaluatePodsInNamespace`). A warning names one pod and counts the others. One pod of each
+/// controller is checked before the remaining pods.
 fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<String> {
     let mut controllers = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| {

@@ -1,7 +1,8 @@
 //! CEL admission policies, their bindings and their parameters.
 //!
-//! [`validating`] checks an object, and [`mutating`] changes it. Neither does I/O: parameters come from [`Params`],
-//! which the server backs with its caches. Follows `admission/plugin/policy` of `k8s.io/apiserver` 1.36.
+//! [`validating`] checks an object, and [`mutating`] changes it. Neither does I/O: parameters come from
+//! [`Params`], which the server backs with its caches. Follows `admission/plugin/policy` of
+//! `k8s.io/apiserver` 1.36.
 
 pub mod mutating;
 pub mod type_checking;
@@ -89,7 +90,8 @@ pub struct PolicyContext<'a> {
     pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, ApiError>,
 }
 
-/// An error in evaluating a policy. The policy's `failurePolicy` decides the outcome. The messages are upstream's.
+/// An error in evaluating a policy. The policy's `failurePolicy` decides the outcome.
+/// The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
 enum PolicyError {
     #[error(transparent)]
@@ -113,8 +115,9 @@ enum PolicyError {
 }
 
 impl Policy {
-    /// Parses a policy and selects the `bindings` that refer to it. Also returns a CEL environment that declares the
-    /// policy's variables. This works for mutating policies too, because they have the same fields.
+    /// Parses a policy and selects the `bindings` that refer to it. Also returns a CEL
+    /// environment that declares the policy's variables. This works for mutating policies too,
+    /// because they have the same fields.
     fn read(policy: ValidatingAdmissionPolicy<'_>, bindings: &[Arc<Value>]) -> (Self, Env) {
         let spec = policy.spec();
         let params = param_kind(policy);
@@ -169,7 +172,8 @@ impl Policy {
         self.matcher.matches(review, context.equivalents)
     }
 
-    /// Returns a binding's parameter objects, or a single `None` if the policy is evaluated without parameters.
+    /// Returns a binding's parameter objects, or a single `None` if the policy is evaluated
+    /// without parameters.
     fn params_of(
         &self,
         binding: &Binding,
@@ -199,7 +203,8 @@ fn param_kind(policy: ValidatingAdmissionPolicy<'_>) -> Option<GroupVersionKind>
 }
 
 impl Binding {
-    /// Parses a binding. The binding of a mutating policy has the same fields, except for `validationActions`.
+    /// Parses a binding. The binding of a mutating policy has the same fields, except for
+    /// `validationActions`.
     fn read(binding: ValidatingAdmissionPolicyBinding<'_>) -> Self {
         let spec = binding.spec();
         Self {

@@ -1,5 +1,5 @@
-//! Checks one write against one ResourceQuota, and computes the quota's new usage. `kuberules::quota` says what an object
-//! uses. Follows `apiserver/pkg/admission/plugin/resourcequota` (Kubernetes 1.36).
+//! Checks one write against one ResourceQuota, and computes the quota's new usage. `kuberules::quota` says
+//! what an object uses. Follows `apiserver/pkg/admission/plugin/resourcequota` (Kubernetes 1.36).
 
 use apiserver_objects_core::group_resource::GroupResource;
 use apiserver_objects_core::pod::{SpecResources, amounts};
@@ -14,7 +14,8 @@ use kubeview::core_v1::{Pod, ResourceQuota, ResourceQuotaStatus};
 use kubeview::{Object, View};
 use std::collections::BTreeMap;
 
-/// The quota entries that every container must specify, with the container's resource for each (`validationSet`).
+/// The quota entries that every container must specify, with the container's resource for each
+/// (`validationSet`).
 const REQUIRED_RESOURCES: [(&str, Side, &str); 6] = [
     ("cpu", Side::Requests, "cpu"),
     ("limits.cpu", Side::Limits, "cpu"),
@@ -24,7 +25,8 @@ const REQUIRED_RESOURCES: [(&str, Side, &str); 6] = [
     ("requests.memory", Side::Requests, "memory"),
 ];
 
-/// The quota usage of one write. The object itself isn't kept, because writes wait in a queue for their quota update.
+/// The quota usage of one write. The object itself isn't kept, because writes wait in a queue for
+/// their quota update.
 #[derive(Debug, Clone)]
 pub struct QuotaCharge {
     resource: GroupResource,
@@ -37,8 +39,8 @@ pub struct QuotaCharge {
 }
 
 impl QuotaCharge {
-    /// Computes the charge for a write, or `None` if quotas ignore it. Updates are charged only for Services, PVCs, and
-    /// pods that are resized or change their scope.
+    /// Computes the charge for a write, or `None` if quotas ignore it.
+    /// Updates are charged only for Services, PVCs, and pods that are resized or change their scope.
     pub fn of(resource: &Resource, subresource: &str, new: &Value, old: Option<&Value>) -> Option<Self> {
         let resource = resource.group_resource();
         let qualified = resource.to_string();
@@ -57,7 +59,8 @@ impl QuotaCharge {
             Usage::of_json(&qualified, &read.into())
         };
         let usage = usage_of(new);
-        // If the usage can't be computed, don't charge updates that keep the spec, so finalizers can be removed.
+        // If the usage can't be computed, don't charge updates that keep the spec, so finalizers
+        // can be removed.
         if usage.is_err() && old.is_some_and(|old| old["spec"] == new["spec"]) {
             return None;
         }
@@ -81,8 +84,8 @@ impl QuotaCharge {
     /// Returns the quota with this write added to `status.used`, or `None` if the write doesn't affect it.
     ///
     /// # Errors
-    /// Returns 403 if the quota would be exceeded, limits resources that the object doesn't specify, or has no usage
-    /// yet. Returns 500 if the object or the quota can't be decoded.
+    /// Returns 403 if the quota would be exceeded, limits resources that the object doesn't specify, or has
+    /// no usage yet. Returns 500 if the object or the quota can't be decoded.
     pub fn add_to(&self, quota: &Value) -> Result<Option<Value>, ApiError> {
         let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
         let view = ResourceQuota::new(quota);
@@ -125,7 +128,8 @@ impl QuotaCharge {
         for name in names {
             let of = |amounts: &Amounts| amounts.get(name).copied().unwrap_or_default();
             let more = of(&new.amounts) - old.map(|old| of(&old.amounts)).unwrap_or_default();
-            // Decreases are left to the quota controller, which applies them once the resources are really free.
+            // Decreases are left to the quota controller, which applies them once the resources
+            // are really free.
             if more.is_zero() || more.is_negative() {
                 continue;
             }

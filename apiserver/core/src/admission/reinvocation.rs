@@ -1,8 +1,9 @@
-//! Decides which policies and webhooks are called again because the object has changed since their first call.
+//! Decides which policies and webhooks are called again because the object has changed since
+//! their first call.
 //!
-//! If anything changes the object in the first round, the built-in plugins run a second time. So do the webhooks and
-//! policies with `reinvocationPolicy: IfNeeded` that missed a change. The second round calls no new ones. Follows
-//! `admission/plugin/webhook/mutating/reinvocationcontext.go` of `k8s.io/apiserver` 1.36.
+//! If anything changes the object in the first round, the built-in plugins run a second time. So do the
+//! webhooks and policies with `reinvocationPolicy: IfNeeded` that missed a change. The second round calls no
+//! new ones. Follows `admission/plugin/webhook/mutating/reinvocationcontext.go` of `k8s.io/apiserver` 1.36.
 
 use jsontree::Value;
 use std::collections::BTreeSet;
@@ -10,7 +11,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default)]
 pub struct Reinvocation {
     second_round: bool,
-    /// Webhooks and policies with `reinvocationPolicy: IfNeeded` that were invoked since the object last changed.
+    /// Webhooks and policies with `reinvocationPolicy: IfNeeded` that were invoked since the
+    /// object last changed.
     invoked: BTreeSet<String>,
     /// Webhooks and policies that are called in the second round.
     to_reinvoke: BTreeSet<String>,
@@ -41,7 +43,8 @@ impl Reinvocation {
         self.to_reinvoke.append(&mut self.invoked);
     }
 
-    /// Records a call of the webhook or policy `key`. `interested` means that it has `reinvocationPolicy: IfNeeded`.
+    /// Records a call of the webhook or policy `key`.
+    /// `interested` means that it has `reinvocationPolicy: IfNeeded`.
     pub fn invoked(&mut self, key: &str, interested: bool) {
         if interested {
             self.invoked.insert(key.to_owned());

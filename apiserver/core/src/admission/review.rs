@@ -78,7 +78,8 @@ impl<'a> Review<'a> {
         gvr.group.is_empty() && gvr.resource == "namespaces"
     }
 
-    /// Returns the labels that a `namespaceSelector` is matched against, or `None` if the request has no namespace.
+    /// Returns the labels that a `namespaceSelector` is matched against, or `None` if the request
+    /// has no namespace.
     pub(super) fn namespace_labels(&self) -> Option<Option<&'a Value>> {
         let changes = matches!(self.operation, Operation::Create | Operation::Update);
         let holder = match self.object {
@@ -89,8 +90,8 @@ impl<'a> Review<'a> {
         Some(Object::new(holder).metadata().labels().raw())
     }
 
-    /// Builds the `AdmissionRequest` without `uid`, `object` and `oldObject`. The result is sent to webhooks as part of
-    /// the review, and is the value of the CEL variable `request`.
+    /// Builds the `AdmissionRequest` without `uid`, `object` and `oldObject`.
+    /// The result is sent to webhooks as part of the review, and is the value of the CEL variable `request`.
     pub fn request(&self, matched: &Matched) -> Map {
         let kind = |kind: &GroupVersionKind| json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
         let resource = |resource: &GroupVersionResource| json!({"group": resource.group, "version": resource.version, "resource": resource.resource});

@@ -1,7 +1,7 @@
 //! Determines to which requests a webhook or policy applies, by its rules and selectors.
 //!
-//! Follows `admission/plugin/webhook/generic/webhook.go` (`ShouldCallHook`) and `admission/plugin/policy/matching` of
-//! `k8s.io/apiserver` 1.36.
+//! Follows `admission/plugin/webhook/generic/webhook.go` (`ShouldCallHook`) and
+//! `admission/plugin/policy/matching` of `k8s.io/apiserver` 1.36.
 
 use super::Operation;
 use super::review::{Matched, Review};
@@ -14,15 +14,16 @@ use kubeview::admissionregistration_v1::{MatchResources, MutatingWebhook, NamedR
 use kubeview::{List, View};
 use std::sync::Arc;
 
-/// Lists the other served versions of the requested resource. Called only if no rule matches the request exactly.
+/// Lists the other served versions of the requested resource.
+/// Called only if no rule matches the request exactly.
 pub type Equivalents<'a> = &'a dyn Fn() -> Vec<Arc<Resource>>;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Whether an empty list of rules matches all requests. This is true for policies; a webhook without rules matches
-    /// nothing.
+    /// Whether an empty list of rules matches all requests.
+    /// This is true for policies; a webhook without rules matches nothing.
     match_all: bool,
     /// Whether to also match requests for other versions of a resource (`matchPolicy: Equivalent`).
     equivalent: bool,
@@ -63,7 +64,8 @@ impl Matcher {
         }
     }
 
-    /// Parses the rules and selectors of a webhook. Its selectors and `matchPolicy` have the same form as a policy's.
+    /// Parses the rules and selectors of a webhook.
+    /// Its selectors and `matchPolicy` have the same form as a policy's.
     pub(super) fn for_webhook(hook: MutatingWebhook<'_>) -> Self {
         Self {
             rules: hook.rules().iter().map(|rule| Rule::read(rule.cast())).collect(),
@@ -193,7 +195,8 @@ fn any(items: &[String], wanted: &str) -> bool {
     items.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Webhook and policy configurations are exempt from webhooks and policies, so that a bad one can always be removed.
+/// Webhook and policy configurations are exempt from webhooks and policies, so that a bad one can
+/// always be removed.
 pub(super) fn is_exempt(kind: &GroupVersionKind) -> bool {
     kind.group == "admissionregistration.k8s.io"
 }

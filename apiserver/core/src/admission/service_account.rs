@@ -1,5 +1,5 @@
-//! Assigns each pod a service account, and mounts its token, the cluster's CA certificate and the namespace name.
-//! Follows `plugin/pkg/admission/serviceaccount/admission.go`.
+//! Assigns each pod a service account, and mounts its token, the cluster's CA certificate and the namespace
+//! name. Follows `plugin/pkg/admission/serviceaccount/admission.go`.
 
 use super::{Context, Outcome, Request, mountable_secrets};
 use apiserver_objects_core::pod::{self, Kind};

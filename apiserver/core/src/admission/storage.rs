@@ -1,5 +1,5 @@
-//! Assigns the default StorageClass to PVCs, adds protection finalizers, and allows expansion only if the class does.
-//! Follows `plugin/pkg/admission/storage`.
+//! Assigns the default StorageClass to PVCs, adds protection finalizers, and allows expansion only if the
+//! class does. Follows `plugin/pkg/admission/storage`.
 
 use super::{Context, Operation, Outcome, Request};
 use jsontree::Value;

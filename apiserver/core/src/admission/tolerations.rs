@@ -15,14 +15,15 @@ const UPSTREAM_SECONDS: i64 = 300;
 /// The default `tolerationSeconds` for not-ready and unreachable nodes.
 ///
 /// The [`Default`] values apply only to pods of ReplicaSets; other pods get upstream's 300 s. A value that an
-/// administrator has changed applies to all pods. The taint eviction controller also depends on the default values.
+/// administrator has changed applies to all pods. The taint eviction controller also depends on
+/// the default values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultTolerations {
-    /// `--default-not-ready-toleration-seconds`, for nodes that send heartbeats but aren't ready. It must be long
-    /// enough that a restart of the container runtime evicts no pods.
+    /// `--default-not-ready-toleration-seconds`, for nodes that send heartbeats but aren't ready.
+    /// It must be long enough that a restart of the container runtime evicts no pods.
     pub not_ready_seconds: i64,
-    /// `--default-unreachable-toleration-seconds`. This time starts to run only after the node has sent no heartbeat
-    /// for the whole grace period of the node lifecycle controller.
+    /// `--default-unreachable-toleration-seconds`. This time starts to run only after the node has sent no
+    /// heartbeat for the whole grace period of the node lifecycle controller.
     pub unreachable_seconds: i64,
 }
 

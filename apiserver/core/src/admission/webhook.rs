@@ -1,4 +1,5 @@
-//! Admission webhooks: matches them against requests, builds their `AdmissionReview`s, and interprets the responses.
+//! Admission webhooks: matches them against requests, builds their `AdmissionReview`s, and
+//! interprets the responses.
 //!
 //! The server makes the HTTP calls. Follows `admission/plugin/webhook` of `k8s.io/apiserver` 1.36.
 
@@ -29,7 +30,8 @@ pub struct Webhook {
     pub timeout: Duration,
     /// Whether failed calls are ignored (`failurePolicy: Ignore`).
     pub ignore_failure: bool,
-    /// Whether the webhook is called again if the object changes after its call (`reinvocationPolicy: IfNeeded`).
+    /// Whether the webhook is called again if the object changes after its call
+    /// (`reinvocationPolicy: IfNeeded`).
     pub reinvoked: bool,
     /// Whether the webhook may be called for dry-run requests.
     dry_run: bool,
@@ -100,8 +102,8 @@ impl Webhook {
     /// Builds the `AdmissionReview` to send. The objects in `review` must already be in the matched version.
     ///
     /// # Errors
-    /// Fails if the request is a dry run and the webhook doesn't support dry runs, or if the webhook accepts no known
-    /// `AdmissionReview` version.
+    /// Fails if the request is a dry run and the webhook doesn't support dry runs, or if the webhook accepts
+    /// no known `AdmissionReview` version.
     pub fn build_review(&self, review: &Review<'_>, matched: &Matched, uid: &str) -> Result<Value, Failure> {
         if review.dry_run && !self.dry_run {
             let why = format!("admission webhook {:?} does not support dry run", self.name);
@@ -200,7 +202,8 @@ impl Webhook {
         })
     }
 
-    /// Converts the status of a webhook's denial to the error for the client. Follows `webhook/errors/statuserror.go`.
+    /// Converts the status of a webhook's denial to the error for the client.
+    /// Follows `webhook/errors/statuserror.go`.
     fn denial_error(&self, status: Status<'_>) -> ApiError {
         let denied = format!("admission webhook {:?} denied the request", self.name);
         let message = status.message();

@@ -1,4 +1,5 @@
-//! Finds the atomic lists, maps and structs in an apply configuration, which a merge would replace as a whole.
+//! Finds the atomic lists, maps and structs in an apply configuration, which a merge would
+//! replace as a whole.
 //!
 //! Follows `findAtomics` in `apiserver/pkg/admission/plugin/policy/mutating/patch/smd.go`.
 

@@ -1,5 +1,5 @@
-//! The labels and annotations that upstream's field manager sees in a written object, where they differ from ours at
-//! that step of a write.
+//! The labels and annotations that upstream's field manager sees in a written object, where they differ from
+//! ours at that step of a write.
 
 use jsontree::Value;
 use kubeview::batch_v1::Job;

@@ -1,10 +1,11 @@
 //! Sets of field paths, in their `FieldsV1` form.
 //!
-//! A set is a tree of objects whose keys are path elements: `f:name` is a field, `k:{…}` is a list item identified by
-//! its keys, `v:…` is a set item identified by its value, and `i:…` is a list item identified by its index. An element
-//! is a member if its object is empty or has the key `.`.
+//! A set is a tree of objects whose keys are path elements: `f:name` is a field, `k:{…}` is a list item
+//! identified by its keys, `v:…` is a set item identified by its value, and `i:…` is a list item identified
+//! by its index. An element is a member if its object is empty or has the key `.`.
 //!
-//! An operation visits only the paths that both sets have. So the rest of a stored set is neither parsed nor serialized.
+//! An operation visits only the paths that both sets have.
+//! So the rest of a stored set is neither parsed nor serialized.
 //!
 //! Follows `structured-merge-diff/v6/fieldpath/{set,serialize}.go`.
 
@@ -125,8 +126,8 @@ impl FieldSet {
         Self::read(value, 0)
     }
 
-    /// Like [`Self::from_value`], but doesn't check a tree that this server has stored. One that kube-apiserver has
-    /// written differs only by Go's further escapes in its keys.
+    /// Like [`Self::from_value`], but doesn't check a tree that this server has stored.
+    /// One that kube-apiserver has written differs only by Go's further escapes in its keys.
     pub(super) fn from_stored(value: &Value) -> Option<Self> {
         let map = value.as_object()?;
         match map.text() {
@@ -192,8 +193,8 @@ impl FieldSet {
         }
     }
 
-    /// Returns the set with fewer elements at its top. Finding the common elements from that one keeps a write linear if
-    /// it has many fields and many managers.
+    /// Returns the set with fewer elements at its top. Finding the common elements from that one keeps a
+    /// write linear if it has many fields and many managers.
     fn smaller(&self, other: &Self) -> Self {
         std::cmp::min_by_key(self, other, |set| set.0.len()).clone()
     }
@@ -321,8 +322,8 @@ impl FieldSet {
         out
     }
 
-    /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`). It looks only at the
-    /// fields on the paths of `along`.
+    /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`).
+    /// It looks only at the fields on the paths of `along`.
     pub(super) fn collapse_atomics(&mut self, node: Node<'_>, along: &Self) {
         self.change_common(along, |key, own, along| {
             let node = key
@@ -348,7 +349,8 @@ impl FieldSet {
     }
 }
 
-/// Writes a member with all paths below it. A list item that can't be identified is left out, and sets `lacks_key`.
+/// Writes a member with all paths below it. A list item that can't be identified is left out, and
+/// sets `lacks_key`.
 fn write_all(value: &Value, node: Node<'_>, lacks_key: &mut bool, out: &mut Skeleton) {
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) if !map.is_empty() => {

@@ -1,5 +1,5 @@
-//! Migration from client-side to server-side apply: `kubectl` may take over fields that still match its last-applied
-//! annotation, and the annotation is kept up to date.
+//! Migration from client-side to server-side apply: `kubectl` may take over fields that still match its
+//! last-applied annotation, and the annotation is kept up to date.
 //!
 //! Follows `managedfields/internal/{lastappliedmanager,lastappliedupdater}.go`.
 
@@ -14,7 +14,8 @@ use super::{canonicalize, filled};
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Drops the conflicts on fields that still match the live object's last-applied annotation, and returns the rest.
+/// Drops the conflicts on fields that still match the live object's last-applied annotation, and
+/// returns the rest.
 pub(super) fn without_allowed(
     schema: Option<Schema<'_>>,
     live: &Value,

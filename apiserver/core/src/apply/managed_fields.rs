@@ -153,8 +153,8 @@ impl ManagedFields {
         Object::edit(object).metadata().managed_fields().set(list);
     }
 
-    /// Adapts the entries to a schema in which fields have become atomic since they were written. With `along`, only the
-    /// fields on those paths are adapted.
+    /// Adapts the entries to a schema in which fields have become atomic since they were written.
+    /// With `along`, only the fields on those paths are adapted.
     pub(super) fn reconcile(&mut self, node: super::typed::Node<'_>, along: Option<&FieldSet>) {
         for owned in self.entries.values_mut() {
             let along = along.unwrap_or(&owned.set).clone();

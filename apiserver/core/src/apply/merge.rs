@@ -1,7 +1,7 @@
 //! Merges a configuration into an object.
 //!
-//! Maps are merged by key and associative lists by item; otherwise the configuration wins. Merged lists follow the
-//! configuration's order, and items that only the object has stay next to their neighbours.
+//! Maps are merged by key and associative lists by item; otherwise the configuration wins. Merged lists
+//! follow the configuration's order, and items that only the object has stay next to their neighbours.
 //!
 //! Follows `structured-merge-diff/v6/typed/merge.go`.
 

@@ -1,7 +1,7 @@
 //! Updates `managedFields` after a write that isn't an apply.
 //!
-//! Most writes change a small part of an object. So only the fields that differ are compared, and only their paths in
-//! `managedFields` are parsed.
+//! Most writes change a small part of an object. So only the fields that differ are compared, and only their
+//! paths in `managedFields` are parsed.
 
 use apiserver_objects_core::field_validation::is_built_in;
 use apiserver_objects_core::tree;
@@ -15,9 +15,9 @@ use super::managed_fields::ManagedFields;
 use super::typed::Node;
 use super::{Blanks, Writer, decoded, empty_object, filled, take_managed_fields, updater};
 
-/// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
-/// and in normal form, and `new` must not have passed admission or the strategy, whose changes nobody owns. Existing
-/// managed fields that can't be parsed are dropped.
+/// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be
+/// defaulted and in normal form, and `new` must not have passed admission or the strategy, whose changes
+/// nobody owns. Existing managed fields that can't be parsed are dropped.
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
     track_request(schema, live, new, &Blanks::default(), writer);
 }
@@ -39,7 +39,8 @@ pub fn track_request(
     });
     let changes = changes(schema, live, new, blanks);
     let has_go_type = schema.is_some_and(is_built_in);
-    // Upstream can't compare a list item that lacks its key, and then drops the managed fields (`UpdateNoErrors`).
+    // Upstream can't compare a list item that lacks its key, and then drops the managed fields
+    // (`UpdateNoErrors`).
     if has_go_type && changes.has_item_without_key {
         return;
     }
@@ -52,7 +53,8 @@ pub fn track_request(
         None if is_trusted => ManagedFields::from_stored(stored).unwrap_or_default(),
         None => ManagedFields::from_entries(stored).unwrap_or_default(),
     };
-    // If an existing object has no managed fields, or a client cleared them, tracking starts with the next apply.
+    // If an existing object has no managed fields, or a client cleared them, tracking starts with
+    // the next apply.
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
         return;
     }
@@ -63,8 +65,8 @@ pub fn track_request(
     managed.write(new);
 }
 
-/// Checks `managedFields` if mutating admission has changed them from `tracked`, because later writes trust the stored
-/// ones. Invalid ones are reset, and the result is a warning (`fieldmanager/admission.go`).
+/// Checks `managedFields` if mutating admission has changed them from `tracked`, because later writes trust
+/// the stored ones. Invalid ones are reset, and the result is a warning (`fieldmanager/admission.go`).
 pub fn check_admitted(object: &mut Value, tracked: Option<Value>) -> Option<String> {
     if Object::new(object).metadata().managed_fields().raw() == tracked.as_ref() {
         return None;
@@ -82,8 +84,8 @@ pub fn check_admitted(object: &mut Value, tracked: Option<Value>) -> Option<Stri
     ))
 }
 
-/// Returns the managed fields that the request has in place of the stored ones. Only a write to the main resource may
-/// replace them, or clear them with `[]` or `[{}]`.
+/// Returns the managed fields that the request has in place of the stored ones.
+/// Only a write to the main resource may replace them, or clear them with `[]` or `[{}]`.
 fn given_instead(
     given: &[Value],
     stored: &[Value],

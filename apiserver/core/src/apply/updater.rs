@@ -1,7 +1,7 @@
 //! Tracks field ownership: which fields a write acquires, releases and conflicts on.
 //!
-//! Follows `structured-merge-diff/v6/merge/update.go` and `managedfields/internal/{managedfieldsupdater,stripmeta,
-//! conflict}.go`.
+//! Follows `structured-merge-diff/v6/merge/update.go` and
+//! `managedfields/internal/{managedfieldsupdater,stripmeta, conflict}.go`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -47,8 +47,8 @@ pub(super) struct Outcome {
     pub managed: ManagedFields,
 }
 
-/// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose them.
-/// `changes` must not include the writer's reset fields.
+/// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose
+/// them. `changes` must not include the writer's reset fields.
 pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &Writer<'_>) {
     take_over(managed, &changes, None);
     let taken = changes.modified.union(changes.added).difference(&STRIPPED_SET);
@@ -83,7 +83,8 @@ fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&
     });
 }
 
-/// Merges a configuration and removes fields that are no longer applied. Fails on conflicts unless `force` is set.
+/// Merges a configuration and removes fields that are no longer applied.
+/// Fails on conflicts unless `force` is set.
 pub(super) fn apply(
     schema: Option<Schema<'_>>,
     live: &Value,

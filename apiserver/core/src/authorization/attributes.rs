@@ -13,8 +13,8 @@ impl Subject<'_> {
     }
 }
 
-/// A request as the authorizers see it. For a resource request, `verb` is get, list, watch, create, update, patch,
-/// delete or deletecollection. For any other path, it is the lower-case HTTP method.
+/// A request as the authorizers see it. For a resource request, `verb` is get, list, watch, create, update,
+/// patch, delete or deletecollection. For any other path, it is the lower-case HTTP method.
 #[derive(Debug, Clone, Copy)]
 pub struct Attributes<'a> {
     pub user: Subject<'a>,

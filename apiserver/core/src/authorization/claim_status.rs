@@ -1,7 +1,8 @@
 //! The permissions that a change of a ResourceClaim's status needs in addition to `resourceclaims/status`.
 //!
-//! They keep a DRA driver from allocating devices, and from reporting on devices of other drivers and nodes. Follows
-//! `AuthorizedForBinding` and `AuthorizedForDeviceStatus` in `pkg/registry/resource/utils.go` of Kubernetes 1.36.
+//! They keep a DRA driver from allocating devices, and from reporting on devices of other drivers and nodes.
+//! Follows `AuthorizedForBinding` and `AuthorizedForDeviceStatus` in `pkg/registry/resource/utils.go` of
+//! Kubernetes 1.36.
 
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::tree;
@@ -29,7 +30,8 @@ pub struct ClaimPermission<'a> {
     pub subresource: &'static str,
     pub namespace: &'a str,
     pub name: &'a str,
-    /// The error to return if the requester lacks this permission. The caller appends the authorizer's denial.
+    /// The error to return if the requester lacks this permission.
+    /// The caller appends the authorizer's denial.
     pub rejection: FieldError,
 }
 
@@ -44,7 +46,8 @@ impl<'a> ClaimStatusChange<'a> {
         if changes(Status::ALLOCATION) || changes(Status::RESERVED_FOR) {
             permissions.push(self.binding());
         }
-        // When the claim is deallocated, the drivers' device statuses can be removed without their permissions.
+        // When the claim is deallocated, the drivers' device statuses can be removed without
+        // their permissions.
         if new.allocation().is_set() {
             permissions.extend(
                 changed_drivers(new, old)

@@ -1,7 +1,8 @@
 //! The node authorizer: a node may access itself, its pods, and the objects that those pods reference.
 //!
 //! Follows `plugin/pkg/auth/authorizer/node/node_authorizer.go` of Kubernetes 1.36. The admission plugin
-//! NodeRestriction is the second half of the protection: it restricts what a node may *write* to these objects.
+//! NodeRestriction is the second half of the protection: it restricts what a node may *write* to
+//! these objects.
 
 mod graph;
 
@@ -183,7 +184,8 @@ fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllow
         ("", "get") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
         ("", "list" | "watch") if selects_own(node, a) => Ok(()),
         ("", "list" | "watch") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
-        // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods belong to this node.
+        // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods
+        // belong to this node.
         ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
         _ => not_allowed(format!("node '{node}' cannot {} {}", a.verb, a.full_resource())),
     }

@@ -33,7 +33,8 @@ enum BindingSubject {
     ServiceAccount { namespace: String, name: String },
 }
 
-/// All roles and bindings of a cluster, keyed by namespace and name. Cluster-scoped ones have an empty namespace.
+/// All roles and bindings of a cluster, keyed by namespace and name.
+/// Cluster-scoped ones have an empty namespace.
 #[derive(Debug, Clone, Default)]
 pub struct RbacIndex {
     roles: BTreeMap<(String, String), Vec<Rule>>,
@@ -104,7 +105,8 @@ impl RbacIndex {
             .collect()
     }
 
-    /// Returns the rules of the role that a binding in `namespace` refers to, or none if the role doesn't exist.
+    /// Returns the rules of the role that a binding in `namespace` refers to, or none if the role
+    /// doesn't exist.
     pub fn rules(&self, namespace: &str, role: &RoleRef) -> &[Rule] {
         let key = match role {
             RoleRef::Role(name) => (namespace.to_owned(), name.clone()),

@@ -1,8 +1,9 @@
 //! The seats and queues of the priority levels, and the order in which requests are dispatched
 //! (`flowcontrol/fairqueuing/queueset`).
 //!
-//! Shuffle sharding assigns each flow a few queues, and a request waits in the shortest one. A heavy flow fills only
-//! its own queues, which rarely include all queues of another flow. The least served queue is dispatched first.
+//! Shuffle sharding assigns each flow a few queues, and a request waits in the shortest one. A heavy flow
+//! fills only its own queues, which rarely include all queues of another flow. The least served queue is
+//! dispatched first.
 
 use apiserver_objects_core::tree;
 use jsontree::Value;
@@ -130,7 +131,8 @@ impl PriorityLevels {
         }
     }
 
-    /// Called when a request of the level has ended. Returns the tickets of the requests that are executed next.
+    /// Called when a request of the level has ended.
+    /// Returns the tickets of the requests that are executed next.
     pub fn leave(&mut self, name: &str) -> Vec<u64> {
         if let Some(level) = self.levels.get_mut(name) {
             level.running = level.running.saturating_sub(1);

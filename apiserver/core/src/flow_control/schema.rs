@@ -30,7 +30,8 @@ pub struct Flow {
     /// The FlowSchema's UID; empty while built-in defaults are used instead of stored objects.
     pub schema_uid: String,
     pub level_uid: String,
-    /// The flow's hash. Requests of one user or namespace have the same hash, and so wait in the same few queues.
+    /// The flow's hash. Requests of one user or namespace have the same hash, and so wait in the
+    /// same few queues.
     pub hash: u64,
 }
 
@@ -45,7 +46,8 @@ pub struct FlowSchemas {
 impl FlowSchemas {
     /// Sorts the schemas by precedence. `levels` are the PriorityLevelConfigurations.
     pub fn new(mut schemas: Vec<Value>, levels: &[Value]) -> Self {
-        // Ignore a schema whose priority level doesn't exist. Otherwise all of its requests would be rejected.
+        // Ignore a schema whose priority level doesn't exist.
+        // Otherwise all of its requests would be rejected.
         schemas.retain(|schema| {
             let wanted = FlowSchema::new(schema)
                 .spec()

@@ -113,7 +113,8 @@ impl Change {
         if before == after || DERIVED.contains(&path) {
             return;
         }
-        // A map that appears or disappears is compared with an empty one, so that each of its fields is named.
+        // A map that appears or disappears is compared with an empty one, so that each of its
+        // fields is named.
         let empty = Value::Object(Map::new());
         match (before.unwrap_or(&empty), after.unwrap_or(&empty)) {
             (Value::Object(old), Value::Object(new)) if old != new => {
@@ -135,7 +136,8 @@ impl Change {
         self.note(path, before, after, owners);
     }
 
-    /// Compares lists item by item. Returns `false` if the items have no identity, or only their order differs.
+    /// Compares lists item by item. Returns `false` if the items have no identity, or only their
+    /// order differs.
     fn compare_items(&mut self, path: &str, old: &[Value], new: &[Value], owners: &[Owner<'_>]) -> bool {
         let keyed = ITEM_KEYS.iter().find_map(|key| by(key, old).zip(by(key, new)));
         let Some((old, new)) = keyed.filter(|(old, new)| old != new) else {

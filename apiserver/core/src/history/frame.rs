@@ -1,11 +1,13 @@
-//! The format of the history on disk. A segment is a sequence of frames, each of which holds one batch of records:
+//! The format of the history on disk. A segment is a sequence of frames, each of which holds one
+//! batch of records:
 //!
 //! ```text
 //! frame = length of the head (u32, little endian), head, (index, values) for each block
 //! ```
 //!
-//! The head, each index and each block's values are pieces: a CRC-32C, and LZ4 data. Heads and indexes are protobuf. A
-//! block holds records of one resource, so a reader skips other resources, and unpacks only the values that it needs.
+//! The head, each index and each block's values are pieces: a CRC-32C, and LZ4 data. Heads and indexes are
+//! protobuf. A block holds records of one resource, so a reader skips other resources, and unpacks only the
+//! values that it needs.
 
 use super::{Author, Moment};
 use prost::Message as _;

@@ -1,4 +1,5 @@
-//! The response of `GET /history`, and which writes count as changes. Readers ignore fields that they don't know.
+//! The response of `GET /history`, and which writes count as changes.
+//! Readers ignore fields that they don't know.
 
 use super::{Author, Change, ChangeType, Moment, describe};
 use apiserver_objects_core::tree::equal_except;
@@ -104,8 +105,8 @@ impl State {
 }
 
 impl Entry {
-    /// Describes a write, unless it changed only the status and bookkeeping. An object counts as deleted when its
-    /// deletion is requested, because that is somebody's decision and its removal isn't.
+    /// Describes a write, unless it changed only the status and bookkeeping. An object counts as deleted when
+    /// its deletion is requested, because that is somebody's decision and its removal isn't.
     pub fn of(
         mut subject: Subject,
         at: Moment,
@@ -147,7 +148,8 @@ impl Entry {
             kind.clone_into(&mut subject.kind);
         }
         let is_program = change.user.is_empty() || change.user.starts_with("system:serviceaccount:");
-        // A write to a status has no author, but may change annotations, as that of a Deployment's revision does.
+        // A write to a status has no author, but may change annotations, as that of a
+        // Deployment's revision does.
         let is_by_component = match change.user.as_str() {
             "" => change
                 .managers
@@ -168,8 +170,8 @@ impl Entry {
     }
 }
 
-/// Whether two stored values differ only in their status and managed fields. It parses little, because it runs for
-/// most writes. In doubt it says no, and the values are compared when somebody asks.
+/// Whether two stored values differ only in their status and managed fields. It parses little, because it
+/// runs for most writes. In doubt it says no, and the values are compared when somebody asks.
 pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
     // Skip deletions and kinds without a status, such as EndpointSlices. A status is usually the last member.
     if !after.ends_with(b"}}") && !str::from_utf8(after).is_ok_and(|text| text.contains(r#""status":"#)) {

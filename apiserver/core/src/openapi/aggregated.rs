@@ -9,7 +9,8 @@ use jsontree::{Map, Value, json};
 const DEFINITIONS: &str = "#/definitions/";
 const PARAMETERS: &str = "#/parameters/";
 
-/// Extracts the paths of one group version from a server's document, with the definitions that they reference.
+/// Extracts the paths of one group version from a server's document, with the definitions that
+/// they reference.
 ///
 /// Returns `None` if the document has no such paths.
 pub fn part(document: &Value, group: &str, version: &str) -> Option<Value> {
@@ -69,8 +70,8 @@ fn references(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Merges a [`part`] into `document`. Existing paths are kept, and a definition that conflicts with an existing one is
-/// renamed.
+/// Merges a [`part`] into `document`. Existing paths are kept, and a definition that conflicts with an
+/// existing one is renamed.
 pub(super) fn merge(document: &mut Value, part: &Value) {
     let mut renamed: BTreeMap<String, String> = BTreeMap::new();
     let (Some(new), Some(known)) = (

@@ -1,4 +1,5 @@
-//! The required fields, defaults and enums of the built-in definitions, as kube-apiserver 1.36 publishes them.
+//! The required fields, defaults and enums of the built-in definitions, as kube-apiserver 1.36
+//! publishes them.
 //!
 //! `cargo xtask gen-openapi` writes the table, with one entry per line:
 //!

@@ -1,4 +1,5 @@
-//! OpenAPI schema definitions, with types and descriptions from `k8s-openapi` and extensions from `kubeschema`.
+//! OpenAPI schema definitions, with types and descriptions from `k8s-openapi` and extensions from
+//! `kubeschema`.
 //!
 //! They are generated in v3 form; the `v2` module converts them.
 
@@ -232,7 +233,8 @@ fn full_name(short: &str) -> String {
     }
 }
 
-/// Adds the `x-kubernetes-*` extensions, and gives `Quantity` and `IntOrString` the schemas that clients expect.
+/// Adds the `x-kubernetes-*` extensions, and gives `Quantity` and `IntOrString` the schemas that
+/// clients expect.
 fn complete(name: &str, definition: &mut Value) {
     let description = definition.get("description").cloned().unwrap_or_default();
     match name {
@@ -342,8 +344,8 @@ fn add_extensions(property: &mut Value, field: &Field) {
     }
 }
 
-/// Calls `change` for a schema and all nested schemas. Property names aren't treated as keywords, because a property
-/// may be called `$ref`.
+/// Calls `change` for a schema and all nested schemas.
+/// Property names aren't treated as keywords, because a property may be called `$ref`.
 pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map)) {
     let Value::Object(map) = schema else { return };
     change(map);

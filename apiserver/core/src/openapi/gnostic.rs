@@ -1,7 +1,8 @@
 //! An OpenAPI v2 document as protobuf: the `openapi.v2.Document` message of gnostic.
 //!
-//! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here are omitted.
-//! Free-form values (`default`, extensions) must be YAML strings, and are written as JSON, which is valid YAML.
+//! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here
+//! are omitted. Free-form values (`default`, extensions) must be YAML strings, and are written as
+//! JSON, which is valid YAML.
 
 use jsontree::{Map, Value};
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -167,7 +168,8 @@ fn parameters(out: &mut Vec<u8>, number: u32, list: Option<&Value>) {
     }
 }
 
-/// Writes a path or query parameter. Their messages differ only in the field numbers of `type` and `uniqueItems`.
+/// Writes a path or query parameter. Their messages differ only in the field numbers of `type`
+/// and `uniqueItems`.
 fn simple_parameter(out: &mut Vec<u8>, map: &Object, type_number: u32, unique_number: u32) {
     flag(out, 1, map.get("required"));
     text(out, 2, map.get("in"));

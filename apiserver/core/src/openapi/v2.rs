@@ -44,8 +44,8 @@ pub(super) fn document(catalog: &Catalog) -> Value {
     })
 }
 
-/// Removes the parts of a custom resource's schema that kubectl can't handle in v2. Nullable values, and objects that
-/// preserve unknown fields, lose their type (`pkg/controller/openapi/v2/conversion.go`).
+/// Removes the parts of a custom resource's schema that kubectl can't handle in v2. Nullable values, and
+/// objects that preserve unknown fields, lose their type (`pkg/controller/openapi/v2/conversion.go`).
 fn simplify(map: &mut Map) {
     let on = |map: &Map, name: &str| map.get(name).and_then(Value::as_bool).unwrap_or(false);
     for keyword in ["allOf", "anyOf", "oneOf", "not"] {
@@ -81,8 +81,8 @@ fn simplify(map: &mut Map) {
     }
 }
 
-/// Converts a v3 schema to v2, where `$ref` may have siblings, and `oneOf`, `anyOf` and `nullable` don't exist.
-/// As upstream, v2 has no defaults.
+/// Converts a v3 schema to v2, where `$ref` may have siblings, and `oneOf`, `anyOf` and `nullable` don't
+/// exist. As upstream, v2 has no defaults.
 fn rewrite(map: &mut Map) {
     if let Some(Value::Array(all)) = map.get("allOf")
         && let [only] = all.as_slice()

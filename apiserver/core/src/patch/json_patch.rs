@@ -1,6 +1,6 @@
-//! JSON patch (RFC 6902), with the limits and quirks of upstream's library, `evanphx/json-patch` 4: indices may be
-//! negative, a missing field passes a `test` for `null`, `replace` adds a missing field, and a missing value is `null`.
-//! Whatever precedes the first slash of a path is ignored.
+//! JSON patch (RFC 6902), with the limits and quirks of upstream's library, `evanphx/json-patch` 4: indices
+//! may be negative, a missing field passes a `test` for `null`, `replace` adds a missing field, and a missing
+//! value is `null`. Whatever precedes the first slash of a path is ignored.
 
 use apiserver_objects_core::field_validation::with_valid_unicode;
 use apiserver_objects_core::status::ApiError;
@@ -11,8 +11,8 @@ use crate::limits::{Extent, MAX_BYTES, MAX_DEPTH};
 
 /// The most operations in one patch (upstream's `maxJSONPatchOperations`).
 const MAX_OPERATIONS: usize = 10_000;
-/// The maximum number of values that one patch may copy, or move to a deeper path. Values are limited as well as bytes,
-/// because a parsed value takes far more memory than its JSON.
+/// The maximum number of values that one patch may copy, or move to a deeper path.
+/// Values are limited as well as bytes, because a parsed value takes far more memory than its JSON.
 const MAX_COPIED_VALUES: usize = 100_000;
 
 /// The bytes and values that a patch may still copy.
@@ -31,8 +31,8 @@ impl Budget {
     }
 }
 
-/// Measures `value`, or returns `None` if it would be nested too deeply at `path`. Every operation checks this, because
-/// even dropping a very deep tree overflows the stack.
+/// Measures `value`, or returns `None` if it would be nested too deeply at `path`.
+/// Every operation checks this, because even dropping a very deep tree overflows the stack.
 fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
     Some(Extent::measure(value)).filter(|extent| path.len() + extent.depth <= MAX_DEPTH)
 }

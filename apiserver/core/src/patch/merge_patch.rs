@@ -1,5 +1,5 @@
-//! JSON merge patch (RFC 7386). As in upstream's library, `evanphx/json-patch` 4, objects within a list lose their
-//! `null` fields too, unless the list replaces an object.
+//! JSON merge patch (RFC 7386). As in upstream's library, `evanphx/json-patch` 4, objects within a list lose
+//! their `null` fields too, unless the list replaces an object.
 
 use apiserver_objects_core::status::ApiError;
 use jsontree::{Map, Value};

@@ -280,7 +280,8 @@ fn no_merge_key(item: &Value, key: &str) -> ApiError {
     bad(format!("map: {item} does not contain declared merge key: {key}"))
 }
 
-/// Applies and removes the `$patch` items of a list: `delete` removes an item, and `replace` replaces the whole list.
+/// Applies and removes the `$patch` items of a list: `delete` removes an item, and `replace`
+/// replaces the whole list.
 fn special_items(mut original: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<Value>, Vec<Value>)> {
     let mut plain = Vec::new();
     let mut replace = false;

@@ -1,5 +1,5 @@
-//! Orders merged lists. Patched items keep the patch's order, and the other items keep the live object's order. The two
-//! sequences are interleaved by their positions in the live object.
+//! Orders merged lists. Patched items keep the patch's order, and the other items keep the live object's
+//! order. The two sequences are interleaved by their positions in the live object.
 //!
 //! Follows `normalizeElementOrder` and `mergeSortedSlice` in
 //! `apimachinery/pkg/util/strategicpatch/patch.go` (1.36).
@@ -21,7 +21,8 @@ fn position(list: &[Value], item: &Value, key: Option<&str>) -> Option<usize> {
     list.iter().position(|other| same_item(other, item, key))
 }
 
-/// Sorts the items of `merged` that are in `patch_order` by that order, and interleaves the rest by `server_order`.
+/// Sorts the items of `merged` that are in `patch_order` by that order, and interleaves the rest
+/// by `server_order`.
 pub(super) fn order(
     merged: Vec<Value>,
     patch_order: &[Value],

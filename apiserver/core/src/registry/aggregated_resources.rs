@@ -1,4 +1,5 @@
-//! Resources of aggregated API servers, read from their discovery documents. This server uses them only for discovery.
+//! Resources of aggregated API servers, read from their discovery documents.
+//! This server uses them only for discovery.
 
 use std::sync::Arc;
 

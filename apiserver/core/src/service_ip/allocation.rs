@@ -34,8 +34,8 @@ pub struct Allocated {
 pub struct ServiceAllocator {
     /// The Service IP ranges: one, or two of different IP families. The first range's family is the default.
     pub networks: Vec<IpNet>,
-    /// Further ranges from ServiceCIDRs. They are used when the range in `networks` of the same IP family is full, or
-    /// when a user requests an address in them.
+    /// Further ranges from ServiceCIDRs. They are used when the range in `networks` of the same IP family is
+    /// full, or when a user requests an address in them.
     pub more_networks: Vec<IpNet>,
     pub node_ports: RangeInclusive<u16>,
 }
@@ -57,7 +57,8 @@ fn port_number(number: i64) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port != 0)
 }
 
-/// Returns the node ports that a Service holds. An ExternalName Service may name some, but they have no effect.
+/// Returns the node ports that a Service holds. An ExternalName Service may name some, but they
+/// have no effect.
 fn ports_of(spec: ServiceSpec<'_>) -> BTreeSet<u16> {
     if spec.type_() == "ExternalName" {
         return BTreeSet::new();
@@ -87,11 +88,12 @@ pub fn released(new: Option<&Value>, old: &Value) -> Allocated {
 }
 
 impl ServiceAllocator {
-    /// Fills in the cluster IPs, IP families and node ports of a new or updated Service. Runs after defaulting and
-    /// `prepare_for_update`, and before validation.
+    /// Fills in the cluster IPs, IP families and node ports of a new or updated Service.
+    /// Runs after defaulting and `prepare_for_update`, and before validation.
     ///
     /// # Errors
-    /// Fails if an IP or port is taken or out of range, a range is full, or the cluster lacks a requested IP family.
+    /// Fails if an IP or port is taken or out of range, a range is full, or the cluster lacks a
+    /// requested IP family.
     pub fn allocate(
         &self,
         service: &mut Value,

@@ -68,8 +68,8 @@ impl BuiltIn {
         (&self.group, &self.plural)
     }
 
-    /// Whether an update applies the kind's rule for names to `generateName`. Upstream does so for the kinds whose
-    /// validation of an update repeats that of a new object.
+    /// Whether an update applies the kind's rule for names to `generateName`.
+    /// Upstream does so for the kinds whose validation of an update repeats that of a new object.
     fn checks_generate_name_on_update(&self) -> bool {
         match self.key() {
             ("", plural) => !matches!(

@@ -1,5 +1,5 @@
-//! Feeds the request parsers random input from a fixed seed: valid input must round-trip, and invalid input must be an
-//! error.
+//! Feeds the request parsers random input from a fixed seed: valid input must round-trip, and invalid input
+//! must be an error.
 
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::field_selector::{self, FieldRequirement};
@@ -272,7 +272,8 @@ fn json_is_yaml_and_both_read_the_same() {
     });
 }
 
-/// Containers are identified by name: a strategic patch changes those that it names, adds new ones, and leaves the rest.
+/// Containers are identified by name: a strategic patch changes those that it names, adds new ones, and
+/// leaves the rest.
 #[test]
 fn a_strategic_patch_merges_containers_by_name() {
     let containers = || prop::collection::btree_map("[a-e]", "[x-z]", 0..5);

@@ -1,4 +1,5 @@
-//! Compares our answers to writes with recorded answers of kube-apiserver. `verdicts/README.md` describes the files.
+//! Compares our answers to writes with recorded answers of kube-apiserver.
+//! `verdicts/README.md` describes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -205,7 +206,8 @@ fn create(resource: &Resource, namespace: &str, sent: &Value) -> Result<Written,
     Ok(written)
 }
 
-/// Also checks that the update ends the same if it shares its unchanged parts with the stored text, as a patch does.
+/// Also checks that the update ends the same if it shares its unchanged parts with the stored
+/// text, as a patch does.
 fn update(resource: &Resource, subresource: &str, sent: &Value, old: &Value) -> Result<Written, ApiError> {
     let written = decoded(resource, sent)?;
     let mut owned = old.clone();
@@ -259,7 +261,8 @@ fn writer<'a>(manager: &'a str, resource: &Resource, subresource: &'a str) -> Wr
     }
 }
 
-/// The steps of the server's `verbs/write.rs`, without admission and storage. Fields are tracked if there is a `manager`.
+/// The steps of the server's `verbs/write.rs`, without admission and storage.
+/// Fields are tracked if there is a `manager`.
 fn change(
     resource: &Resource,
     subresource: &str,

@@ -10,7 +10,8 @@ use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Container, ContainerStatus, Pod};
 
-/// A container that has run for this many seconds has recovered. The kubelet resets its back-off after the same time.
+/// A container that has run for this many seconds has recovered.
+/// The kubelet resets its back-off after the same time.
 const RECOVERY_PERIOD: i64 = 600;
 const FORBIDDEN_USER: &str = "runAsNonRoot forbids its user";
 const LOW_LIMIT: &str = "its memory limit is too low";

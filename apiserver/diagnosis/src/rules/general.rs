@@ -23,7 +23,8 @@ const BAD: &str = "Failed Failure Failing Error Errors Degraded Stalled Pressure
 const GOOD: &str =
     "Ready Available Healthy Synced Reconciled Established Accepted Programmed ResolvedRefs Valid Succeeded";
 const BAD_PHASES: [&str; 6] = ["failed", "failure", "error", "degraded", "unhealthy", "invalid"];
-/// The warnings that special rules judge, mostly because their cause shows in the object's state while it holds.
+/// The warnings that special rules judge, mostly because their cause shows in the object's state
+/// while it holds.
 const JUDGED: &str = "BackOff Failed FailedScheduling FailedCreate FailedCreatePodSandBox NetworkNotReady \
     FailedAttachVolume ErrImageNeverPull NodeNotReady ProvisioningFailed FailedBinding PortConflict SlowedCreate \
     NotListening";
@@ -231,8 +232,8 @@ pub(super) fn deletion(context: &Context<'_>, object: &Value) -> Option<Finding>
         late < 2 * GRACE_PERIOD || context.visible(kind::POD, namespace).any(|pod| is_stopping(&pod))
     };
     let finding = match own.kind() {
-        // A node confirms with a grace period of zero. It reports the end of the containers before it releases the
-        // pod's network and volumes, so the phase says nothing.
+        // A node confirms with a grace period of zero. It reports the end of the containers before it
+        // releases the pod's network and volumes, so the phase says nothing.
         kind::POD if metadata(object).deletion_grace_period_seconds() != Some(0) => {
             let node = Pod::new(object).spec().node_name();
             let failure = context.reported(object, &["FailedKillPod", "FailedUnMount"]);

@@ -18,8 +18,8 @@ const RULE: &str = "network-policy";
 /// So many pods of a policy are examined.
 const SAMPLE: usize = 16;
 
-/// Reads the policies that isolate a pod in one direction. A plugin that enforces them in the agent's place may have
-/// policies of its own that allow more, so none counts then.
+/// Reads the policies that isolate a pod in one direction. A plugin that enforces them in the agent's place
+/// may have policies of its own that allow more, so none counts then.
 fn isolating(context: &Context<'_>, pod: &Value, direction: &str) -> impl Iterator<Item = Value> {
     context
         .visible(kind::NETWORK_POLICY, metadata(pod).namespace())

@@ -105,7 +105,8 @@ fn unreachable(context: &Context<'_>, node: &Value) -> Option<Finding> {
 
 /// The first worker reports this for all. Servers whose taint keeps ordinary pods away don't count.
 ///
-/// It is a warning, because a cordon is the administrator's wish. Pods that wait because of it fail by their own rule.
+/// It is a warning, because a cordon is the administrator's wish.
+/// Pods that wait because of it fail by their own rule.
 fn all_cordoned(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let is_cordoned = |node: &Value| Node::new(node).spec().unschedulable();
     let is_worker = |node: &Value| {

@@ -1,4 +1,5 @@
-//! Ready pods that refuse a Service's connections. Their nodes report that (`nodeagent/core/src/port_check.rs`).
+//! Ready pods that refuse a Service's connections.
+//! Their nodes report that (`nodeagent/core/src/port_check.rs`).
 
 use super::service::{SAMPLE, number};
 use crate::context::{Context, holds, is_deleted, metadata};
@@ -11,8 +12,8 @@ use kubeview::View;
 use kubeview::core_v1::{Pod, Service};
 use std::net::SocketAddr;
 
-/// A node repeats its warning after 30 s, and from the 20th on after 5 minutes. These limits allow for lost and late
-/// ones.
+/// A node repeats its warning after 30 s, and from the 20th on after 5 minutes.
+/// These limits allow for lost and late ones.
 const QUICK_WARNINGS: i64 = 18;
 const QUICK_EXPIRY: i64 = 50;
 const SLOW_EXPIRY: i64 = 360;

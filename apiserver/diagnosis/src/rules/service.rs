@@ -141,7 +141,8 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
     }
 }
 
-/// Describes the pod whose labels are most like the selector: by equal values, then by values that begin alike.
+/// Describes the pod whose labels are most like the selector: by equal values, then by values
+/// that begin alike.
 fn nearest(context: &Context<'_>, service: &Value) -> Option<String> {
     let wanted = Service::new(service).spec().selector();
     let score = |pod: &Value| -> usize {
@@ -182,7 +183,8 @@ pub(crate) fn unreachable_pods(context: &Context<'_>, service: &Value) -> Option
         .min_by_key(|finding| finding.problem.severity)
 }
 
-/// Reports a Service without a selector if its EndpointSlices have none of its ports. They are matched by name.
+/// Reports a Service without a selector if its EndpointSlices have none of its ports.
+/// They are matched by name.
 fn unmatched_ports(context: &Context<'_>, service: &Value) -> Option<Finding> {
     let spec = Service::new(service).spec();
     if pod_selector(service).is_some() || spec.cluster_ip() == "None" {
@@ -262,7 +264,8 @@ fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Fin
         ),
         Some(target) if known.contains(&(target, port.protocol())) => return None,
         Some(target) => {
-            // A program may listen on a port that it doesn't declare. That is likely if all declared ones are in use.
+            // A program may listen on a port that it doesn't declare.
+            // That is likely if all declared ones are in use.
             let ports = Service::new(service).spec().ports().iter().take(4 * SAMPLE);
             let used = Vec::from_iter(
                 ports.filter_map(|one| Some((number(one.target_port()?, pod)?, one.protocol()))),

@@ -1,5 +1,5 @@
-//! Names such as `db.shop.svc:5432` in a workload's variables and arguments that lead nowhere. The program may never
-//! use them, so these are warnings.
+//! Names such as `db.shop.svc:5432` in a workload's variables and arguments that lead nowhere.
+//! The program may never use them, so these are warnings.
 
 use crate::context::{Context, GRACE_PERIOD};
 use crate::finding::Finding;

@@ -40,8 +40,8 @@ pub(super) async fn catch_up(state: &State, node: &str) -> Option<()> {
         .map(drop)
 }
 
-/// The state of one indexing task. It outlives a panic of the task, so that objects that are deleted before the task
-/// restarts are still removed from the index.
+/// The state of one indexing task. It outlives a panic of the task, so that objects that are deleted before
+/// the task restarts are still removed from the index.
 #[derive(Default)]
 struct Progress {
     /// The indexed version of each object, by key. It is shared with the cache.
@@ -90,7 +90,8 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
             state.authorizer.count_filled();
         }
         reach(subscription.revision);
-        // The queue closes when it overflows or the cache loses its history. The outer loop then subscribes again.
+        // The queue closes when it overflows or the cache loses its history.
+        // The outer loop then subscribes again.
         while let Some((change, event)) = subscription.queue.recv().await {
             match (change, &event.current, &event.previous) {
                 (Change::Deleted, _, Some(entry)) => {

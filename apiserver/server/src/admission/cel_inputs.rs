@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 /// The CEL variable `authorizer`. It checks permissions of the request's user or of a service account.
 ///
-/// An expression can't wait for an authorization webhook. So the check is recorded, [`DeferredAuthorizer::complete`]
-/// calls the webhook, and the expressions are evaluated again.
+/// An expression can't wait for an authorization webhook. So the check is recorded,
+/// [`DeferredAuthorizer::complete`] calls the webhook, and the expressions are evaluated again.
 pub(super) struct DeferredAuthorizer<'a> {
     state: &'a State,
     user: &'a UserInfo,

@@ -1,8 +1,8 @@
 //! Converts the objects of an admission request to the API version that a rule or a parameter names.
 //!
-//! A CRD may have a conversion webhook, and CEL expressions can't wait for it. So the needed conversions are recorded,
-//! [`Conversions::complete`] calls the webhook, and the expressions are evaluated again. No object is converted twice
-//! for one request.
+//! A CRD may have a conversion webhook, and CEL expressions can't wait for it. So the needed conversions are
+//! recorded, [`Conversions::complete`] calls the webhook, and the expressions are evaluated again. No object
+//! is converted twice for one request.
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource, conversion};

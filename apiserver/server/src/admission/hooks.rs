@@ -49,7 +49,8 @@ fn evaluation_context<'a>(
     }
 }
 
-/// Runs the mutating policies and webhooks. `object` is `None` for a deletion. Returns whether the object was changed.
+/// Runs the mutating policies and webhooks. `object` is `None` for a deletion.
+/// Returns whether the object was changed.
 pub(super) async fn mutate(
     state: &State,
     subject: &Subject<'_>,

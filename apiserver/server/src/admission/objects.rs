@@ -42,9 +42,9 @@ pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// How many times the plugins may run for one write before the write fails. Each run may ask for another object that
-/// the caches lack. A node's token request needs the most runs: for the pod, a PVC, its volume, its driver, and each
-/// authorization webhook.
+/// How many times the plugins may run for one write before the write fails. Each run may ask for another
+/// object that the caches lack. A node's token request needs the most runs: for the pod, a PVC, its volume,
+/// its driver, and each authorization webhook.
 const MAX_ROUNDS: usize = 16;
 
 type Key = (String, String, String, String);
@@ -53,7 +53,8 @@ pub(super) struct ObjectLookup<'a> {
     state: &'a State,
     fetched: BTreeMap<Key, Option<Arc<Value>>>,
     missed: Mutex<BTreeSet<Key>>,
-    /// The lists, by resource and namespace, for which the watch caches returned no objects. These keys have no name.
+    /// The lists, by resource and namespace, for which the watch caches returned no objects.
+    /// These keys have no name.
     empty: Mutex<BTreeSet<Key>>,
     rounds: usize,
     authorizer: DeferredAuthorizer<'a>,
@@ -71,8 +72,8 @@ impl<'a> ObjectLookup<'a> {
         }
     }
 
-    /// Reads missing objects from the store and calls pending authorization webhooks. Returns whether the plugins must
-    /// run again.
+    /// Reads missing objects from the store and calls pending authorization webhooks.
+    /// Returns whether the plugins must run again.
     pub(super) async fn fetch_missing(&mut self) -> Result<bool, ApiError> {
         let missed = std::mem::take(&mut *self.missed.lock());
         let mut fetched_any = self.authorizer.complete().await;

@@ -66,7 +66,8 @@ async fn run<T>(
             };
             (plugins(writer, &mut context), context.warnings)
         };
-        // Both success and rejection may rest on an outdated cache, so objects that it lacked are read from the store.
+        // Both success and rejection may rest on an outdated cache, so objects that it lacked are
+        // read from the store.
         if objects.fetch_missing().await? {
             continue;
         }

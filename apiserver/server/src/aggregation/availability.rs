@@ -78,8 +78,8 @@ async fn list_of_resources(remote: &Remote, stream: support::BoxedIo) -> Result<
     }
 }
 
-/// Sends a GET as `system:kube-aggregator` and returns the status, the `ETag` and the body. `etag` is that of the
-/// cached document, or empty.
+/// Sends a GET as `system:kube-aggregator` and returns the status, the `ETag` and the body.
+/// `etag` is that of the cached document, or empty.
 pub(super) async fn get(
     remote: &Remote,
     stream: support::BoxedIo,

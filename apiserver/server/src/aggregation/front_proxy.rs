@@ -1,10 +1,10 @@
 //! The client certificates that API servers present to aggregated servers. A dedicated CA signs them.
 //!
-//! The CA certificate and the header names are published in the ConfigMap `extension-apiserver-authentication`, which
-//! aggregated servers watch.
+//! The CA certificate and the header names are published in the ConfigMap
+//! `extension-apiserver-authentication`, which aggregated servers watch.
 //!
-//! API servers of earlier releases keep another CA in a Secret, where many users can read its key. That CA is trusted
-//! only while such a server runs. The Secret is deleted once the last of these servers has stopped.
+//! API servers of earlier releases keep another CA in a Secret, where many users can read its key. That CA is
+//! trusted only while such a server runs. The Secret is deleted once the last of these servers has stopped.
 
 use super::FrontProxyCa;
 use crate::objects::fetch;
@@ -29,10 +29,12 @@ const CONFIG: &str = "extension-apiserver-authentication";
 const TRUSTED: &str = "requestheader-client-ca-file";
 /// The only common name that aggregated servers accept from a front proxy.
 const CLIENT: &str = "front-proxy-client";
-/// The lifetime of the client certificate. It isn't renewed while the server runs, but each start issues a new one.
+/// The lifetime of the client certificate. It isn't renewed while the server runs, but each start
+/// issues a new one.
 const VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
-/// Publishes the front proxy's CA, and issues this server's client certificate if the CA differs from `in_use`.
+/// Publishes the front proxy's CA, and issues this server's client certificate if the CA differs
+/// from `in_use`.
 pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) -> Result<(), ApiError> {
     let ca = FrontProxyCa::load(state).await?;
     if in_use.as_ref() != Some(&ca) {

@@ -1,7 +1,7 @@
 //! The front proxy's CA in the store.
 //!
-//! Its key allows impersonating any user to aggregated servers. So it is stored outside all API resources, and is
-//! encrypted like a Secret.
+//! Its key allows impersonating any user to aggregated servers.
+//! So it is stored outside all API resources, and is encrypted like a Secret.
 
 use crate::state::State;
 use crate::store::{Codec, Put};
@@ -33,7 +33,8 @@ impl FrontProxyCa {
         })
     }
 
-    /// Decrypts the CA from a stored value. Returns `None` if the value is corrupt or none of `keys` decrypts it.
+    /// Decrypts the CA from a stored value. Returns `None` if the value is corrupt or none of
+    /// `keys` decrypts it.
     pub fn open(value: Bytes, keys: &[[u8; 32]], random: &Random) -> Option<Self> {
         let opened = Codec::new(keys, random.clone()).open(Self::KEY.as_bytes(), &value);
         serde_json::from_slice(&opened.ok()?).ok()

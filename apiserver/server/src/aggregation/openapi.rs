@@ -1,5 +1,5 @@
-//! Fetches the OpenAPI v2 documents of aggregated API servers, which are merged into ours. Requests for v3 are proxied
-//! instead.
+//! Fetches the OpenAPI v2 documents of aggregated API servers, which are merged into ours.
+//! Requests for v3 are proxied instead.
 
 use super::{GroupVersion, Remote, availability};
 use crate::state::{CachedDocument, State};
@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Fetches the OpenAPI documents of available servers that are due for a refresh. Returns whether any has changed.
+/// Fetches the OpenAPI documents of available servers that are due for a refresh.
+/// Returns whether any has changed.
 pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remote>) -> bool {
     let documents = &state.aggregation.documents;
     let due = remotes
@@ -43,7 +44,8 @@ pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remot
 }
 
 enum Fetched {
-    /// A new document with its `ETag`. The value is `None` if the document doesn't describe the group version.
+    /// A new document with its `ETag`. The value is `None` if the document doesn't describe the
+    /// group version.
     New(String, Option<Value>),
     Same,
     None,

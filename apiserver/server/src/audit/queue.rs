@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// The log hangs while an event has waited this long.
 const HANG_TIMEOUT: Duration = Duration::from_secs(3);
-/// No request is accepted while the log hangs. So this is room for the last events of those that are still open.
+/// No request is accepted while the log hangs. So this is room for the last events of those that
+/// are still open.
 const CAPACITY: usize = 1 << 18;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

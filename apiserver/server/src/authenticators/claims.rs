@@ -273,7 +273,8 @@ impl Claims {
         Ok(())
     }
 
-    /// Validates the claims and returns their user, or the reason for rejecting them. `now` is in Unix seconds.
+    /// Validates the claims and returns their user, or the reason for rejecting them.
+    /// `now` is in Unix seconds.
     pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, ClaimsError> {
         let expires = tree::int(claims, &["exp"]).ok_or(ClaimsError::NoExpiry)?;
         if now >= expires {

@@ -1,7 +1,7 @@
 //! ID tokens of an OpenID Connect issuer.
 //!
-//! The issuer's keys are fetched over HTTPS when a token names an unknown key, but at most once every ten seconds.
-//! Follows `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
+//! The issuer's keys are fetched over HTTPS when a token names an unknown key, but at most once every ten
+//! seconds. Follows `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
 
 use super::claims::Claims;
 use super::configuration::Jwt;
@@ -22,7 +22,8 @@ use tokio::time::Instant;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// The accepted signature algorithms. All are asymmetric, because a symmetric key that verifies could also sign.
+/// The accepted signature algorithms. All are asymmetric, because a symmetric key that verifies
+/// could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -45,8 +46,8 @@ pub struct OidcConfig {
     /// The CA bundle for the issuer's serving certificate.
     pub ca_pem: String,
     pub username_claim: String,
-    /// The prefix of user names. As upstream, the default is the issuer URL followed by `#`. If user names come from
-    /// the claim `email`, the default is no prefix.
+    /// The prefix of user names. As upstream, the default is the issuer URL followed by `#`.
+    /// If user names come from the claim `email`, the default is no prefix.
     pub username_prefix: Option<String>,
     pub groups_claim: Option<String>,
     pub groups_prefix: String,
@@ -64,7 +65,8 @@ pub(crate) struct Oidc {
     tls: ClientTls,
     env: Env,
     keys: parking_lot::Mutex<Option<JwkSet>>,
-    /// When the last fetch began. It is locked during a fetch, for which a token with a known key doesn't wait.
+    /// When the last fetch began. It is locked during a fetch, for which a token with a known key
+    /// doesn't wait.
     fetched: Mutex<Option<Instant>>,
 }
 

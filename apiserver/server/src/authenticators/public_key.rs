@@ -1,5 +1,5 @@
-//! A public key that verifies service account tokens. Follows `pkg/serviceaccount/{jwt,openidmetadata}.go` and
-//! `client-go/util/keyutil` (Kubernetes 1.36).
+//! A public key that verifies service account tokens.
+//! Follows `pkg/serviceaccount/{jwt,openidmetadata}.go` and `client-go/util/keyutil` (Kubernetes 1.36).
 
 use crate::private_key::{self, KeyError};
 use base64::Engine as _;
@@ -76,8 +76,8 @@ impl PublicKey {
                 let x = text(&coordinates[..size]);
                 let y = text(&coordinates[size..]);
                 if algorithm == Algorithm::ES256 {
-                    // The tokens of earlier releases have the hash of the point as their id. Verifiers outside of the
-                    // cluster need to find the key by it.
+                    // The tokens of earlier releases have the hash of the point as their id.
+                    // Verifiers outside of the cluster need to find the key by it.
                     ids.push(text(&Sha256::digest(point.data())));
                 }
                 let verifying = DecodingKey::from_ec_components(&x, &y).ok()?;

@@ -183,8 +183,8 @@ impl TokenKeys {
         jsonwebtoken::encode(&self.header, claims, &self.signing).map_err(TokenError::Sign)
     }
 
-    /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds). The caller must check the audience
-    /// and the bound objects.
+    /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds).
+    /// The caller must check the audience and the bound objects.
     pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Arc<Claims>, TokenError> {
         // The lifetime is checked here and not by the JWT library, so that the injected clock is used.
         let claims = self.claims(token)?;
@@ -218,7 +218,8 @@ impl TokenKeys {
         Ok(claims)
     }
 
-    /// Verifies a legacy token and returns its claims. The caller must check that the Secret still contains it.
+    /// Verifies a legacy token and returns its claims.
+    /// The caller must check that the Secret still contains it.
     pub(crate) fn verify_of_secret(&self, token: &str) -> Result<SecretClaims, TokenError> {
         let claims: SecretClaims = self.decode(token)?;
         if claims.iss == SECRET_ISSUER {

@@ -60,8 +60,8 @@ impl TokenWebhook {
         })
     }
 
-    /// Returns the token's user, and those of `audiences` for which the token is valid. Returns `None` if the webhook
-    /// rejects the token or fails. `own` are this API server's audiences.
+    /// Returns the token's user, and those of `audiences` for which the token is valid.
+    /// Returns `None` if the webhook rejects the token or fails. `own` are this API server's audiences.
     pub(crate) async fn authenticate(
         &self,
         token: &str,
@@ -84,8 +84,8 @@ impl TokenWebhook {
     }
 }
 
-/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid only for this
-/// API server's audiences.
+/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid only
+/// for this API server's audiences.
 fn owner(
     response: &Value,
     audiences: &[String],

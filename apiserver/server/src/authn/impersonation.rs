@@ -1,7 +1,7 @@
 //! `Impersonate-*` headers: acting as another user, if the authorizers allow it.
 //!
-//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is checked first,
-//! then constrained impersonation. If both are denied, the client gets the denial of `impersonate`.
+//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is checked
+//! first, then constrained impersonation. If both are denied, the client gets the denial of `impersonate`.
 
 mod constrained;
 
@@ -24,7 +24,8 @@ pub(crate) struct Impersonation {
 /// Returns the user that the `Impersonate-*` headers name, if any, after authorizing the impersonation.
 ///
 /// # Errors
-/// 403 without permission to impersonate, 400 if `Impersonate-User` is missing but other such headers are set.
+/// 403 without permission to impersonate, 400 if `Impersonate-User` is missing but other such
+/// headers are set.
 pub(crate) async fn impersonated(
     state: &State,
     requester: &UserInfo,
@@ -78,8 +79,8 @@ fn requested_user(headers: &HeaderMap) -> UserInfo {
     user
 }
 
-/// Returns one access request for each part of the impersonated identity. Users, groups and service accounts count as
-/// resources of `api_group`.
+/// Returns one access request for each part of the impersonated identity.
+/// Users, groups and service accounts count as resources of `api_group`.
 fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<AccessRequest> {
     let mut all = vec![match service_account(&requested.username) {
         Some((namespace, name)) => {

@@ -76,7 +76,8 @@ fn certificate_user(identity: &PeerIdentity) -> Option<UserInfo> {
     Some(user)
 }
 
-/// Returns the token from `Authorization: Bearer`, or from the WebSocket subprotocol in which browsers send it.
+/// Returns the token from `Authorization: Bearer`, or from the WebSocket subprotocol in which
+/// browsers send it.
 pub(crate) fn bearer_token(parts: &Parts) -> Option<String> {
     if let Some(value) = parts.headers.get(AUTHORIZATION) {
         let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
@@ -97,7 +98,8 @@ pub(crate) fn bearer_token(parts: &Parts) -> Option<String> {
     String::from_utf8(token).ok()
 }
 
-/// Returns the user of a static token. All tokens are compared in constant time, so that the duration reveals nothing.
+/// Returns the user of a static token. All tokens are compared in constant time, so that the
+/// duration reveals nothing.
 fn static_user(state: &State, token: &str) -> Option<UserInfo> {
     use subtle::ConstantTimeEq as _;
     let mut found = None;
@@ -113,8 +115,8 @@ fn static_user(state: &State, token: &str) -> Option<UserInfo> {
     found
 }
 
-/// Returns the token's user and the audiences for which it is valid, or `None` if the token is invalid. `peer` is the
-/// connection that the token is to authenticate.
+/// Returns the token's user and the audiences for which it is valid, or `None` if the token is invalid.
+/// `peer` is the connection that the token is to authenticate.
 pub(crate) async fn authenticate_token(
     state: &State,
     token: &str,

@@ -1,5 +1,5 @@
-//! Authenticates legacy service account tokens, which are stored in Secrets. A token is valid until its Secret or
-//! service account is deleted, or the Secret contains another token.
+//! Authenticates legacy service account tokens, which are stored in Secrets.
+//! A token is valid until its Secret or service account is deleted, or the Secret contains another token.
 //!
 //! Follows pkg/serviceaccount/legacy.go (Kubernetes 1.36).
 

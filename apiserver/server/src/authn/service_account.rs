@@ -1,5 +1,5 @@
-//! Authenticates service account tokens: checks the signature, the lifetime, the audience, and that the bound objects
-//! still exist.
+//! Authenticates service account tokens: checks the signature, the lifetime, the audience, and that the bound
+//! objects still exist.
 //!
 //! Follows pkg/serviceaccount/{jwt,claims}.go (Kubernetes 1.36).
 
@@ -70,7 +70,8 @@ pub(super) async fn authenticate(
         add("pod-uid", &pod.uid);
     }
     if let Some(node) = &private.node {
-        // The node must still exist only for a token that isn't bound to a pod. Otherwise only the pod is checked.
+        // The node must still exist only for a token that isn't bound to a pod.
+        // Otherwise only the pod is checked.
         if private.pod.is_none() && !exists(state, "nodes", "", node).await? {
             return Ok(None);
         }
@@ -104,8 +105,8 @@ async fn exists(
     exists_and_passes(state, resource, namespace, &wanted.name, same).await
 }
 
-/// Whether the object's `deletionTimestamp` is more than `DELETION_LEEWAY` in the past. A finalizer or a lost node can
-/// keep a deleted object in the store. A pod's timestamp includes its grace period.
+/// Whether the object's `deletionTimestamp` is more than `DELETION_LEEWAY` in the past. A finalizer or a lost
+/// node can keep a deleted object in the store. A pod's timestamp includes its grace period.
 fn is_deleted(object: &Value, now: Timestamp) -> bool {
     match Object::new(object).metadata().deletion_timestamp().unwrap_or("") {
         "" => false,

@@ -85,7 +85,8 @@ impl AccessRequest {
             resource: info.resource.clone(),
             subresource: info.subresource.clone(),
             namespace: info.namespace.clone(),
-            // A rule with `resourceNames` must not allow `deletecollection`, even if the selector names one object.
+            // A rule with `resourceNames` must not allow `deletecollection`, even if the selector
+            // names one object.
             name: if info.verb == "deletecollection" {
                 String::new()
             } else {
@@ -113,7 +114,8 @@ impl AccessRequest {
     }
 }
 
-/// Converts a field selector to requirements. An invalid selector yields none; the request itself is rejected later.
+/// Converts a field selector to requirements. An invalid selector yields none; the request itself
+/// is rejected later.
 pub(crate) fn field_requirements(selector: &str) -> Vec<Value> {
     let selector = field_selector::parse(selector).unwrap_or_default();
     let requirements = selector.requirements.iter().map(|requirement| {

@@ -1,14 +1,15 @@
 //! The chain of authorizers, which are tried in order until one allows or denies.
 //!
-//! CEL expressions of policies use the chain too, and they can't wait for a webhook. So [`Authorizers::decide`] takes
-//! the webhook results so far and returns the next webhook that is needed. The caller calls that webhook, then runs
-//! `decide` again with the additional result.
+//! CEL expressions of policies use the chain too, and they can't wait for a webhook. So
+//! [`Authorizers::decide`] takes the webhook results so far and returns the next webhook that is needed. The
+//! caller calls that webhook, then runs `decide` again with the additional result.
 
 use super::{AccessDecision, AccessRequest, Authorizer, WebhookAuthorizer};
 use crate::user::UserInfo;
 use apiserver_core::authorization::{Attributes, Decision};
 
-/// One authorizer of the chain: a value of `--authorization-mode`, or a type in an `AuthorizationConfiguration`.
+/// One authorizer of the chain: a value of `--authorization-mode`, or a type in an
+/// `AuthorizationConfiguration`.
 pub(super) enum ChainEntry {
     Node,
     Rbac,
@@ -45,8 +46,8 @@ impl Authorizers {
             .any(|entry| matches!(entry, ChainEntry::Webhook(_)))
     }
 
-    /// Runs the chain without calling webhooks. `webhook_results` are the results of the webhooks called so far, in
-    /// order.
+    /// Runs the chain without calling webhooks. `webhook_results` are the results of the webhooks
+    /// called so far, in order.
     ///
     /// # Errors
     /// The webhook that must be called next.

@@ -96,8 +96,8 @@ pub enum AuthorizerConfig {
 }
 
 impl AuthorizerConfig {
-    /// Returns the authorizer with this name. Returns `None` for unknown names and for `Webhook`, which needs further
-    /// settings.
+    /// Returns the authorizer with this name. Returns `None` for unknown names and for `Webhook`, which needs
+    /// further settings.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "Node" => Some(Self::Node),

@@ -99,7 +99,8 @@ impl Authorizer {
         self.with_rbac(|rbac| rbac.rules_for(user, namespace))
     }
 
-    /// Adds or updates an object. If indexing it panics, the object grants nothing and other objects are unaffected.
+    /// Adds or updates an object. If indexing it panics, the object grants nothing and other
+    /// objects are unaffected.
     pub(crate) fn upsert(&self, resource: &str, entry: &Entry) {
         if panics::contain("authorizer", || self.index(resource, entry)).is_err() {
             self.remove(resource, &entry.namespace, &entry.name);

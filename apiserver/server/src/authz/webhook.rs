@@ -114,7 +114,8 @@ impl WebhookAuthorizer {
         }
     }
 
-    /// Whether all match conditions are true. A false condition takes precedence over an error in another one.
+    /// Whether all match conditions are true. A false condition takes precedence over an error in
+    /// another one.
     fn matches_conditions(&self, spec: &Value) -> Result<bool, AccessReviewError> {
         let mut run = Run::new();
         run.set("request", CelValue::json(spec));

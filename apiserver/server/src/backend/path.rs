@@ -17,8 +17,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'=')
     .remove(b'@');
 
-/// Returns the path that the backend gets for the path after `proxy`. It is decoded, cleaned and encoded again, as
-/// upstream does. The Python client relies on this, because it sends every slash as `%2F`.
+/// Returns the path that the backend gets for the path after `proxy`. It is decoded, cleaned and encoded
+/// again, as upstream does. The Python client relies on this, because it sends every slash as `%2F`.
 pub(crate) fn backend_path(requested: &str) -> String {
     let decoded: Vec<u8> = percent_decode_str(requested).collect();
     let mut segments = Vec::new();

@@ -30,8 +30,8 @@ impl Endpoint {
     }
 }
 
-/// Picks an endpoint for a user's proxy request. It must be a pod of the namespace, or anyone who can write an
-/// EndpointSlice could reach the API server's network.
+/// Picks an endpoint for a user's proxy request. It must be a pod of the namespace, or anyone who can write
+/// an EndpointSlice could reach the API server's network.
 pub(crate) async fn pod_backend(
     state: &State,
     namespace: &str,

@@ -20,7 +20,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
 /// A smaller object is decoded sooner than it is compared with its previous version.
 const MIN_COMPARED_BYTES: usize = 2048;
-/// The kinds whose trees aren't kept. The server looks up each of their many or large objects, but only now and then.
+/// The kinds whose trees aren't kept. The server looks up each of their many or large objects,
+/// but only now and then.
 const NUMEROUS: [&str; 3] = ["Pod", "Node", "Secret"];
 
 /// What other nodes need to route to a Node.
@@ -36,7 +37,8 @@ const ROUTES: &[&[&str]] = &[
     &["status", "addresses"],
 ];
 
-/// What other nodes need to know of a Pod that their NetworkPolicies select as a peer. The last path only matters at its end.
+/// What other nodes need to know of a Pod that their NetworkPolicies select as a peer.
+/// The last path only matters at its end.
 const PEER: &[&[&str]] = &[
     &["kind"],
     &["apiVersion"],
@@ -133,7 +135,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// What has the same text in `previous`, an entry of the same `decoding`, is neither checked nor completed again.
+    /// What has the same text in `previous`, an entry of the same `decoding`, is neither checked nor
+    /// completed again.
     pub(crate) fn decode(
         key: String,
         stored: &[u8],

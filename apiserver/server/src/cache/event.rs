@@ -16,7 +16,8 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Returns the event type, given whether the watcher's selector matches the object `before` and `after` the change.
+    /// Returns the event type, given whether the watcher's selector matches the object `before`
+    /// and `after` the change.
     pub(crate) fn from_matches(before: bool, after: bool) -> Option<Self> {
         match (before, after) {
             (false, true) => Some(Self::Added),
@@ -67,8 +68,8 @@ impl Event {
         Self::new(entry.revision, Some(entry), None)
     }
 
-    /// Returns the event type for a watcher with `filter`. An object that no longer matches counts as deleted, and one
-    /// that now matches as added.
+    /// Returns the event type for a watcher with `filter`.
+    /// An object that no longer matches counts as deleted, and one that now matches as added.
     pub(crate) fn change_for(&self, filter: &Filter) -> Option<Change> {
         let before = self.previous.as_ref().is_some_and(|entry| filter.matches(entry));
         let after = self.current.as_ref().is_some_and(|entry| filter.matches(entry));
@@ -95,15 +96,16 @@ impl Event {
         self.audience.store(watchers, Ordering::Relaxed);
     }
 
-    /// Returns a `DELTA` line for a client that has the previous version without `managedFields`. Returns `None` if it
-    /// wouldn't save at least half of the bytes.
+    /// Returns a `DELTA` line for a client that has the previous version without `managedFields`.
+    /// Returns `None` if it wouldn't save at least half of the bytes.
     pub(crate) fn delta_line(&self) -> Option<Bytes> {
         let build = || {
             let previous = self.previous.as_ref()?;
             let current = self.current.as_ref()?;
             let [old, new] =
                 [previous, current].map(|entry| entry.json_as(WITHOUT_MANAGED_FIELDS, entry.revision));
-            // A list encodes an object anew unless it begins with its type, so the client may have another text.
+            // A list encodes an object anew unless it begins with its type, so the client may
+            // have another text.
             let [from, to] = [&old, &new].map(|json| members_after_type(str::from_utf8(json).ok()?));
             let delta = Delta::between(current.key.clone(), from?, to?);
             let delta = serde_json::to_vec(&delta).ok()?;
@@ -130,8 +132,8 @@ impl Event {
         object.unwrap_or_default()
     }
 
-    /// Returns the event as a line of a JSON watch stream. Watchers share the line of a large object. Other lines
-    /// aren't kept, because they would double the size of the history.
+    /// Returns the event as a line of a JSON watch stream. Watchers share the line of a large object.
+    /// Other lines aren't kept, because they would double the size of the history.
     pub(crate) fn line(&self, change: Change, form: Form) -> Bytes {
         let Some(entry) = self.shown(change) else {
             return Bytes::new();

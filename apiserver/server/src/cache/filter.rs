@@ -70,7 +70,8 @@ impl Filter {
             && self.name.as_ref().is_none_or(|wanted| wanted == name)
     }
 
-    /// Whether the filter has a label or field selector. If so, the number of remaining objects isn't reported.
+    /// Whether the filter has a label or field selector.
+    /// If so, the number of remaining objects isn't reported.
     pub(crate) fn selects(&self) -> bool {
         self.labels.is_some() || self.fields.is_some()
     }

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The history keeps at least `MIN_EVENTS` and at most `MAX_EVENTS`. Above the minimum, events are dropped after
-/// `MAX_AGE`. The maximum and the age are upstream's (cacher/watch_cache.go).
+/// The history keeps at least `MIN_EVENTS` and at most `MAX_EVENTS`. Above the minimum, events are dropped
+/// after `MAX_AGE`. The maximum and the age are upstream's (cacher/watch_cache.go).
 const MIN_EVENTS: usize = 1000;
 const MAX_EVENTS: usize = 102_400;
 const MAX_AGE: Duration = Duration::from_secs(75);
-/// The limit for the total size of old object versions. Above it, the oldest events are dropped, even below the minimum
-/// length.
+/// The limit for the total size of old object versions.
+/// Above it, the oldest events are dropped, even below the minimum length.
 pub(super) const MAX_BYTES: usize = 128 << 20;
 /// A history may have this size even if the others have taken all room.
 const MIN_BYTES: usize = 2 << 20;
@@ -25,7 +25,8 @@ const MAX_NODES: usize = 65_536;
 
 struct Record {
     at: Instant,
-    /// The topics of the object's node before and after the event. They let a node's watch skip other events quickly.
+    /// The topics of the object's node before and after the event.
+    /// They let a node's watch skip other events quickly.
     nodes: [Option<u64>; 2],
     /// The topic of the object's namespace, for the same purpose.
     namespace: Option<u64>,
@@ -104,8 +105,8 @@ impl History {
         (self.complete_after, self.seen_after) = (revision, revision);
     }
 
-    /// Whether the history has all changes after `revision` that concern `filter`. So the watch of a quiet node resumes
-    /// however much has happened on other nodes.
+    /// Whether the history has all changes after `revision` that concern `filter`.
+    /// So the watch of a quiet node resumes however much has happened on other nodes.
     pub(super) fn covers(&self, revision: i64, filter: &Filter) -> bool {
         let of_node = |node: &String| {
             let dropped = self.dropped_by_node.get(&Topic::Node(node).id());
@@ -114,7 +115,8 @@ impl History {
         revision >= self.complete_after || filter.node.as_ref().is_some_and(of_node)
     }
 
-    /// Iterates over the events after `revision`. If `filter` names a node or a namespace, those of others are left out.
+    /// Iterates over the events after `revision`. If `filter` names a node or a namespace, those
+    /// of others are left out.
     pub(super) fn after(
         &self,
         revision: i64,
@@ -156,7 +158,8 @@ impl History {
             let revision = oldest.event.revision;
             let is_full = self.records.len() > MAX_EVENTS || self.bytes > self.room.share();
             let is_old = self.records.len() > MIN_EVENTS && now.duration_since(oldest.at) >= MAX_AGE;
-            // All events of a revision are dropped together. Otherwise a watch could start with only some of them.
+            // All events of a revision are dropped together.
+            // Otherwise a watch could start with only some of them.
             if !is_full && !is_old && revision > self.complete_after {
                 break;
             }

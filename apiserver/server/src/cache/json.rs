@@ -37,7 +37,8 @@ pub(super) struct Json {
     metadata: Range<usize>,
     /// The digits of the resourceVersion, which is the first member of the metadata.
     version: Range<usize>,
-    /// The member `managedFields` with the comma before it. It is an empty range in the metadata if there is none.
+    /// The member `managedFields` with the comma before it.
+    /// It is an empty range in the metadata if there is none.
     managed_fields: Range<usize>,
     /// Empty if there is none.
     spec: Range<usize>,
@@ -45,7 +46,8 @@ pub(super) struct Json {
 }
 
 impl Json {
-    /// Returns `None` unless `object` is an unedited compact text, with metadata and without a resourceVersion.
+    /// Returns `None` unless `object` is an unedited compact text, with metadata and without a
+    /// resourceVersion.
     pub(super) fn new(object: &Value, revision: i64, pool: &mut Pool) -> Option<Self> {
         const NAME: &str = "\"resourceVersion\":\"";
         let text = object.as_object()?.text()?.as_bytes();

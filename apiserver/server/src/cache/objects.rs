@@ -1,7 +1,7 @@
 //! The current objects of a cache, in key order and by node.
 //!
-//! Entries are kept in runs that readers share. So a reader holds the cache's lock only to copy one pointer for each
-//! run, and counts the objects of a range without visiting them.
+//! Entries are kept in runs that readers share. So a reader holds the cache's lock only to copy one pointer
+//! for each run, and counts the objects of a range without visiting them.
 
 use super::{Entry, Filter};
 use std::collections::BTreeMap;

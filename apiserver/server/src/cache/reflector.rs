@@ -13,20 +13,22 @@ use support::{Backoff, Env, panics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The most keys in a page of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
+/// The most keys in a page of the initial list. It shrinks after a timeout, so that a slow link
+/// still makes progress.
 const PAGE: i64 = 2000;
 const MIN_PAGE: i64 = 20;
 /// How many objects are decoded before other tasks get a turn.
 const DECODED_AT_ONCE: usize = 100;
-/// How often an idle cache requests a progress notification. This advances the revision in bookmarks, so that a
-/// watching client's resourceVersion isn't compacted away.
+/// How often an idle cache requests a progress notification.
+/// This advances the revision in bookmarks, so that a watching client's resourceVersion isn't compacted away.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// If a store member doesn't respond to a progress request within this time, the watch moves to another member.
+/// If a store member doesn't respond to a progress request within this time, the watch moves to
+/// another member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Keeps `cache` up to date until cancelled. Calls `staleness` when the cache becomes stale and when it recovers. The
-/// first attempt lists at the revision `since`, where 0 is the current one.
+/// Keeps `cache` up to date until cancelled. Calls `staleness` when the cache becomes stale and when it
+/// recovers. The first attempt lists at the revision `since`, where 0 is the current one.
 pub(super) async fn reflect(
     cache: Arc<WatchCache>,
     store: Arc<StoreClient>,
@@ -150,8 +152,8 @@ async fn fill(
     Ok(())
 }
 
-/// Watches the store and resumes after errors. Returns when the store no longer has the changes after the cache's
-/// revision, for example after a compaction.
+/// Watches the store and resumes after errors. Returns when the store no longer has the changes after the
+/// cache's revision, for example after a compaction.
 async fn watch_store(
     cache: &WatchCache,
     store: &StoreClient,
@@ -179,8 +181,8 @@ async fn watch_store(
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {
-                // `supports_progress` caches its first successful check. Until then, each new watch asks the store
-                // again.
+                // `supports_progress` caches its first successful check.
+                // Until then, each new watch asks the store again.
                 let exact_progress = store.supports_progress().await;
                 let progress = exact_progress.then_some(&mut was_silent);
                 run(cache, store, watch, decoding, source, progress).await
@@ -201,9 +203,9 @@ async fn watch_store(
     }
 }
 
-/// Applies the messages of one watch until it fails. `was_silent` is `None` if the store doesn't support progress
-/// requests. Otherwise it says whether the previous watch left a progress request unanswered. If so, only a message
-/// after `Created` shows that this watch works.
+/// Applies the messages of one watch until it fails. `was_silent` is `None` if the store doesn't support
+/// progress requests. Otherwise it says whether the previous watch left a progress request unanswered. If so,
+/// only a message after `Created` shows that this watch works.
 async fn run(
     cache: &WatchCache,
     store: &StoreClient,
@@ -227,8 +229,8 @@ async fn run(
                 requested_at.get_or_insert_with(Instant::now);
                 continue;
             }
-            // etcd drops progress requests while a watch is catching up or is ahead of the member, so the request is
-            // repeated until it is answered.
+            // etcd drops progress requests while a watch is catching up or is ahead of the member, so the
+            // request is repeated until it is answered.
             () = tokio::time::sleep(
                 if requested_at.is_some() { PROGRESS_RETRY_INTERVAL } else { IDLE_PROGRESS_INTERVAL }
             ), if exact_progress => {

@@ -17,8 +17,8 @@ use tokio_util::task::TaskTracker;
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a get waits for a cache to catch up before it reads the store.
 const GET_TIMEOUT: Duration = Duration::from_millis(100);
-/// With fewer other gets in progress, a get reads the store. That takes one round trip, and a cache that is behind takes
-/// two. They only pay off if several gets share them.
+/// With fewer other gets in progress, a get reads the store. That takes one round trip, and a cache that is
+/// behind takes two. They only pay off if several gets share them.
 const SHARING_GETS: usize = 3;
 /// How long a reader waits for a cache to complete its initial list.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,8 +44,8 @@ pub(crate) struct Get<'a> {
 }
 
 impl Get<'_> {
-    /// Returns the cache for the keys below `prefix` once it is as fresh as after [`Caches::fresh`]. Returns `None` if
-    /// reading the store is faster.
+    /// Returns the cache for the keys below `prefix` once it is as fresh as after [`Caches::fresh`].
+    /// Returns `None` if reading the store is faster.
     pub(crate) async fn fresh_cache(&self, prefix: &str) -> Result<Option<Arc<WatchCache>>, ApiError> {
         let Caches { store, rewinds, .. } = self.caches;
         // One reference is that of `Caches`, and one is this get's.
@@ -90,9 +90,9 @@ impl Caches {
         }
     }
 
-    /// Returns the cache for the keys below `prefix`, which may not be filled yet. If `decoding_id` differs from that
-    /// of the running cache, the cache is restarted and its watches end. A new cache starts at the revision `since` if
-    /// the store has it, and at the current one if `since` is 0.
+    /// Returns the cache for the keys below `prefix`, which may not be filled yet. If `decoding_id` differs
+    /// from that of the running cache, the cache is restarted and its watches end. A new cache starts at the
+    /// revision `since` if the store has it, and at the current one if `since` is 0.
     ///
     /// `name` is the prefix, unless the cache has [`Decoding::only`]: requests must not find such a cache.
     pub(crate) fn cache(
@@ -149,7 +149,8 @@ impl Caches {
         }
     }
 
-    /// Stops the cache for the keys below `prefix` and ends its watches. Called when a CRD changes or is deleted.
+    /// Stops the cache for the keys below `prefix` and ends its watches.
+    /// Called when a CRD changes or is deleted.
     pub(crate) fn forget(&self, prefix: &str) {
         let mut caches = self.by_name.lock();
         if let Some(running) = caches.remove(prefix) {
@@ -193,8 +194,8 @@ impl Caches {
         refilled.await.map_err(|_| CacheError::NotReady)
     }
 
-    /// Like [`Caches::ready`], but also requires that the cache isn't stale. Use this for reads that accept slightly
-    /// outdated data.
+    /// Like [`Caches::ready`], but also requires that the cache isn't stale.
+    /// Use this for reads that accept slightly outdated data.
     pub(crate) async fn serving(&self, cache: &WatchCache) -> Result<(), CacheError> {
         self.ready(cache).await?;
         match cache.is_stale() {
@@ -209,7 +210,8 @@ impl Caches {
         cache.wait_until(revision, self.wait_timeout()).await
     }
 
-    /// Whether a cache of a built-in resource is stale. Authentication, authorization and admission read these.
+    /// Whether a cache of a built-in resource is stale.
+    /// Authentication, authorization and admission read these.
     pub(crate) fn are_stale(&self) -> bool {
         *self.stale.borrow() > 0
     }
@@ -222,8 +224,8 @@ impl Caches {
         self.await_recovery(none).await
     }
 
-    /// Waits for stale caches to recover, which they do soon after the store is back. Fails at once if the store is
-    /// unreachable.
+    /// Waits for stale caches to recover, which they do soon after the store is back.
+    /// Fails at once if the store is unreachable.
     async fn await_recovery(&self, recovery: impl Future<Output = ()>) -> Result<(), CacheError> {
         if self.store.connectivity().is_lost() {
             return Err(CacheError::Stale);
@@ -245,9 +247,9 @@ impl Caches {
             self.refilled(cache).await?;
             return Ok(cache.wait_until(revision, self.wait_timeout()).await?);
         }
-        // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the newest
-        // write below the prefix and as many keys as the store. A missed write would show in the newest revision, and a
-        // missed deletion in the number of keys.
+        // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the
+        // newest write below the prefix and as many keys as the store. A missed write would show in the
+        // newest revision, and a missed deletion in the number of keys.
         let end = super::reflector::prefix_end(&cache.prefix);
         let mut waited = Duration::ZERO;
         loop {
@@ -257,7 +259,8 @@ impl Caches {
             if i64::try_from(cache.len()).is_ok_and(|cached| cached == count) {
                 return Ok(());
             }
-            // The counts differ: a deletion hasn't reached the cache yet, or a change happened between the two reads.
+            // The counts differ: a deletion hasn't reached the cache yet, or a change happened
+            // between the two reads.
             if waited >= FRESH_TIMEOUT {
                 return Err(CacheError::Behind {
                     wanted: newest,

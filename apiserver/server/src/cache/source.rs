@@ -1,8 +1,8 @@
 //! Decides when a watch cache becomes stale and when it recovers.
 //!
-//! A cache becomes stale when the store's quorum hasn't responded for some time, or when the cache's own store watch
-//! has made no progress for equally long. A stale cache keeps its contents and history, so clients can resume their
-//! watches afterwards without listing again.
+//! A cache becomes stale when the store's quorum hasn't responded for some time, or when the cache's own
+//! store watch has made no progress for equally long. A stale cache keeps its contents and history, so
+//! clients can resume their watches afterwards without listing again.
 
 use super::WatchCache;
 use crate::store::Connectivity;

@@ -10,7 +10,8 @@ const SEARCH: usize = 512;
 /// The most that [`with_resource_version`] adds.
 const VERSION_BYTES: usize = r#""resourceVersion":"9223372036854775807","#.len();
 
-/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
+/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the
+/// resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
     let mut members = Vec::from_iter(value.as_object().into_iter().flatten());

@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-/// The queue length of one watcher: one second of events at 1,000 changes per second. A watcher whose queue is full is
-/// dropped, and its client resumes from its last resourceVersion.
+/// The queue length of one watcher: one second of events at 1,000 changes per second.
+/// A watcher whose queue is full is dropped, and its client resumes from its last resourceVersion.
 const WATCHER_QUEUE: usize = 1024;
 /// Interval between progress requests while a client waits for a revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,7 +48,8 @@ impl From<CacheError> for ApiError {
                 Self::resource_version_too_large(unsigned(wanted), unsigned(current))
             }
             CacheError::Unreadable(value) => value.into(),
-            // Upstream also returns 429. After a 429, client-go resumes its watch; after other errors, it lists again.
+            // Upstream also returns 429. After a 429, client-go resumes its watch; after other
+            // errors, it lists again.
             CacheError::Stale => Self::too_many_requests(error.to_string(), 1),
             CacheError::NotReady => Self::too_many_requests("storage is (re)initializing", 1),
         }
@@ -85,7 +86,8 @@ pub(crate) struct Page {
     pub entries: Vec<Arc<Entry>>,
     /// The revision of the snapshot that the page is from.
     pub revision: i64,
-    /// The number of matching entries after this page. With selectors, it is 1 if any entry remains and 0 otherwise.
+    /// The number of matching entries after this page.
+    /// With selectors, it is 1 if any entry remains and 0 otherwise.
     pub remaining: usize,
 }
 
@@ -123,7 +125,8 @@ pub(crate) struct WatchCache {
 #[derive(Default)]
 struct State {
     objects: Objects,
-    /// The keys whose values are unreadable. Such a key is also in `objects` if an earlier value was readable.
+    /// The keys whose values are unreadable. Such a key is also in `objects` if an earlier value
+    /// was readable.
     unreadable: BTreeMap<String, Defect>,
     history: History,
     revision: i64,
@@ -151,7 +154,8 @@ impl WatchCache {
         }
     }
 
-    /// Returns the revision up to which all changes have been applied, or 0 before the initial list is complete.
+    /// Returns the revision up to which all changes have been applied, or 0 before the initial
+    /// list is complete.
     pub(crate) fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
@@ -175,7 +179,8 @@ impl WatchCache {
         self.read(|state| state.unreadable.len())
     }
 
-    /// Fails if an unreadable stored value could match `filter`. Call this before relying on an object's absence.
+    /// Fails if an unreadable stored value could match `filter`.
+    /// Call this before relying on an object's absence.
     pub(crate) fn check_readable(&self, filter: &Filter) -> Result<(), Unreadable> {
         self.read(|state| state.check_readable(&self.prefix, filter))
     }
@@ -188,8 +193,8 @@ impl WatchCache {
         (matching.cloned().collect(), revision)
     }
 
-    /// Returns at most `limit` matching entries (0: all), starting at the key `start`, as they were at revision `at`
-    /// (0: the current one).
+    /// Returns at most `limit` matching entries (0: all), starting at the key `start`, as they were at
+    /// revision `at` (0: the current one).
     ///
     /// # Errors
     /// When the changes since `at` are no longer kept, or not known yet, or an unreadable value could match.
@@ -318,7 +323,8 @@ impl WatchCache {
         }
     }
 
-    /// Replaces the contents with a new list. The history is cleared and all watches end, so their clients list again.
+    /// Replaces the contents with a new list. The history is cleared and all watches end, so
+    /// their clients list again.
     pub(super) fn fill(&self, objects: Objects, unreadable: BTreeMap<String, Defect>, revision: i64) {
         let mut accounts = Accounts::default();
         let all = Filter::default();
@@ -337,8 +343,8 @@ impl WatchCache {
         filled.history.begin_after(revision);
         // The former contents are freed after the lock has been released.
         let mut former = std::mem::replace(&mut *self.state.write(), filled);
-        // The watches end before the revision is published. Otherwise one could send a bookmark with that revision, and
-        // its client would resume after changes that it has never received.
+        // The watches end before the revision is published. Otherwise one could send a bookmark with that
+        // revision, and its client would resume after changes that it has never received.
         drop(std::mem::take(&mut former.watchers));
         drop(std::mem::take(&mut former.tally));
         self.revision.send_replace(revision);
@@ -359,8 +365,8 @@ impl WatchCache {
                 }
             };
             if state.unreadable.remove(&key).is_some() {
-                // The key's previous value was unreadable, so the event history has a gap. Clients that watch from an
-                // older revision must list again.
+                // The key's previous value was unreadable, so the event history has a gap.
+                // Clients that watch from an older revision must list again.
                 state.history.begin_after(changed_at);
             }
             let previous = match &current {

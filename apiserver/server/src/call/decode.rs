@@ -17,10 +17,12 @@ pub(crate) fn decode_body(
     decode_as(content_type, body, expected, schema, validation)
 }
 
-/// Decodes a body. The default content type is JSON, and the default kind and version are those of `expected`.
+/// Decodes a body. The default content type is JSON, and the default kind and version are those
+/// of `expected`.
 ///
 /// # Errors
-/// 415 for an unsupported content type. 400 for a malformed body, another kind, or unknown fields under `Strict`.
+/// 415 for an unsupported content type. 400 for a malformed body, another kind, or unknown fields
+/// under `Strict`.
 pub(super) fn decode_as(
     content_type: &str,
     body: &[u8],

@@ -60,7 +60,8 @@ pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response 
     )
 }
 
-/// Responds with an object in the requested encoding, as a table or partial metadata if the client asked for that.
+/// Responds with an object in the requested encoding, as a table or partial metadata if the
+/// client asked for that.
 pub(crate) fn object_response(
     call: &Call,
     resource: &Resource,
@@ -90,7 +91,8 @@ pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -
     Ok(value_response(200, &list, call.accepted))
 }
 
-/// Converts an object to a table or to partial metadata. Returns `None` if the client wants the object itself.
+/// Converts an object to a table or to partial metadata.
+/// Returns `None` if the client wants the object itself.
 pub(crate) fn view_of_object(
     call: &Call,
     resource: &Resource,

@@ -1,11 +1,12 @@
-//! Session tokens for the console. Browsers can't present the client certificate of a kubeconfig, so its user exchanges
-//! it for a token with the same permissions. The token expires after eight hours, or with the certificate, and is revoked with it.
+//! Session tokens for the console. Browsers can't present the client certificate of a kubeconfig, so its user
+//! exchanges it for a token with the same permissions. The token expires after eight hours, or with the
+//! certificate, and is revoked with it.
 //!
 //! - Only client certificates are exchanged. If tokens were, a session could be extended forever.
-//! - The token is signed with the cluster's service-account key, so that every replica accepts it. The token names a
-//!   different issuer, so that it can't be used as a service account token.
-//! - Signing out stores an empty Secret that expires with the token. Every server has a cache of Secrets, so signing in
-//!   and checking a token need no quorum, and the console can show an outage.
+//! - The token is signed with the cluster's service-account key, so that every replica accepts it.
+//!   The token names a different issuer, so that it can't be used as a service account token.
+//! - Signing out stores an empty Secret that expires with the token. Every server has a cache of Secrets, so
+//!   signing in and checking a token need no quorum, and the console can show an outage.
 
 use crate::cache::stored_bytes;
 use crate::http::{ClientCertificate, Peer, Response, text_response};
@@ -25,7 +26,8 @@ const LIVES_SECONDS: i64 = 8 * 3600;
 const NAMESPACE: &str = "kube-system";
 /// How long the record of an ended session outlives its token, for servers whose clocks are behind.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
-/// The number of ended sessions that are stored for one user. Signing out needs no permission, so it needs a limit.
+/// The number of ended sessions that are stored for one user.
+/// Signing out needs no permission, so it needs a limit.
 const MAX_ENDED: i64 = 1000;
 
 /// The claims of a token.
@@ -40,14 +42,16 @@ pub(crate) struct Session {
     /// Tokens of earlier releases have no ID.
     #[serde(default)]
     jti: String,
-    /// The serial number of the certificate and the time of its issue. Tokens of earlier releases have neither.
+    /// The serial number of the certificate and the time of its issue.
+    /// Tokens of earlier releases have neither.
     #[serde(default, rename = "trireme/serial")]
     serial: String,
     #[serde(default, rename = "trireme/issued")]
     issued_at: Timestamp,
 }
 
-/// Issues a token for the user of a client certificate. The response is plain text, which the audit log doesn't record.
+/// Issues a token for the user of a client certificate.
+/// The response is plain text, which the audit log doesn't record.
 ///
 /// # Errors
 /// 403 for users who authenticated in another way.
@@ -106,7 +110,8 @@ impl Session {
         }))
     }
 
-    /// Ends the session on all servers. The record bypasses admission, so no webhook or quota can keep a session alive.
+    /// Ends the session on all servers. The record bypasses admission, so no webhook or quota can
+    /// keep a session alive.
     ///
     /// # Errors
     /// 429 when the user has ended too many sessions, and the errors of the store.
@@ -137,7 +142,8 @@ impl Session {
         format!("ended-session-{}-", hex::encode(&Sha256::digest(&self.sub)[..10]))
     }
 
-    /// The name depends on the claims alone, because anyone can turn an ECDSA signature into a second valid one.
+    /// The name depends on the claims alone, because anyone can turn an ECDSA signature into a
+    /// second valid one.
     fn record_name(&self) -> String {
         let id = Sha256::digest(format!("{} {}", self.iat, self.jti));
         self.record_prefix() + &hex::encode(&id[..10])

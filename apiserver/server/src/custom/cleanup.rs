@@ -1,6 +1,7 @@
 //! Finalizes deleted CRDs by deleting their custom resources first (`pkg/controller/finalizer`, 1.36).
 //!
-//! Every API server does this. So another one may have finished, and the CRD may have been created again, at any time.
+//! Every API server does this. So another one may have finished, and the CRD may have been
+//! created again, at any time.
 
 use super::{change, crd_resource};
 use crate::cache::Filter;

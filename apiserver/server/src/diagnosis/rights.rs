@@ -1,5 +1,5 @@
-//! Authorizes the reads of the rules, which can't wait for a webhook. A read that needs one is refused and noted, and the
-//! rules run again after [`Rights::complete`].
+//! Authorizes the reads of the rules, which can't wait for a webhook.
+//! A read that needs one is refused and noted, and the rules run again after [`Rights::complete`].
 
 use crate::authz::AccessRequest;
 use crate::state::State;
@@ -28,7 +28,8 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Whether the user may read an object, or list them if `name` is empty. `None` until a webhook has decided.
+    /// Whether the user may read an object, or list them if `name` is empty.
+    /// `None` until a webhook has decided.
     pub(super) fn may_read(&mut self, resource: &Resource, namespace: &str, name: &str) -> Option<bool> {
         let listed = if resource.namespaced { namespace } else { "" };
         Some(

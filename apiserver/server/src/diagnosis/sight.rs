@@ -55,7 +55,8 @@ pub(super) fn is_namespaces(resource: &Resource) -> bool {
     !resource.custom && resource.kind == kind::NAMESPACE.1
 }
 
-/// A cluster has several times as many Events as pods, so the few that the rules read have a cache of their own.
+/// A cluster has several times as many Events as pods, so the few that the rules read have a
+/// cache of their own.
 fn cache_of(state: &State, resource: &Resource) -> Arc<WatchCache> {
     if !resource.is_events() {
         return state.cache_of(resource);

@@ -180,7 +180,8 @@ impl<'a> Survey<'a> {
         if self.may_list(&pods, "").await {
             return Some(());
         }
-        // The user needn't be allowed to list these: a name gets into the report only with an object that may be read.
+        // The user needn't be allowed to list these: a name gets into the report only with an
+        // object that may be read.
         for namespace in namespaces.cache.list(&Filter::default()).0 {
             self.throttle().await?;
             if !self.may_list(&pods, &namespace.name).await {

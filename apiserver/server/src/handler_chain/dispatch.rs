@@ -81,7 +81,8 @@ fn offer(resource: &Resource, subresource: &str, verb: Verb) -> Offer {
     Offer {
         protobuf: match (resource.custom, resource.kind.as_str()) {
             (true, _) if subresource != "scale" => Protobuf::Never,
-            // kube-controller-manager compares a revision's data byte for byte, and only protobuf has Go's escapes.
+            // kube-controller-manager compares a revision's data byte for byte, and only protobuf
+            // has Go's escapes.
             (false, "ControllerRevision") => Protobuf::IfPreferred,
             _ => Protobuf::LastResort,
         },

@@ -37,8 +37,8 @@ use support::panics;
 use support::traces::Span;
 use tokio::time::Instant;
 
-/// While the store is unreachable, the server closes client connections, but only those of at least this age. This
-/// limits how often clients reconnect when no API server can reach the store.
+/// While the store is unreachable, the server closes client connections, but only those of at least this age.
+/// This limits how often clients reconnect when no API server can reach the store.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// The state of a request that is still needed after its handler has returned.
@@ -251,7 +251,8 @@ impl HandlerChain {
             request_state.claim = Some(client.claim(load)?);
             parts.extensions.insert(client);
         }
-        // This takes no seat, because it may wait for seconds, and other nodes' requests would wait behind it.
+        // This takes no seat, because it may wait for seconds, and other nodes' requests would
+        // wait behind it.
         if info.path == REACHABILITY_PATH
             && parts.method == Method::GET
             && let Some(node) = node_of(&user)
@@ -308,8 +309,8 @@ impl HandlerChain {
             Some((resource, Route::Verb(verb))) => Some((resource, verb)),
             None => None,
         };
-        // The body of a long-running request isn't buffered. Such a request takes no flow control seat, so nothing
-        // would limit the memory of these bodies.
+        // The body of a long-running request isn't buffered.
+        // Such a request takes no flow control seat, so nothing would limit the memory of these bodies.
         let body = match long_running {
             true => Bytes::new(),
             false => {
@@ -349,8 +350,8 @@ impl HandlerChain {
         }
     }
 
-    /// Authenticates the request, applies impersonation, and returns the effective user. Also begins the audit event,
-    /// even if either step fails.
+    /// Authenticates the request, applies impersonation, and returns the effective user.
+    /// Also begins the audit event, even if either step fails.
     async fn identify(
         &self,
         peer: &Peer,
@@ -462,7 +463,8 @@ impl Handler for HandlerChain {
     }
 }
 
-/// Returns the error in place of a response whose audit event is overdue. A write may have taken effect by then.
+/// Returns the error in place of a response whose audit event is overdue.
+/// A write may have taken effect by then.
 fn unrecorded(method: &Method, hung: Hung) -> ApiError {
     if method.is_safe() {
         hung.refusal()
@@ -505,7 +507,8 @@ fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
     Ok(if given.is_zero() { most } else { given.min(most) })
 }
 
-/// Allocates first, so that the compiler can build a large future in its place. `Box::pin` copies it from the stack.
+/// Allocates first, so that the compiler can build a large future in its place.
+/// `Box::pin` copies it from the stack.
 fn boxed<F>(make: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), make()))
 }
@@ -521,8 +524,8 @@ async fn within<T>(
     tokio::time::timeout(timeout, work).await.map_err(timed_out)?
 }
 
-/// Returns the query string from which authorizers read selectors. It is empty for a verb that ignores selectors,
-/// because a selector without effect must not grant access.
+/// Returns the query string from which authorizers read selectors.
+/// It is empty for a verb that ignores selectors, because a selector without effect must not grant access.
 fn selectors<'q>(info: &RequestInfo, query: &'q str) -> &'q str {
     if info.has_selectors() { query } else { "" }
 }

@@ -51,7 +51,8 @@ pub(super) fn keep(
     response.map(|body| body.map_err(holding).boxed_unsync())
 }
 
-/// Returns the size of the object that a request works on. A small patch of a large object is a large request.
+/// Returns the size of the object that a request works on.
+/// A small patch of a large object is a large request.
 pub(super) fn object_bytes(state: &State, resource: &Resource, call: &Call) -> usize {
     let info = &call.info;
     let cached = || {

@@ -1,5 +1,5 @@
-//! Checks the preconditions of a resource request other than authorization. The store must be reachable, and a fenced
-//! write, which is valid only while its sender is the leader, must name that leader's term.
+//! Checks the preconditions of a resource request other than authorization. The store must be reachable, and
+//! a fenced write, which is valid only while its sender is the leader, must name that leader's term.
 
 use crate::cache::CacheError;
 use crate::state::State;
@@ -12,11 +12,12 @@ use http::HeaderName;
 use http::request::Parts;
 use std::sync::Arc;
 
-/// The fencing header. In a request, it names the leader's term on which the writes depend. In a response, it signals
-/// that this server supports fencing.
+/// The fencing header. In a request, it names the leader's term on which the writes depend.
+/// In a response, it signals that this server supports fencing.
 pub(super) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
 
-/// Waits for stale caches to recover, or rejects the request. Authorization and admission depend on these caches.
+/// Waits for stale caches to recover, or rejects the request.
+/// Authorization and admission depend on these caches.
 pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str) -> Result<(), ApiError> {
     // `componentstatuses` is served anyway, because it reports the outage.
     if !state.caches.are_stale() || !info.is_resource_request || info.resource == "componentstatuses" {
@@ -31,8 +32,8 @@ pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str
     caught_up.map_err(|_| ApiError::service_unavailable(CacheError::Stale.to_string()))
 }
 
-/// Parses the fencing header, if any. The result of a fenced write reveals who holds the Lease, so the user needs
-/// permission to read that Lease.
+/// Parses the fencing header, if any. The result of a fenced write reveals who holds the Lease, so the user
+/// needs permission to read that Lease.
 pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Result<Option<Term>, ApiError> {
     let Some(header) = parts.headers.get(FENCE) else {
         return Ok(None);

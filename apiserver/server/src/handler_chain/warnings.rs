@@ -1,5 +1,5 @@
-//! Adds `Warning` headers. Clients limit the size of response headers, so long warnings are truncated and the last ones
-//! dropped if there are too many.
+//! Adds `Warning` headers. Clients limit the size of response headers, so long warnings are truncated and the
+//! last ones dropped if there are too many.
 //!
 //! Follows `pkg/endpoints/filters/warning.go` of `k8s.io/apiserver` 1.36.
 

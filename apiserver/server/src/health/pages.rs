@@ -56,7 +56,8 @@ impl Health {
     }
 }
 
-/// Returns settings by the names of kube-apiserver's flags. They are listed one by one, so that no secret is shown.
+/// Returns settings by the names of kube-apiserver's flags.
+/// They are listed one by one, so that no secret is shown.
 fn flags(config: &ApiServerConfig) -> BTreeMap<&'static str, String> {
     let limits = &config.limits;
     let ports = &config.node_ports;

@@ -28,7 +28,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Opens the history in `directory` for a store that is at `present`, and cuts off a frame that a crash has torn.
+    /// Opens the history in `directory` for a store that is at `present`, and cuts off a frame
+    /// that a crash has torn.
     pub(super) fn open(directory: &Path, origin: &str, present: Moment) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let mut segments = Vec::new();
@@ -84,8 +85,8 @@ impl Journal {
         }
     }
 
-    /// Drops the oldest segments as `retention` demands, and then appends the batch. Returns the written size. If the
-    /// batch alone exceeds the budget, the history begins after it.
+    /// Drops the oldest segments as `retention` demands, and then appends the batch.
+    /// Returns the written size. If the batch alone exceeds the budget, the history begins after it.
     pub(super) fn append(&mut self, batch: Batch, retention: Retention, now: i64) -> io::Result<u64> {
         let (end, frame) = match batch.end() {
             Some(end) => (end, batch.into_frame(self.end.revision)),
@@ -113,8 +114,8 @@ impl Journal {
         Ok(if fits { size } else { 0 })
     }
 
-    /// Returns the segment for the next frame. Frames aren't synced, because the store still has what a crash loses. A
-    /// segment is synced before the next one begins, so that only the last one can be torn.
+    /// Returns the segment for the next frame. Frames aren't synced, because the store still has what a crash
+    /// loses. A segment is synced before the next one begins, so that only the last one can be torn.
     fn open_segment(&mut self, retention: Retention, now: i64) -> io::Result<&mut Segment> {
         let last = self.segments.back();
         if last.is_none_or(|last| last.bytes > 0 && retention.closes(last.start, last.bytes, now)) {

@@ -1,7 +1,7 @@
 //! Serves `/history`: the changes of a namespace or of the cluster, with their authors.
 //!
-//! A change is shown to whoever may list its resource in its namespace now. Other writes don't count towards a page, so
-//! they leave no trace in the response.
+//! A change is shown to whoever may list its resource in its namespace now.
+//! Other writes don't count towards a page, so they leave no trace in the response.
 
 use super::search::{Found, NAMESPACES, Scopes, Selection, replaced_values, split_name, state_of};
 use super::{History, HistoryError, OMITTED, Reader, is_recorded};
@@ -119,7 +119,8 @@ fn selection(query: &str) -> Result<Selection, ApiError> {
     })
 }
 
-/// Waits until the history has the last write with an author. Otherwise, an undo could take an earlier one for the last.
+/// Waits until the history has the last write with an author.
+/// Otherwise, an undo could take an earlier one for the last.
 async fn catch_up(state: &State, history: &History) -> Result<(), ApiError> {
     let wanted = state
         .store

@@ -1,5 +1,5 @@
-//! Searches the files of the history. There is no index in memory: a search reads the frames' heads, and the indexes of
-//! one resource. Everything here blocks.
+//! Searches the files of the history. There is no index in memory: a search reads the frames' heads, and the
+//! indexes of one resource. Everything here blocks.
 
 use super::HistoryError;
 use super::journal::Segment;
@@ -74,7 +74,8 @@ impl Reader {
         Ok(found)
     }
 
-    /// Finds the last `most` writes to a key before the revision `before`, oldest first, and the write after them.
+    /// Finds the last `most` writes to a key before the revision `before`, oldest first, and the
+    /// write after them.
     pub(crate) fn writes_to(
         &self,
         directory: &str,
@@ -100,8 +101,8 @@ impl Reader {
         Ok((writes, next))
     }
 
-    /// Passes each write to `take` with the value that it replaced, in the order of the files. The value is empty if the
-    /// write created the object.
+    /// Passes each write to `take` with the value that it replaced, in the order of the files.
+    /// The value is empty if the write created the object.
     pub(crate) fn load(
         &self,
         mut writes: Vec<Located>,

@@ -1,7 +1,7 @@
 //! Follows all writes in the store with one watch, and adds what they replaced to the history.
 //!
-//! The watch includes Leases, which aren't recorded. Their renewals keep its revision ahead of the compaction even if
-//! the store sends no progress notifications.
+//! The watch includes Leases, which aren't recorded. Their renewals keep its revision ahead of the compaction
+//! even if the store sends no progress notifications.
 
 use super::journal::{Journal, erase};
 use super::{History, HistoryError, OMITTED, blocking};
@@ -38,8 +38,8 @@ enum Interruption {
     Rewind,
 }
 
-/// Whether the objects below a resource's key prefix have their values in the history. The files aren't encrypted, so
-/// of what the store encrypts they hold only the keys, which the store doesn't encrypt either.
+/// Whether the objects below a resource's key prefix have their values in the history. The files aren't
+/// encrypted, so of what the store encrypts they hold only the keys, which the store doesn't encrypt either.
 pub(crate) fn is_recorded(store: &StoreClient, directory: &str) -> bool {
     directory != LEASES && !store.codec().is_confidential(directory)
 }
@@ -157,8 +157,9 @@ async fn follow(
     }
 }
 
-/// Adds whole revisions to the pending batch, and returns the moment of the last one. The writes up to `opened` happened
-/// while the recorder was away. The store has no clock, so their times come from the renewals of Leases among them.
+/// Adds whole revisions to the pending batch, and returns the moment of the last one. The writes up to
+/// `opened` happened while the recorder was away. The store has no clock, so their times come from the
+/// renewals of Leases among them.
 fn add(
     history: &History,
     store: &StoreClient,

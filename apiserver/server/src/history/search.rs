@@ -70,7 +70,8 @@ impl Selection {
             .max(self.after))
     }
 
-    /// Returns where the selected writes are, so that the reader's rights can be checked before any is counted.
+    /// Returns where the selected writes are, so that the reader's rights can be checked before
+    /// any is counted.
     pub(super) fn scopes(&self, reader: &Reader) -> Result<Scopes, HistoryError> {
         let mut scopes = Scopes::new();
         let note = |directory: &str, write: Located| {
@@ -87,8 +88,8 @@ impl Selection {
         Ok(scopes)
     }
 
-    /// Returns the last selected writes within `allowed`, newest first, and whether there are earlier ones. `None`
-    /// allows everything.
+    /// Returns the last selected writes within `allowed`, newest first, and whether there are earlier ones.
+    /// `None` allows everything.
     pub(super) fn find(
         &self,
         reader: &Reader,

@@ -1,7 +1,7 @@
 //! Keeps one namespace, or one cluster-scoped resource, from pushing the others' history off the disk.
 //!
-//! An account may write half of the history's size at once, and then the whole size in a quarter of the retention.
-//! Beyond that, its writes are recorded without their values.
+//! An account may write half of the history's size at once, and then the whole size in a quarter of the
+//! retention. Beyond that, its writes are recorded without their values.
 
 use apiserver_core::history::Retention;
 use std::collections::BTreeMap;

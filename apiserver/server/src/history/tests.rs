@@ -25,7 +25,8 @@ fn open(directory: &Path, revision: i64) -> Journal {
     Journal::open(directory, "a", at(revision)).expect("opened")
 }
 
-/// Writes to the pods `0`, `1` and `2` in turn, up to the revision `last`. A replaced value is the write's revision.
+/// Writes to the pods `0`, `1` and `2` in turn, up to the revision `last`.
+/// A replaced value is the write's revision.
 fn write(journal: &mut Journal, last: i64, retention: Retention) {
     for revision in journal.end().revision + 1..=last {
         let mut batch = Batch::default();

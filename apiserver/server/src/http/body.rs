@@ -10,7 +10,8 @@ use http_body_util::BodyExt as _;
 /// A body of this size needs no claim, so a client at its limit can still renew a Lease or delete an object.
 const FREE_BYTES: usize = 16 << 10;
 
-/// Reads a whole request body. Its declared length is added to `claim` first, and otherwise each part as it arrives.
+/// Reads a whole request body. Its declared length is added to `claim` first, and otherwise each
+/// part as it arrives.
 ///
 /// # Errors
 /// 413 for more than `limit` bytes, 400 for an incomplete body, 429 if the claim can't grow.

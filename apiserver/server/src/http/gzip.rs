@@ -35,8 +35,8 @@ pub(crate) async fn compress(request_headers: &HeaderMap, response: Response) ->
     let encoder = GzEncoder::new(Vec::new(), Compression::new(1));
     let mut body = stream_body(futures::stream::try_unfold(Some((plain, encoder)), next_chunk));
     if size.is_some() {
-        // A buffered body is compressed now. That frees the uncompressed bytes and the encoder even if the client is
-        // slow.
+        // A buffered body is compressed now. That frees the uncompressed bytes and the encoder
+        // even if the client is slow.
         body = match body.collect().await {
             Ok(packed) => full(packed.to_bytes()),
             Err(error) => stream_body(futures::stream::iter([Err(error)])),

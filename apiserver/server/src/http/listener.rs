@@ -1,5 +1,5 @@
-//! Accepts connections, speaks HTTP/1.1 or HTTP/2 on each, and ends them gracefully: when the server stops, and when the
-//! client's certificate expires.
+//! Accepts connections, speaks HTTP/1.1 or HTTP/2 on each, and ends them gracefully: when the server stops,
+//! and when the client's certificate expires.
 
 use super::ClientCertificate;
 use super::socket::Socket;
@@ -29,11 +29,12 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long running requests may take after the stop signal. Watches end at the signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping server waits for a new connection's first request, as Go's does. Until the protocol is known, it
-/// can only close the connection, and the client can't tell whether its request was seen.
+/// How long a stopping server waits for a new connection's first request, as Go's does. Until the protocol is
+/// known, it can only close the connection, and the client can't tell whether its request was seen.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The only path at which a client can ask for a shortcut. It always succeeds, so the handlers may be left out.
+/// The only path at which a client can ask for a shortcut.
+/// It always succeeds, so the handlers may be left out.
 const PING: &str = "/livez/ping";
 
 /// The client of the connection.
@@ -45,7 +46,8 @@ pub(crate) struct Peer {
     pub hang_up: CancellationToken,
     /// Closes the connection after the requests in progress have completed.
     pub retire: CancellationToken,
-    /// Breaks the socket, even after an upgrade. It is also cancelled when the socket and the requests of its shortcut are gone.
+    /// Breaks the socket, even after an upgrade. It is also cancelled when the socket and the requests of its
+    /// shortcut are gone.
     pub closed: CancellationToken,
     /// The certificates whose revocation closes the connection.
     pub certificates: Arc<parking_lot::Mutex<Vec<ClientCertificate>>>,
@@ -223,8 +225,8 @@ pub(crate) async fn serve<H: Handler>(
     }
 }
 
-/// Serves the requests of a connection's shortcut. They may outlive its socket. `open` keeps them within reach of a
-/// revocation until then.
+/// Serves the requests of a connection's shortcut. They may outlive its socket.
+/// `open` keeps them within reach of a revocation until then.
 async fn serve_shortcut<H: Handler>(
     mut calls: Calls,
     handler: Arc<H>,
@@ -251,7 +253,8 @@ async fn serve_shortcut<H: Handler>(
     }
 }
 
-/// Completes when the connection must accept no more requests: at `cancel`, or when the client's certificate expires.
+/// Completes when the connection must accept no more requests: at `cancel`, or when the client's
+/// certificate expires.
 fn last_request(
     clock: &dyn WallClock,
     identity: Option<&PeerIdentity>,

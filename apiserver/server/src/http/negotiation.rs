@@ -1,7 +1,8 @@
-//! Content negotiation: chooses the encoding and the view (such as a table) of a response from the `Accept` header.
+//! Content negotiation: chooses the encoding and the view (such as a table) of a response from
+//! the `Accept` header.
 //!
-//! Follows apiserver/pkg/endpoints/handlers/negotiation. Clauses are tried by quality, then in order. A clause with a
-//! view that the resource doesn't support is skipped.
+//! Follows apiserver/pkg/endpoints/handlers/negotiation. Clauses are tried by quality, then in order.
+//! A clause with a view that the resource doesn't support is skipped.
 
 use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};

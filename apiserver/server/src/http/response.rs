@@ -71,8 +71,8 @@ pub(crate) fn encode(value: &Value, encoding: Encoding) -> Vec<u8> {
     }
 }
 
-/// Returns the size of a body that is in memory. A response with a `Content-Length` header is proxied, and yields
-/// `None`.
+/// Returns the size of a body that is in memory. A response with a `Content-Length` header is
+/// proxied, and yields `None`.
 pub(crate) fn buffered_size(response: &Response) -> Option<usize> {
     let size = response.body().size_hint().exact()?;
     usize::try_from(size)

@@ -1,4 +1,5 @@
-//! A connection's stream, which counts against its client for as long as it exists, and which the server can break.
+//! A connection's stream, which counts against its client for as long as it exists, and which the
+//! server can break.
 
 use crate::clients::Connection;
 use std::io::{ErrorKind, IoSlice, Result};

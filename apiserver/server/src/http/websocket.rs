@@ -52,8 +52,8 @@ fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 impl WebSocketUpgrade {
-    /// Completes the upgrade and sends each line of a streamed response as a message. Stops when the stream ends, the
-    /// client disconnects, or `cancel` is cancelled.
+    /// Completes the upgrade and sends each line of a streamed response as a message.
+    /// Stops when the stream ends, the client disconnects, or `cancel` is cancelled.
     pub(crate) fn send(self, streamed: Response, peer: Peer, cancel: CancellationToken) -> Response {
         if streamed.status() != StatusCode::OK {
             return streamed;
@@ -90,8 +90,8 @@ pub(crate) fn accept_websocket(key: &str, protocol: Option<HeaderValue>) -> Resp
     response
 }
 
-/// Returns the settings for a socket that ignores incoming messages. The default settings would buffer 64 MiB of such
-/// messages.
+/// Returns the settings for a socket that ignores incoming messages.
+/// The default settings would buffer 64 MiB of such messages.
 pub(crate) fn send_only() -> WebSocketConfig {
     let limit = Some(64 << 10);
     WebSocketConfig::default()
@@ -105,7 +105,8 @@ async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, st
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
-            // The client's messages are ignored, but reading them replies to its pings and detects a disconnect.
+            // The client's messages are ignored, but reading them replies to its pings and
+            // detects a disconnect.
             message = incoming.next() => match message {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return,
                 Some(Ok(_)) => continue,

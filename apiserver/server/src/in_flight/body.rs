@@ -49,7 +49,8 @@ fn is_small(response: &Response) -> bool {
 
 struct ChargedBody {
     inner: Body,
-    /// The bytes counted against the user's limit for a buffered body. The body's only frame takes over this charge.
+    /// The bytes counted against the user's limit for a buffered body.
+    /// The body's only frame takes over this charge.
     unsent: Option<Charge>,
     transfer: Arc<Transfer>,
 }
@@ -67,8 +68,8 @@ impl AsRef<[u8]> for ChargedBytes {
 
 impl ChargedBody {
     fn charged(&mut self, bytes: Bytes) -> Bytes {
-        // Bytes shared with the watch cache need no extra memory. A few of them are still counted, because their
-        // release shows that the client is reading.
+        // Bytes shared with the watch cache need no extra memory.
+        // A few of them are still counted, because their release shows that the client is reading.
         let is_cached = !bytes.is_unique() && self.transfer.kind != Kind::Stream;
         let size = if is_cached {
             bytes.len().min(SMALL_BYTES)
@@ -94,8 +95,8 @@ impl http_body::Body for ChargedBody {
         let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(context)?) else {
             return Poll::Ready(None);
         };
-        // The user's limit is checked for each frame. An idle stream counts no bytes, so a user may have opened many
-        // streams that now all send data.
+        // The user's limit is checked for each frame.
+        // An idle stream counts no bytes, so a user may have opened many streams that now all send data.
         if matches!(self.transfer.kind, Kind::Watch | Kind::Stream)
             && self.transfer.exceeds_limit_by(MARGIN_BYTES)
         {

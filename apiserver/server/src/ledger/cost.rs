@@ -1,5 +1,5 @@
-//! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the controllers
-//! and the scheduler.
+//! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the
+//! controllers and the scheduler.
 
 use jsontree::Value;
 use kubeview::{Object, View};
@@ -21,7 +21,8 @@ const WORKLOADS: [&str; 8] = [
     "ReplicationController",
     "StatefulSet",
 ];
-/// The first nested objects are mostly fields of structs, which exist anyway. The rest are items of long lists.
+/// The first nested objects are mostly fields of structs, which exist anyway.
+/// The rest are items of long lists.
 const OBJECTS: Tariff = Tariff {
     usual_count: 128,
     usual_bytes: 128,
@@ -44,7 +45,8 @@ pub(crate) struct Cost {
 pub(crate) struct Extent {
     /// The length of the JSON.
     pub bytes: u64,
-    /// The numbers of JSON objects, and of members and list items, outside `managedFields`, which no component keeps.
+    /// The numbers of JSON objects, and of members and list items, outside `managedFields`, which no
+    /// component keeps.
     pub objects: u64,
     pub values: u64,
 }

@@ -47,8 +47,8 @@ enum InvalidObject {
     Metadata(field_error::ErrorList),
 }
 
-/// Converts objects to the version `wanted`. Objects are unchanged if they already have that version or the CRD has no
-/// webhook.
+/// Converts objects to the version `wanted`. Objects are unchanged if they already have that version or the
+/// CRD has no webhook.
 ///
 /// # Errors
 /// 500 when the webhook fails or its response is invalid.
@@ -93,7 +93,8 @@ async fn convert_batch(
     read(&mut reply, &uid, &originals, api_version)
 }
 
-/// Calls the webhook. The future is boxed, because every read of an object would otherwise reserve space for it.
+/// Calls the webhook. The future is boxed, because every read of an object would otherwise
+/// reserve space for it.
 fn call<'a>(
     state: &'a State,
     client: &'a Value,
@@ -102,8 +103,8 @@ fn call<'a>(
     Box::pin(call_webhook(state, client, review, RESPONSE_TIMEOUT))
 }
 
-/// Validates a `ConversionReview` response and returns its objects. Metadata other than labels and annotations is
-/// restored from the originals.
+/// Validates a `ConversionReview` response and returns its objects.
+/// Metadata other than labels and annotations is restored from the originals.
 fn read(
     reply: &mut Value,
     uid: &str,

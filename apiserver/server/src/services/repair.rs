@@ -1,5 +1,5 @@
-//! Repairs the reservations of cluster IPs and node ports. Releases reservations whose Service doesn't exist, as after
-//! a crash, and creates the missing reservations of existing Services.
+//! Repairs the reservations of cluster IPs and node ports. Releases reservations whose Service doesn't exist,
+//! as after a crash, and creates the missing reservations of existing Services.
 
 use super::{PORTS, address, address_key, port_key, used_ports};
 use crate::cache::Filter;
@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 
 const ADDRESSES: &str = "/registry/networking.k8s.io/ipaddresses/";
 
-/// Runs one round of repair. `suspects` holds the orphaned reservations of the previous round, by key and revision. A
-/// reservation is released only if it is orphaned in two rounds, so that writes in progress aren't affected.
+/// Runs one round of repair. `suspects` holds the orphaned reservations of the previous round, by key and
+/// revision. A reservation is released only if it is orphaned in two rounds, so that writes in progress
+/// aren't affected.
 pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) -> Result<(), ApiError> {
     let services = state.filled("", "services").await?;
     state.caches.fresh(&services).await?;

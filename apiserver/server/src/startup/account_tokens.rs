@@ -1,8 +1,8 @@
 //! Populates Secrets of type `kubernetes.io/service-account-token` with a token that doesn't expire.
 //!
-//! Upstream's controller manager does this (pkg/controller/serviceaccount/tokens_controller.go, Kubernetes 1.36). Here
-//! every API server does, because only they have the signing key; the first write wins. A Secret stays empty until its
-//! service account exists, and is deleted when that account is deleted.
+//! Upstream's controller manager does this (pkg/controller/serviceaccount/tokens_controller.go, Kubernetes
+//! 1.36). Here every API server does, because only they have the signing key; the first write wins. A Secret
+//! stays empty until its service account exists, and is deleted when that account is deleted.
 
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription};
 use crate::objects::fetch_for_update;
@@ -101,8 +101,8 @@ async fn account_changed(state: &State, event: &Event) {
     }
 }
 
-/// Returns the Secret with `token`, `ca.crt`, `namespace` and the account's UID filled in, or `None` if nothing
-/// changes.
+/// Returns the Secret with `token`, `ca.crt`, `namespace` and the account's UID filled in, or `None` if
+/// nothing changes.
 fn completed(secret: &Value, uid: &str, ca: &str, token: impl FnOnce() -> Option<String>) -> Option<Value> {
     let mut new = secret.clone();
     let data = |key: &str| Secret::new(secret).data().get(key).unwrap_or("");
@@ -141,7 +141,8 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
     let mut writer = Writer::loopback(state.now());
     let Some(uid) = uid.filter(|uid| known.is_none_or(|known| known == uid)) else {
         if known.is_some() {
-            // The Secret's service account was deleted. A new account with the same name doesn't inherit the token.
+            // The Secret's service account was deleted.
+            // A new account with the same name doesn't inherit the token.
             let options =
                 DeleteOptions::read("", Some(&json!({"preconditions": {"uid": tree::uid(secret)}})))?;
             let gone = delete_object(state, &secrets, &mut writer, namespace, name, &options).await;

@@ -1,10 +1,10 @@
 //! Permissions of Trireme's own components, in addition to upstream's default roles.
 //!
-//! Upstream runs each controller with its own service account and role. Here, they share one identity, which gets the
-//! union of those roles and little more. A node's agent is also its service proxy and DNS server.
+//! Upstream runs each controller with its own service account and role. Here, they share one identity, which
+//! gets the union of those roles and little more. A node's agent is also its service proxy and DNS server.
 //!
-//! Nodes join with the permissions that kubeadm gives them (`cmd/kubeadm/app/phases/bootstraptoken`, 1.36), under the
-//! same names, so that documentation and tools written for it apply.
+//! Nodes join with the permissions that kubeadm gives them (`cmd/kubeadm/app/phases/bootstraptoken`, 1.36),
+//! under the same names, so that documentation and tools written for it apply.
 
 use apiserver_core::tree;
 use jsontree::{Value, json};
@@ -27,8 +27,8 @@ pub(super) fn controllers_role(roles: &[Value]) -> Value {
             rules.push(rule.clone());
         }
     }
-    // Upstream doesn't approve serving certificates automatically. Here, they are approved if the names in the request are
-    // those of the node.
+    // Upstream doesn't approve serving certificates automatically.
+    // Here, they are approved if the names in the request are those of the node.
     rules.push(json!({
         "apiGroups": ["certificates.k8s.io"], "resources": ["signers"],
         "resourceNames": ["kubernetes.io/kubelet-serving"], "verbs": ["approve"],
@@ -48,8 +48,8 @@ const NETWORK_POLICIES: &str = "trireme:network-policies";
 /// The name of the role and the binding that allow reading `cluster-info`.
 const CLUSTER_INFO: &str = "kubeadm:bootstrap-signer-clusterinfo";
 
-/// Builds the Role that allows reading the ConfigMap `kube-public/cluster-info`. Clients that have a token but no
-/// certificate yet find the API servers' addresses there.
+/// Builds the Role that allows reading the ConfigMap `kube-public/cluster-info`.
+/// Clients that have a token but no certificate yet find the API servers' addresses there.
 pub(super) fn cluster_info_role() -> Value {
     json!({
         "metadata": {"name": CLUSTER_INFO, "namespace": "kube-public"},
@@ -62,7 +62,8 @@ pub(super) fn cluster_info_binding() -> Value {
     role_binding("kube-public", CLUSTER_INFO, ("User", "system:anonymous"))
 }
 
-/// Lets node agents, which serve cluster DNS, read the upstream resolvers in the ConfigMap `kube-system/kube-dns`.
+/// Lets node agents, which serve cluster DNS, read the upstream resolvers in the ConfigMap
+/// `kube-system/kube-dns`.
 pub(super) fn dns_role() -> Value {
     json!({
         "metadata": {"name": DNS, "namespace": "kube-system"},
@@ -122,7 +123,8 @@ pub(super) fn metrics_role() -> Value {
 /// Every cluster of Trireme or kubeadm has this ClusterRoleBinding, so only a new one lacks it.
 pub(super) const KUBELET_BOOTSTRAP: &str = "kubeadm:kubelet-bootstrap";
 
-/// The bindings that get the certificates of nodes approved. As with kubeadm, an administrator may delete them.
+/// The bindings that get the certificates of nodes approved.
+/// As with kubeadm, an administrator may delete them.
 pub(super) fn approvals() -> Vec<Value> {
     vec![
         binding(

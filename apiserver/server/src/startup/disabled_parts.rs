@@ -1,4 +1,5 @@
-//! Gives a cluster its first list of the built-in parts that are turned off. From then on, the store has the list.
+//! Gives a cluster its first list of the built-in parts that are turned off.
+//! From then on, the store has the list.
 
 use crate::state::State;
 use crate::verbs::change_existing;

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 const PREFIX: &str = "/registry/masterleases/";
 const LEASE_TTL: Duration = Duration::from_secs(15);
-/// The value of the store key that marks a replica as live. Earlier releases, which keep the front proxy's CA in a
-/// Secret, write `EARLIER_VALUE`.
+/// The value of the store key that marks a replica as live.
+/// Earlier releases, which keep the front proxy's CA in a Secret, write `EARLIER_VALUE`.
 const VALUE: &[u8] = br#"{"version":2}"#;
 const EARLIER_VALUE: &[u8] = b"{}";
 
@@ -48,8 +48,8 @@ pub(super) async fn leave(state: &State) -> Result<(), ApiError> {
     reconcile(state).await
 }
 
-/// Returns this replica's store key. Returns `None` if pods can't reach the replica's address, which is then not
-/// listed.
+/// Returns this replica's store key. Returns `None` if pods can't reach the replica's address,
+/// which is then not listed.
 fn own_key(state: &State) -> Option<String> {
     let ip: IpAddr = state.config.advertise_address.parse().ok()?;
     if ip.is_loopback() || ip.is_unspecified() {
@@ -73,8 +73,8 @@ async fn reconcile(state: &State) -> Result<(), ApiError> {
             by_port.entry(port).or_default().push(ip.to_owned());
         }
     }
-    // If no replica is live, the old endpoints are kept, so that clients get "connection refused" and not "no such
-    // service".
+    // If no replica is live, the old endpoints are kept, so that clients get "connection refused"
+    // and not "no such service".
     if by_port.is_empty() {
         return Ok(());
     }

@@ -1,4 +1,5 @@
-//! Renews the identity Lease that shows that this replica is alive (upstream: pkg/controlplane/instance.go, KEP-1965).
+//! Renews the identity Lease that shows that this replica is alive (upstream:
+//! pkg/controlplane/instance.go, KEP-1965).
 
 use crate::ownership::{Next, Ownership};
 use crate::state::State;

@@ -25,7 +25,8 @@ pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the APIService with the condition `Available` added, or `None` if it has that condition or isn't local.
+/// Returns the APIService with the condition `Available` added, or `None` if it has that
+/// condition or isn't local.
 fn available(service: &Value, now: &str) -> Option<Value> {
     let view = APIService::new(service);
     if view.spec().service().is_set()

@@ -1,8 +1,8 @@
 //! Creates the default roles and bindings, and restores what was removed from them.
 //!
 //! Added rules and subjects are kept, and missing ones are restored. An object annotated
-//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. Follows pkg/registry/rbac/reconciliation
-//! (Kubernetes 1.36).
+//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone.
+//! Follows pkg/registry/rbac/reconciliation (Kubernetes 1.36).
 
 use super::components::{KUBELET_BOOTSTRAP, approvals};
 use super::ensure::{create_all, stored};
@@ -44,7 +44,8 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
     create_all(state, &resource, missing).await
 }
 
-/// Turns on the automatic approval of nodes in a new cluster. Call this before the default bindings are created.
+/// Turns on the automatic approval of nodes in a new cluster.
+/// Call this before the default bindings are created.
 pub(super) async fn allow_nodes_once(state: &State) -> Result<(), ApiError> {
     let resource = state.built_in("rbac.authorization.k8s.io", "clusterrolebindings")?;
     let entries = stored(state, &resource).await?;

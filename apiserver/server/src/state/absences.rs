@@ -1,5 +1,5 @@
-//! Confirms with the store that a namespace has no LimitRanges or ResourceQuotas, because an empty cache may just be
-//! behind. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
+//! Confirms with the store that a namespace has no LimitRanges or ResourceQuotas, because an empty cache may
+//! just be behind. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
 
 use crate::cache::WatchCache;
 use crate::state::State;
@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the store's confirmation that a namespace has no such objects is cached, as upstream. Without this, most
-/// writes would need an extra read of the store.
+/// How long the store's confirmation that a namespace has no such objects is cached, as upstream.
+/// Without this, most writes would need an extra read of the store.
 const ABSENCE_TTL: Duration = Duration::from_secs(30);
 /// The cache size: enough for two resources in 10,000 namespaces. A full cache is cleared.
 const MAX_CONFIRMATIONS: usize = 20_000;
@@ -20,8 +20,8 @@ const MAX_CONFIRMATIONS: usize = 20_000;
 pub(crate) struct AbsenceCache(Mutex<BTreeMap<String, Instant>>);
 
 impl AbsenceCache {
-    /// Returns whether the store has objects in the namespace although `cache` had none. If so, waits for the cache to
-    /// catch up.
+    /// Returns whether the store has objects in the namespace although `cache` had none.
+    /// If so, waits for the cache to catch up.
     ///
     /// # Errors
     /// When the store doesn't respond or the cache stays behind.

@@ -20,8 +20,8 @@ pub(crate) struct Aggregation {
 }
 
 impl Aggregation {
-    /// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
-    /// document.
+    /// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's
+    /// OpenAPI document.
     pub fn remote_of(&self, path: &str) -> Option<Remote> {
         let remotes = Arc::clone(&self.remotes.read());
         if remotes.is_empty() {
@@ -53,7 +53,8 @@ pub(crate) struct Remote {
     pub unavailable: Option<String>,
 }
 
-/// How long a fetched document is cached, as upstream. A failed fetch is retried at the next availability check.
+/// How long a fetched document is cached, as upstream.
+/// A failed fetch is retried at the next availability check.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]

@@ -124,8 +124,8 @@ impl<T> Default for Memo<T> {
 }
 
 impl<T> Memo<T> {
-    /// Returns the memoized value, or recomputes it with `make` if an object has changed. `make` gets the objects of
-    /// both caches, sorted by name.
+    /// Returns the memoized value, or recomputes it with `make` if an object has changed.
+    /// `make` gets the objects of both caches, sorted by name.
     fn current(
         &self,
         caches: [Option<&WatchCache>; 2],

@@ -1,8 +1,8 @@
-//! Names the author of a write in the write's own transaction. A deletion leaves no value that could hold the name, and
-//! each server's history has to learn it, whichever server served the write.
+//! Names the author of a write in the write's own transaction. A deletion leaves no value that could hold the
+//! name, and each server's history has to learn it, whichever server served the write.
 //!
-//! All notes go to one key, so they take no room after a compaction. The most frequent writes have none: those of a
-//! status, of Leases and Events, and those of components to pods.
+//! All notes go to one key, so they take no room after a compaction. The most frequent writes have none:
+//! those of a status, of Leases and Events, and those of components to pods.
 
 use super::StoreClient;
 use super::layout::{AUTHOR, EVENTS, LEASES, PODS};

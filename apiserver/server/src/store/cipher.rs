@@ -93,7 +93,8 @@ trait Cipher: Send + Sync {
     fn decrypt(&self, nonce: &[u8], store_key: &[u8], ciphertext: &[u8]) -> Option<Vec<u8>>;
 }
 
-/// AES-GCM. The store key is the additional data, so a value that is copied to another key can't be decrypted.
+/// AES-GCM. The store key is the additional data, so a value that is copied to another key can't
+/// be decrypted.
 struct Gcm<A>(A);
 
 impl<A: Aead + Send + Sync> Cipher for Gcm<A> {

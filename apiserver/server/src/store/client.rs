@@ -26,7 +26,8 @@ use tokio::sync::{OnceCell, watch};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-/// The gRPC message limit. It is large, because a range response holds a whole page of objects of up to 1.5 MiB each.
+/// The gRPC message limit. It is large, because a range response holds a whole page of objects of
+/// up to 1.5 MiB each.
 pub(super) const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
 /// A key with its decrypted value and the revision that wrote it.
@@ -94,8 +95,8 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
-    /// Subscribes to the number of times that the store's revision has gone back, as after a restore that kept the
-    /// cluster ID. What was read before such a time may never have happened.
+    /// Subscribes to the number of times that the store's revision has gone back, as after a restore that
+    /// kept the cluster ID. What was read before such a time may never have happened.
     pub(crate) fn rewinds(&self) -> watch::Receiver<u64> {
         self.endpoints.rewinds.subscribe()
     }
@@ -181,7 +182,8 @@ impl StoreClient {
         Ok(revision_of(self.range(request).await?.header.as_ref()))
     }
 
-    /// Like [`Self::current_revision`], but concurrent calls share a request. So a call may take two round trips.
+    /// Like [`Self::current_revision`], but concurrent calls share a request.
+    /// So a call may take two round trips.
     pub(crate) async fn shared_revision(&self) -> Result<i64, StoreError> {
         self.shared_revision.run(self.current_revision()).await
     }
@@ -198,7 +200,8 @@ impl StoreClient {
             .await
     }
 
-    /// Like [`Self::list`], but fails with [`StoreError::TooLarge`] instead of receiving more than `max_bytes`.
+    /// Like [`Self::list`], but fails with [`StoreError::TooLarge`] instead of receiving more
+    /// than `max_bytes`.
     pub(super) async fn list_within(
         &self,
         start: &[u8],
@@ -227,8 +230,8 @@ impl StoreClient {
         })
     }
 
-    /// Returns the highest `mod_revision` in `[start, end)`, the number of keys, and the store's revision. This shows
-    /// whether a cache is up to date if the store doesn't support progress requests.
+    /// Returns the highest `mod_revision` in `[start, end)`, the number of keys, and the store's revision.
+    /// This shows whether a cache is up to date if the store doesn't support progress requests.
     pub(crate) async fn newest(&self, start: &[u8], end: &[u8]) -> Result<(i64, i64, i64), StoreError> {
         let response = self
             .range(RangeRequest {
@@ -255,8 +258,8 @@ impl StoreClient {
         Ok(response.id)
     }
 
-    /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their watch
-    /// caches still hold those revisions.
+    /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their
+    /// watch caches still hold those revisions.
     pub(crate) fn compacted(&self) -> i64 {
         self.compacted.load(Ordering::Relaxed)
     }
@@ -290,8 +293,8 @@ impl StoreClient {
         self.progress.get() == Some(&true)
     }
 
-    /// Whether the store's progress notifications are reliable. As upstream, this needs etcd 3.4.31 or later in 3.4, or
-    /// 3.5.13 or later (storage/feature/feature_support_checker.go).
+    /// Whether the store's progress notifications are reliable. As upstream, this needs etcd 3.4.31 or later
+    /// in 3.4, or 3.5.13 or later (storage/feature/feature_support_checker.go).
     pub(crate) async fn supports_progress(&self) -> bool {
         let supported = self
             .progress
@@ -309,8 +312,8 @@ impl StoreClient {
     }
 }
 
-/// Runs a store call with all its retries in one trace span. The call is boxed to save stack space, because it is
-/// awaited deep inside a request handler.
+/// Runs a store call with all its retries in one trace span.
+/// The call is boxed to save stack space, because it is awaited deep inside a request handler.
 pub(super) async fn traced<T, F: Future<Output = Result<T, StoreError>>>(
     method: &'static str,
     call: Pin<Box<F>>,

@@ -1,8 +1,8 @@
 //! Encryption at rest.
 //!
 //! Secrets and the server's own keys are always encrypted with AES-256-GCM and the cluster's key. An
-//! `EncryptionConfiguration` can name other keys and further resources. All other values are plain JSON. Plain values
-//! stay readable, so encryption can be enabled later.
+//! `EncryptionConfiguration` can name other keys and further resources. All other values are plain JSON.
+//! Plain values stay readable, so encryption can be enabled later.
 //!
 //! For key rotation the cluster may have several keys: the first one encrypts, and all of them decrypt.
 
@@ -18,7 +18,8 @@ pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const KEY_NAME: &str = "key1";
 /// The prefixes of the store keys whose values are always encrypted.
 pub const SEALED_PREFIXES: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
-/// The Secret through which servers get their `EncryptionConfiguration`. A server that lacks a key must be able to read it.
+/// The Secret through which servers get their `EncryptionConfiguration`.
+/// A server that lacks a key must be able to read it.
 const SETTINGS_FILES: &str = "/registry/secrets/kube-system/trireme-settings-files";
 
 /// A value is encrypted with an unknown key, or is corrupt.
@@ -74,8 +75,8 @@ impl Codec {
         opened.map(Bytes::from).ok_or(Undecryptable)
     }
 
-    /// Encrypts a stored value again, so that it needs none but the first of the cluster's keys. Returns `None` if
-    /// that is true already.
+    /// Encrypts a stored value again, so that it needs none but the first of the cluster's keys.
+    /// Returns `None` if that is true already.
     ///
     /// # Errors
     /// When no key decrypts it.
@@ -87,8 +88,8 @@ impl Codec {
         Ok(Some(self.seal(key, &self.open(key.as_bytes(), value)?)))
     }
 
-    /// Decrypts a value if possible, and otherwise returns it still encrypted. Such a value counts as one unreadable
-    /// object, and doesn't fail the read of the whole range.
+    /// Decrypts a value if possible, and otherwise returns it still encrypted.
+    /// Such a value counts as one unreadable object, and doesn't fail the read of the whole range.
     pub(crate) fn read(&self, kv: KeyValue) -> Stored {
         let current = (!self.providers.is_empty()).then(|| self.open_current(&kv));
         let is_stale = matches!(current, Some(None));

@@ -1,7 +1,7 @@
 //! Compacts the store's history that is older than five minutes. One replica does this in each round.
 //!
-//! The replicas compete to write one store key in each round. The replica whose write succeeds compacts up to the
-//! revision that the store had in the previous round (upstream: storage/etcd3/compact.go).
+//! The replicas compete to write one store key in each round. The replica whose write succeeds compacts up to
+//! the revision that the store had in the previous round (upstream: storage/etcd3/compact.go).
 
 use super::{Put, StoreClient, StoreError};
 use std::time::Duration;
@@ -37,7 +37,8 @@ pub(crate) async fn run_compaction(store: &StoreClient) {
 }
 
 impl StoreClient {
-    /// Compacts between the rounds. The other replicas are told afterwards, because a full store may take no write.
+    /// Compacts between the rounds. The other replicas are told afterwards, because a full store
+    /// may take no write.
     pub(crate) async fn compact_early(&self, revision: i64) -> Result<(), StoreError> {
         self.compact(revision).await?;
         self.is_compacted_to(revision);
@@ -77,7 +78,8 @@ impl Round {
                 }
             }
             Put::Conflict(found) => {
-                // Another replica compacts in this round. Record the key's and the store's revision for the next round.
+                // Another replica compacts in this round.
+                // Record the key's and the store's revision for the next round.
                 self.seen = found.map_or(0, |stored| stored.mod_revision);
                 self.previous = store.current_revision().await?;
             }

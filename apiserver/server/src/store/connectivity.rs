@@ -1,7 +1,7 @@
 //! Tracks the store's latency, and whether its quorum is reachable.
 //!
-//! Timeouts are defined for a fast store and grow with the measured latency, so distant members and slow disks need no
-//! configuration.
+//! Timeouts are defined for a fast store and grow with the measured latency, so distant members and slow
+//! disks need no configuration.
 
 use super::StoreClient;
 use parking_lot::Mutex;
@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The length of a window in which the highest latency is recorded. The current and the previous window are used.
+/// The length of a window in which the highest latency is recorded.
+/// The current and the previous window are used.
 const WINDOW: Duration = Duration::from_secs(15);
 /// At this latency, timeouts are doubled.
 const DOUBLING_LATENCY: Duration = Duration::from_secs(1);
@@ -17,8 +18,8 @@ const DOUBLING_LATENCY: Duration = Duration::from_secs(1);
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 /// How often an idle server checks that the store is reachable.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The store counts as lost after this time without a response. That is longer than a failover and an election
-/// together.
+/// The store counts as lost after this time without a response.
+/// That is longer than a failover and an election together.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay after a failed check.
 const RETRY_DELAY: Duration = Duration::from_millis(200);

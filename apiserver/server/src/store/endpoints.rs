@@ -1,7 +1,7 @@
 //! Chooses the store member to use. All calls go to one member until it fails, and then to another member.
 //!
-//! - After a failure, the first member that reports a leader is used. Trying the members in turn wouldn't work: all of
-//!   them reject requests during an election, so the search could end at the dead member.
+//! - After a failure, the first member that reports a leader is used. Trying the members in turn wouldn't
+//!   work: all of them reject requests during an election, so the search could end at the dead member.
 //! - A member that reports an error of its own, such as a hung disk, is chosen only if no other has a leader.
 //! - An endpoint that responds with another cluster's ID ([`super::identity`]) isn't used until that changes.
 //! - The timeouts below are for a fast store. They grow with its measured latency ([`super::connectivity`]).
@@ -113,12 +113,12 @@ impl Table {
 
 pub(crate) struct Endpoints {
     table: RwLock<Table>,
-    /// Held while a store member is chosen, so that calls that fail together share one choice. Contains the last
-    /// result.
+    /// Held while a store member is chosen, so that calls that fail together share one choice.
+    /// Contains the last result.
     choosing: Mutex<Found>,
     identity: RwLock<Option<Arc<StoreIdentity>>>,
-    /// Held while the store is identified, so that concurrent calls do this only once. Contains the reason for the last
-    /// failure.
+    /// Held while the store is identified, so that concurrent calls do this only once.
+    /// Contains the reason for the last failure.
     identifying: Mutex<Option<Undecided>>,
     identifications: AtomicU64,
     /// The pinned cluster ID, if one was configured.
@@ -135,8 +135,8 @@ pub(crate) struct Endpoints {
     env: Env,
 }
 
-/// The store member that a call was sent to. `choice` increases with each selection of a member, so a failed call can
-/// tell whether another call has already selected a new member.
+/// The store member that a call was sent to. `choice` increases with each selection of a member, so a failed
+/// call can tell whether another call has already selected a new member.
 #[derive(Debug, Clone)]
 pub(super) struct Chosen {
     endpoint: Arc<Endpoint>,
@@ -235,8 +235,8 @@ impl Endpoints {
         self.identity.read().clone()
     }
 
-    /// Returns the store's cluster ID, or `None` before the first response. The ID changes when a restored copy
-    /// replaces the store.
+    /// Returns the store's cluster ID, or `None` before the first response.
+    /// The ID changes when a restored copy replaces the store.
     pub(crate) fn cluster(&self) -> Option<u64> {
         self.known().map(|identity| identity.cluster)
     }
@@ -246,8 +246,8 @@ impl Endpoints {
         self.newest_revision.load(Ordering::Relaxed)
     }
 
-    /// Records that the store is back at `revision`. `known` is the number of rewinds before the call that has found
-    /// that out, so that concurrent calls count one rewind only once.
+    /// Records that the store is back at `revision`. `known` is the number of rewinds before the call that
+    /// has found that out, so that concurrent calls count one rewind only once.
     fn rewound(&self, known: u64, revision: i64) {
         self.rewinds.send_if_modified(|rewinds| {
             let is_new = *rewinds == known;
@@ -282,8 +282,8 @@ impl Endpoints {
         text
     }
 
-    /// Returns the channel for new calls, and the choice to pass to [`Endpoints::reconsider`] or [`Endpoints::leave`]
-    /// after a failure.
+    /// Returns the channel for new calls, and the choice to pass to [`Endpoints::reconsider`] or
+    /// [`Endpoints::leave`] after a failure.
     pub(super) fn channel(&self) -> (Chosen, GrpcChannel) {
         let table = self.table.read();
         let chosen = table.chosen.clone();
@@ -301,15 +301,16 @@ impl Endpoints {
         let _ = self.choose(chosen, false).await;
     }
 
-    /// Chooses a member after `failed`, unless another call already has. If `again` is set, the failed member is
-    /// eligible.
+    /// Chooses a member after `failed`, unless another call already has.
+    /// If `again` is set, the failed member is eligible.
     async fn choose(&self, failed: &Chosen, again: bool) -> Found {
         let mut last = self.choosing.lock().await;
         let Table { members, chosen } = self.table();
         if chosen.choice != failed.choice {
             return match *last {
                 Found::NoLeader => Found::NoLeader,
-                // Only the call that chose the member gets `Foreign`, so that the store is identified again only once.
+                // Only the call that chose the member gets `Foreign`, so that the store is
+                // identified again only once.
                 Found::Member | Found::Foreign => Found::Member,
             };
         }
@@ -337,8 +338,8 @@ impl Endpoints {
         .await;
         let found = found.ok().and_then(|(first, _)| first);
         let found = found.or_else(|| fallbacks.stalled.get().copied());
-        // A member that responds but has no leader is preferred to one that doesn't respond, because a write to the
-        // latter would have an unknown outcome.
+        // A member that responds but has no leader is preferred to one that doesn't respond, because a write
+        // to the latter would have an unknown outcome.
         let next = found
             .or_else(|| fallbacks.leaderless.get().copied())
             .or_else(|| others.clone().find(|member| !member.is_foreign()))

@@ -77,7 +77,8 @@ impl From<StoreError> for ApiError {
                 Self::service_unavailable("the store holds another API server's data")
             }
             StoreError::Fenced => Self::new(409, Reason::Conflict, error.to_string()),
-            // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
+            // These errors have no `Retry-After`, because clients would repeat a write that may
+            // have succeeded.
             StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Full => Self::internal(error),
         }
     }
@@ -89,8 +90,8 @@ impl From<super::Unreadable> for ApiError {
     }
 }
 
-/// Whether a failed request was certainly not executed: it wasn't sent, or a member without a leader rejected it.
-/// Compare etcd's `isSafeRetryMutableRPC` in `client/v3/retry.go` (3.6).
+/// Whether a failed request was certainly not executed: it wasn't sent, or a member without a leader rejected
+/// it. Compare etcd's `isSafeRetryMutableRPC` in `client/v3/retry.go` (3.6).
 pub(super) fn is_not_executed(status: &Status) -> bool {
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
     (status.code() == Code::Unavailable && status.message() == NO_LEADER)
@@ -110,8 +111,8 @@ pub(super) fn is_transient(status: &Status) -> bool {
     )
 }
 
-/// What a member says is wrong with itself, such as a hung disk. Every member lists the alarms of all, and the lack of a
-/// leader has its own field, so these don't count.
+/// What a member says is wrong with itself, such as a hung disk.
+/// Every member lists the alarms of all, and the lack of a leader has its own field, so these don't count.
 pub(crate) fn own_error(status: &StatusResponse) -> Option<&String> {
     status
         .errors

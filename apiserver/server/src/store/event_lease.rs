@@ -1,7 +1,7 @@
 //! Leases that delete Events when they expire.
 //!
-//! Many Events share one lease. It is granted for a minute longer than their TTL, and is reused for a minute or a
-//! thousand keys (upstream: storage/etcd3/lease_manager.go).
+//! Many Events share one lease. It is granted for a minute longer than their TTL, and is reused for a minute
+//! or a thousand keys (upstream: storage/etcd3/lease_manager.go).
 
 use super::{StoreClient, StoreError};
 use parking_lot::Mutex;
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// How long Events are kept: upstream's default for `--event-ttl`.
 const EVENT_TTL: Duration = Duration::from_secs(3600);
 const REUSE_PERIOD: Duration = Duration::from_secs(60);
-/// The maximum number of keys on one lease. They all expire in one revision, so more would cause a huge watch batch.
+/// The maximum number of keys on one lease. They all expire in one revision, so more would cause
+/// a huge watch batch.
 const REUSE_KEYS: usize = 1000;
 
 #[derive(Default)]

@@ -1,9 +1,10 @@
 //! Fences a write with a Lease: the store applies the write only if the writer is still the leader.
 //!
-//! A leader's term is the pair of `holderIdentity` and `acquireTime`. The `Txn` compares the stored Lease itself, so it
-//! doesn't matter which API server or client changes the Lease. An election's Lease is stored with these two fields
-//! first, so renewals don't change the prefix of its value. The `Txn` tests for that prefix with a lower and an upper
-//! bound on the value. If another kind of API server has stored the Lease, its whole value is compared instead.
+//! A leader's term is the pair of `holderIdentity` and `acquireTime`. The `Txn` compares the stored Lease
+//! itself, so it doesn't matter which API server or client changes the Lease. An election's Lease is stored
+//! with these two fields first, so renewals don't change the prefix of its value. The `Txn` tests for that
+//! prefix with a lower and an upper bound on the value. If another kind of API server has stored the Lease,
+//! its whole value is compared instead.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -17,7 +18,8 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 /// The annotation that marks a Lease as used for a leader election whose leader fences its writes.
 const ELECTION: &str = "trireme/lease-duration-ms";
 const HEAD: &str = r#"{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","spec":{"#;
-/// The maximum offset of `metadata` in a stored Lease. Readers look for that field only in the first 512 bytes.
+/// The maximum offset of `metadata` in a stored Lease.
+/// Readers look for that field only in the first 512 bytes.
 const MAX_BEFORE_METADATA: usize = 490;
 
 /// The leader's term on which a write depends.

@@ -1,8 +1,9 @@
-//! Detects a store that holds the data of another kind of API server, before anything is read from it or written to it.
+//! Detects a store that holds the data of another kind of API server, before anything is read
+//! from it or written to it.
 //!
-//! In a store without our identity record, every object must be in our format. A store with the record may contain
-//! corrupt values, which must not stop the cluster. Such a store is rejected only if its first few Namespace objects
-//! are all unreadable.
+//! In a store without our identity record, every object must be in our format. A store with the record may
+//! contain corrupt values, which must not stop the cluster. Such a store is rejected only if its first few
+//! Namespace objects are all unreadable.
 
 use super::{Codec, Defect, StoreError, client, codec, layout};
 use bytes::Bytes;
@@ -29,8 +30,8 @@ pub(super) async fn check_all(channel: &Channel, codec: &Codec) -> Result<(), St
     }
 }
 
-/// Checks the first few Namespace objects of a store that has an identity record. The record alone proves nothing,
-/// because earlier releases also wrote it into stores with another API server's data.
+/// Checks the first few Namespace objects of a store that has an identity record. The record alone proves
+/// nothing, because earlier releases also wrote it into stores with another API server's data.
 pub(super) async fn check_namespaces(channel: &Channel, codec: &Codec) -> Result<(), StoreError> {
     let page = read(
         channel,

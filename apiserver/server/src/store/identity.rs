@@ -1,31 +1,31 @@
 //! Decides which store belongs to this cluster, in case the configured endpoints belong to several.
 //!
-//! Every etcd response carries a cluster ID. The API server writes that ID into an identity record in the store, so
-//! that replicas that start later find it. A restore gives the store a new ID but keeps its data. The record then names
-//! the old ID, which distinguishes a restored copy from an unrelated store.
+//! Every etcd response carries a cluster ID. The API server writes that ID into an identity record in the
+//! store, so that replicas that start later find it. A restore gives the store a new ID but keeps its data.
+//! The record then names the old ID, which distinguishes a restored copy from an unrelated store.
 //!
 //! - An API server that knows its store uses no other, except a restored copy that has replaced it.
-//! - An empty store counts as a new cluster only if a majority of the endpoints respond. Otherwise the store with the
-//!   data may just be down.
-//! - A disaster recovery writes the identity record itself ([`store_record`]). That record determines whether running
-//!   API servers switch to the recovered store.
+//! - An empty store counts as a new cluster only if a majority of the endpoints respond.
+//!   Otherwise the store with the data may just be down.
+//! - A disaster recovery writes the identity record itself ([`store_record`]).
+//!   That record determines whether running API servers switch to the recovered store.
 //!
 //! This module does no I/O; [`super::endpoints`] does.
 
 use proto::etcdserverpb::PutRequest;
 
-/// The key of the identity record. It is below `/registry/`, because the store's user may be confined to that prefix.
-/// No resource uses this path.
+/// The key of the identity record. It is below `/registry/`, because the store's user may be confined to that
+/// prefix. No resource uses this path.
 pub(super) const KEY: &str = "/registry/trireme/store";
 const FORMAT: &str = "v1";
 /// The maximum number of cluster IDs in the record.
 const LINEAGE: usize = 16;
 
-/// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that store serves,
-/// so that writes of API servers that still expect the former store fail.
+/// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that
+/// store serves, so that writes of API servers that still expect the former store fail.
 ///
-/// The API servers of the store `followed_from` switch to the recovered one. All others reject it until they are
-/// restarted.
+/// The API servers of the store `followed_from` switch to the recovered one.
+/// All others reject it until they are restarted.
 pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     PutRequest {
         key: KEY.into(),
@@ -73,8 +73,8 @@ pub(super) enum Undecided {
 }
 
 impl ObservedStore {
-    /// Whether the identity record names this store's own cluster ID. In a freshly restored copy, it names the
-    /// original's.
+    /// Whether the identity record names this store's own cluster ID.
+    /// In a freshly restored copy, it names the original's.
     fn is_settled(&self) -> bool {
         self.lineage.first() == Some(&self.cluster)
     }
@@ -88,8 +88,8 @@ impl ObservedStore {
     }
 }
 
-/// Chooses the store to use among those `seen`. `endpoints` is the number of configured endpoints, and `known` is the
-/// cluster ID in use so far.
+/// Chooses the store to use among those `seen`. `endpoints` is the number of configured endpoints, and
+/// `known` is the cluster ID in use so far.
 pub(super) fn decide(
     seen: &[ObservedStore],
     endpoints: usize,
@@ -109,7 +109,8 @@ pub(super) fn decide(
         };
     }
     let members = |cluster: u64| seen.iter().filter(|seen| seen.cluster == cluster).count();
-    // A store has been replaced if a restored copy of it has an identity record with the copy's own cluster ID.
+    // A store has been replaced if a restored copy of it has an identity record with the copy's
+    // own cluster ID.
     let replaced =
         |cluster: u64| (seen.iter()).any(|other| other.is_settled() && other.descends_from(cluster));
     let rank = |seen: &ObservedStore| {

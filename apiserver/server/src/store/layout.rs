@@ -8,7 +8,8 @@ pub(crate) const LEASES: &str = "/registry/coordination.k8s.io/leases/";
 pub(crate) const PODS: &str = "/registry/pods/";
 /// The author of the write that has the same revision.
 pub(crate) const AUTHOR: &str = "/registry/trireme/author";
-/// The directories below [`REGISTRY`] that hold state of API servers instead of objects: ours, and kube-apiserver's.
+/// The directories below [`REGISTRY`] that hold state of API servers instead of objects: ours, and
+/// kube-apiserver's.
 const SERVER_STATE: [&str; 5] = ["trireme", "masterleases", "peerserverleases", "ranges", "health"];
 /// The API groups whose names have no dot. The group of a CRD always has one.
 const SHORT_GROUPS: [&str; 4] = ["apps", "autoscaling", "batch", "policy"];

@@ -1,9 +1,9 @@
-//! Syncs the endpoints with the store's member list, so that an API server uses members that joined after its start and
-//! drops removed ones.
+//! Syncs the endpoints with the store's member list, so that an API server uses members that joined after its
+//! start and drops removed ones.
 //!
 //! - Members are reached at the addresses that they advertise. Learners don't serve, so they are left out.
-//! - A configured endpoint is used until its member is removed, even if the member advertises other addresses: these
-//!   may not be reachable from this machine.
+//! - A configured endpoint is used until its member is removed, even if the member advertises other
+//!   addresses: these may not be reachable from this machine.
 
 use super::endpoints::Endpoint;
 use super::{StoreClient, StoreError};
@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The interval between requests for the member list. The first request and retries wait only `FIRST_INTERVAL`.
+/// The interval between requests for the member list.
+/// The first request and retries wait only `FIRST_INTERVAL`.
 const INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an endpoint may take to identify its member.
@@ -40,8 +41,8 @@ pub(crate) async fn sync_members(store: &StoreClient) {
     }
 }
 
-/// Lists the members and returns the addresses to use. `ids` maps each configured endpoint to its member ID, once that
-/// is known.
+/// Lists the members and returns the addresses to use.
+/// `ids` maps each configured endpoint to its member ID, once that is known.
 async fn list_addresses(
     store: &StoreClient,
     configured: &[Arc<Endpoint>],
@@ -79,14 +80,16 @@ async fn list_addresses(
     Ok(addresses(&configured, &advertised))
 }
 
-/// Returns a member's client address as `host:port`, or `None` if it was never started or has no URL with `scheme`.
+/// Returns a member's client address as `host:port`, or `None` if it was never started or has no
+/// URL with `scheme`.
 fn advertised<'a>(member: &'a Member, scheme: &str) -> Option<&'a str> {
     let mut urls = member.client_ur_ls.iter();
     let address = urls.find_map(|url| url.strip_prefix(scheme))?;
     Some(address.trim_end_matches('/'))
 }
 
-/// Returns the ID of the member at this endpoint, or `None` if it doesn't respond or belongs to another cluster.
+/// Returns the ID of the member at this endpoint, or `None` if it doesn't respond or belongs to
+/// another cluster.
 async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Option<u64>) -> Option<u64> {
     let known = advertised
         .iter()
@@ -103,7 +106,8 @@ async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Opti
     (Some(header.cluster_id) == cluster).then_some(header.member_id)
 }
 
-/// Returns the configured endpoints except those of removed members, followed by the addresses of the other members.
+/// Returns the configured endpoints except those of removed members, followed by the addresses of
+/// the other members.
 fn addresses(configured: &[(&str, Option<u64>)], advertised: &[(u64, &str)]) -> Vec<String> {
     let is_listed = |id: u64| advertised.iter().any(|(listed, _)| *listed == id);
     let mut used = Vec::new();

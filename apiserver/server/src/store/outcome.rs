@@ -1,11 +1,13 @@
 //! Determines the outcome of a write whose response was lost.
 //!
-//! If an update or a deletion was applied, it is the key's next change after the revision that it compared. A creation
-//! is harder, because its condition, that the key is absent, holds again after a deletion. So the key's current state
-//! proves nothing, and the request may still be in flight. Two measures solve this:
-//! - A creation also requires that the store's identity record hasn't been written after a given revision. Writing the
-//!   record again, with the same value, therefore revokes the creation: it fails if it arrives later.
-//! - The key's history between the given revision and that write shows whether the creation was applied earlier.
+//! If an update or a deletion was applied, it is the key's next change after the revision that it compared. A
+//! creation is harder, because its condition, that the key is absent, holds again after a deletion. So the
+//! key's current state proves nothing, and the request may still be in flight. Two measures solve this:
+//! - A creation also requires that the store's identity record hasn't been written after a given
+//!   revision. Writing the record again, with the same value, therefore revokes the creation: it
+//!   fails if it arrives later.
+//! - The key's history between the given revision and that write shows whether the creation was
+//!   applied earlier.
 
 use super::client::{bytes_of, kv, requiring_leader, revision_of};
 use super::write::{belongs_to, put_of};
@@ -17,7 +19,8 @@ use tokio::time::{sleep, timeout};
 
 /// The timeout for reading the history of a key from a fast store.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a progress request is repeated, because etcd drops such requests while a watch catches up.
+/// The interval at which a progress request is repeated, because etcd drops such requests while a
+/// watch catches up.
 const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A creation that may have reached the store.
@@ -42,8 +45,8 @@ pub(super) fn not_revoked(since: i64) -> Compare {
 }
 
 impl StoreClient {
-    /// Whether another write is known to have come first: the key's next change after `revision` differs from `value`.
-    /// `None` stands for a deletion.
+    /// Whether another write is known to have come first: the key's next change after `revision` differs from
+    /// `value`. `None` stands for a deletion.
     pub(super) async fn was_overtaken(&self, key: &str, revision: i64, value: Option<&[u8]>) -> bool {
         let next_change = async {
             let next_key = format!("{key}\0");
@@ -62,8 +65,8 @@ impl StoreClient {
         }
     }
 
-    /// Revokes the creation and returns the revision at which it was applied. `None` means that it wasn't applied and
-    /// never will be.
+    /// Revokes the creation and returns the revision at which it was applied.
+    /// `None` means that it wasn't applied and never will be.
     pub(super) async fn outcome_of(&self, creation: &Creation<'_>) -> Result<Option<i64>, StoreError> {
         let revoked = self.endpoints.attempt(|channel, identity| {
             let put = put_of(identity::KEY, identity.record.clone(), 0);

@@ -1,12 +1,12 @@
-//! Reads a range in pages of a bounded size. The store limits only the number of keys, so that number follows the sizes
-//! of the values.
+//! Reads a range in pages of a bounded size. The store limits only the number of keys, so that number follows
+//! the sizes of the values.
 
 use super::client::{MAX_MESSAGE_BYTES, Page};
 use super::{StoreClient, StoreError};
 
 const FIRST_KEYS: i64 = 64;
-/// From one page to the next, the number of keys grows at most by this factor. It shrinks by it after a page that was
-/// too large.
+/// From one page to the next, the number of keys grows at most by this factor.
+/// It shrinks by it after a page that was too large.
 const STEP: i64 = 8;
 const AIMED_BYTES: usize = 8 << 20;
 /// A larger response isn't received.

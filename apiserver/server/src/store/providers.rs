@@ -238,7 +238,8 @@ impl Provider {
     }
 }
 
-/// The parser quotes no values. But with a missing space, as in `{secret:KEY}`, a key is part of a field's name.
+/// The parser quotes no values. But with a missing space, as in `{secret:KEY}`, a key is part of
+/// a field's name.
 fn without_keys(error: &yaml::Error) -> ProvidersError {
     let text = error.to_string();
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '+' | '/'));

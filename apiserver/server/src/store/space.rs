@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How much history an early compaction keeps for lists in pages and for watches that lag. The next one follows after
-/// half as long.
+/// How much history an early compaction keeps for lists in pages and for watches that lag.
+/// The next one follows after half as long.
 const RETENTION: Duration = Duration::from_secs(30);
 /// The same for a store that is almost full.
 const RETENTION_WHEN_FULL: Duration = Duration::from_secs(6);
@@ -35,8 +35,8 @@ impl Space {
 }
 
 impl StoreClient {
-    /// Returns the store's space and revision. The quota is the lower of the store's own and `configured`. etcd
-    /// before 3.6 reports none.
+    /// Returns the store's space and revision. The quota is the lower of the store's own and `configured`.
+    /// etcd before 3.6 reports none.
     pub(crate) async fn space(&self, configured: Option<u64>) -> Result<(Option<Space>, i64), StoreError> {
         let status = self
             .endpoints
@@ -55,8 +55,9 @@ impl StoreClient {
 }
 
 impl EarlyCompaction {
-    /// Returns the revision to compact to, if old versions take half as much as is free. `live` is the size of the
-    /// current versions. While the server still lists them, it is unknown, and a compaction would break those lists.
+    /// Returns the revision to compact to, if old versions take half as much as is free. `live` is the size
+    /// of the current versions. While the server still lists them, it is unknown, and a compaction would
+    /// break those lists.
     pub(crate) fn due(
         &mut self,
         now: Instant,

@@ -38,7 +38,8 @@ pub(crate) struct Replacement {
     pub revision: i64,
     /// Empty for a deletion.
     pub value: Bytes,
-    /// The earlier revision and value of the key, unless the write created it. An encrypted value is left empty.
+    /// The earlier revision and value of the key, unless the write created it.
+    /// An encrypted value is left empty.
     pub previous: Option<(i64, Bytes)>,
 }
 
@@ -215,7 +216,8 @@ impl StoreWatch {
                 }
             });
         }
-        // The header's revision isn't used, because a watch that is catching up hasn't received all events up to it.
+        // The header's revision isn't used, because a watch that is catching up hasn't received
+        // all events up to it.
         Ok(WatchMessage::Events {
             events,
             revision: newest,
@@ -223,8 +225,8 @@ impl StoreWatch {
     }
 }
 
-/// Returns the error that ends a watch when unary calls fail over to another member. The watch must move too, because
-/// it can't detect by itself that its member has stopped applying entries.
+/// Returns the error that ends a watch when unary calls fail over to another member.
+/// The watch must move too, because it can't detect by itself that its member has stopped applying entries.
 fn left() -> StoreError {
     StoreError::Unavailable("the client failed over to another store member".to_owned())
 }

@@ -1,12 +1,13 @@
 //! Conditional writes, and what is known about their outcome.
 //!
 //! Invariants:
-//! - A write takes effect at most once. An update or a deletion compares a revision that never recurs, so it may be
-//!   retried. A creation requires that the key is absent, which can recur, so it is retried only once it is certain
-//!   that the earlier attempt wasn't applied and never will be ([`super::outcome`]).
-//! - After an attempt without a response, a failed comparison proves nothing, because that attempt may have caused it.
-//!   The outcome is then [`StoreError::Unknown`], unless the key's history shows that a different write came first.
-//!   Finding our own value in the store proves nothing either, because two clients can make the same change.
+//! - A write takes effect at most once. An update or a deletion compares a revision that never recurs, so it
+//!   may be retried. A creation requires that the key is absent, which can recur, so it is retried only once
+//!   it is certain that the earlier attempt wasn't applied and never will be ([`super::outcome`]).
+//! - After an attempt without a response, a failed comparison proves nothing, because that attempt may have
+//!   caused it. The outcome is then [`StoreError::Unknown`], unless the key's history shows that a different
+//!   write came first. Finding our own value in the store proves nothing either, because two clients can make
+//!   the same change.
 
 use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
 use super::endpoints::{RetryPolicy, StoreIdentity};
@@ -68,8 +69,8 @@ enum TxnResult {
 }
 
 impl StoreClient {
-    /// Writes `value` if `guard` holds. A caller that creates a key and must know whether its own write succeeded has
-    /// to use a value that no other client would write.
+    /// Writes `value` if `guard` holds. A caller that creates a key and must know whether its own write
+    /// succeeded has to use a value that no other client would write.
     pub(crate) async fn put<'a>(
         &self,
         key: &str,
@@ -97,8 +98,8 @@ impl StoreClient {
         value: &[u8],
         guard: Guard<'_>,
     ) -> Result<Put, StoreError> {
-        // The outcome of a lost creation can only be determined if the store supports progress requests, because only a
-        // progress notification proves that the key's history has no further event.
+        // The outcome of a lost creation can only be determined if the store supports progress requests,
+        // because only a progress notification proves that the key's history has no further event.
         if !self.knows_progress() || !self.can_fence() {
             let result = self
                 .txn(key, request, guard, RetryPolicy::NeverButWait, None)
@@ -145,12 +146,14 @@ impl StoreClient {
         self.outcome(result, key, guard, None).await
     }
 
-    /// Whether the store supports fenced writes. Stores without a cluster ID support only a few forms of `Txn`.
+    /// Whether the store supports fenced writes. Stores without a cluster ID support only a few
+    /// forms of `Txn`.
     pub(crate) fn can_fence(&self) -> bool {
         self.cluster() != Some(0)
     }
 
-    /// Turns a transaction's result into the write's outcome. `value` is the written value, or `None` for a deletion.
+    /// Turns a transaction's result into the write's outcome.
+    /// `value` is the written value, or `None` for a deletion.
     async fn outcome(
         &self,
         result: TxnResult,
@@ -178,9 +181,9 @@ impl StoreClient {
         Ok(Put::Conflict(found))
     }
 
-    /// Sends a conditional write. It also compares the identity record, because another cluster's store may appear at
-    /// the same address after any reconnect. If `revocable` is set, the write also carries the comparison
-    /// `not_revoked`, and `revocable` receives the revision that the last attempt passed to it.
+    /// Sends a conditional write. It also compares the identity record, because another cluster's store may
+    /// appear at the same address after any reconnect. If `revocable` is set, the write also carries the
+    /// comparison `not_revoked`, and `revocable` receives the revision that the last attempt passed to it.
     async fn txn(
         &self,
         key: &str,
@@ -239,7 +242,8 @@ impl StoreClient {
                     continue;
                 }
             }
-            // If the identity record was rewritten to revoke another write, this write failed too. It is sent again.
+            // If the identity record was rewritten to revoke another write, this write failed too.
+            // It is sent again.
             let record = found_by(&response, request.failure.len() - 1);
             if since
                 .zip(record)
@@ -286,8 +290,8 @@ pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue
     }
 }
 
-/// Returns the comparison that the store has this identity record. Returns `None` for stores without a cluster ID,
-/// which support only a few forms of `Txn`.
+/// Returns the comparison that the store has this identity record.
+/// Returns `None` for stores without a cluster ID, which support only a few forms of `Txn`.
 pub(super) fn belongs_to(identity: &StoreIdentity) -> Option<Compare> {
     (identity.cluster != 0).then(|| Compare {
         result: CompareResult::Equal.into(),

@@ -1,5 +1,5 @@
-//! The record that each machine with an API server or a store member writes about itself. The record doesn't expire, so
-//! a dead machine is still counted.
+//! The record that each machine with an API server or a store member writes about itself.
+//! The record doesn't expire, so a dead machine is still counted.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ pub struct Machine {
     pub address: String,
     /// The `host:port` of the machine's API server, if it has one.
     pub api: Option<String>,
-    /// Whether the machine has a store member. Such a machine has left the cluster once its member is removed.
+    /// Whether the machine has a store member. Such a machine has left the cluster once its
+    /// member is removed.
     pub member: bool,
     pub region: Option<String>,
     pub zone: Option<String>,

@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// The timeout of each step in querying a member. A new connection or a read takes about 1.5 s with round trips of 300
-/// ms and syncs of 200 ms.
+/// The timeout of each step in querying a member. A new connection or a read takes about 1.5 s with round
+/// trips of 300 ms and syncs of 200 ms.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for asking a member why it has made no progress.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,8 +85,8 @@ impl Observation {
             .is_some_and(|newest| newest.cluster() == report.cluster())
     }
 
-    /// Returns the report of the leader with the highest term. A deposed leader may still report itself as the leader
-    /// of an older term.
+    /// Returns the report of the leader with the highest term.
+    /// A deposed leader may still report itself as the leader of an older term.
     pub(super) fn leader(&self) -> Option<&MemberReport> {
         let leaders = self
             .reports()
@@ -160,7 +160,8 @@ async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
     let mut complaint = None;
     let query = async {
         match local_report(channel, &mut complaint).await {
-            // An idle connection may have died when the member restarted. Only a new one tells whether it is reachable.
+            // An idle connection may have died when the member restarted.
+            // Only a new one tells whether it is reachable.
             Err(status) if was_disconnected(&status) => local_report(channel, &mut complaint).await,
             report => report,
         }
@@ -184,8 +185,8 @@ async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
     }
 }
 
-/// A member whose disk hangs may give its status, but nothing that it would have to read. So what it says about itself is
-/// put into `complaint` at once.
+/// A member whose disk hangs may give its status, but nothing that it would have to read.
+/// So what it says about itself is put into `complaint` at once.
 async fn local_report(channel: &Channel, complaint: &mut Option<String>) -> Result<MemberReport, Status> {
     let mut cluster = ClusterClient::new(channel.clone());
     let listing = cluster.member_list(MemberListRequest { linearizable: false });
@@ -223,8 +224,8 @@ async fn try_member(channel: &Channel, report: &mut MemberReport, committed: u64
     }
 }
 
-/// Waits until the member has served a linearizable read and a write, and applied `committed`. Errors are retried, for
-/// example during an election.
+/// Waits until the member has served a linearizable read and a write, and applied `committed`.
+/// Errors are retried, for example during an election.
 async fn await_progress(channel: &Channel, report: &mut MemberReport, committed: u64) {
     loop {
         let lacks_read = report.lacks_read();

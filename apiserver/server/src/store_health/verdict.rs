@@ -52,7 +52,8 @@ pub struct MemberHealth {
     /// The number of committed entries that the member hasn't applied yet.
     pub lag: Option<u64>,
     pub bytes: Option<i64>,
-    /// Whether the member has reached its quota or the end of its disk. It may still vote and serve small updates.
+    /// Whether the member has reached its quota or the end of its disk.
+    /// It may still vote and serve small updates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub full: bool,
     /// The etcd version that the member reports.

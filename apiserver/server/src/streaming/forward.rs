@@ -16,7 +16,8 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use support::BoxedIo;
 
-/// The limit for a buffered response. It is larger than any discovery document, OpenAPI document or node metrics.
+/// The limit for a buffered response. It is larger than any discovery document, OpenAPI document
+/// or node metrics.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub(super) async fn forward(
@@ -30,8 +31,8 @@ pub(super) async fn forward(
     proxy_request(state, stream, host, path, HeaderMap::new(), request).await
 }
 
-/// Proxies a request over `stream`, without the client's credentials and with the headers in `add`. After an upgrade,
-/// bytes are copied in both directions until both have ended.
+/// Proxies a request over `stream`, without the client's credentials and with the headers in `add`.
+/// After an upgrade, bytes are copied in both directions until both have ended.
 ///
 /// # Errors
 /// 500 when the backend doesn't speak HTTP.
@@ -111,8 +112,9 @@ pub(super) fn pass_on(response: http::Response<Incoming>) -> Response {
     http::Response::from_parts(parts, body.map_err(std::io::Error::other).boxed_unsync())
 }
 
-/// Refuses the redirect of a backend that serves a part of the API. A client would follow it with its credentials, for
-/// example to run its command in another pod (upstream: apimachinery/pkg/util/proxy/upgradeaware.go).
+/// Refuses the redirect of a backend that serves a part of the API. A client would follow it with its
+/// credentials, for example to run its command in another pod (upstream:
+/// apimachinery/pkg/util/proxy/upgradeaware.go).
 ///
 /// # Errors
 /// 502 for a redirect.
@@ -124,9 +126,9 @@ pub(crate) fn refuse_redirect(response: Response) -> Result<Response, ApiError> 
     Ok(response)
 }
 
-/// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's
-/// token and use the browser's client certificate. Browsers enforce every `Content-Security-Policy` header of a
-/// response, so the backend can't lift the sandbox with its own.
+/// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the
+/// console's token and use the browser's client certificate. Browsers enforce every `Content-Security-Policy`
+/// header of a response, so the backend can't lift the sandbox with its own.
 fn sandbox(headers: &mut HeaderMap) {
     let policy = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
     headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));

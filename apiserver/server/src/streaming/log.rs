@@ -1,5 +1,5 @@
-//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients display only
-//! errors in that form.
+//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients
+//! display only errors in that form.
 //!
 //! Follows `registry/generic/rest/response_checker.go` and `wsstream/stream.go` (Kubernetes 1.36).
 
@@ -143,7 +143,8 @@ where
     tokio::select! {
         biased;
         sent = sending => match sent {
-            // Closing the socket with unread pings would reset the connection, and the client would lose the last lines.
+            // Closing the socket with unread pings would reset the connection, and the client
+            // would lose the last lines.
             Ok(()) => drop(tokio::time::timeout(kubestream::LINGER_TIMEOUT, closed).await),
             Err(error) => tracing::debug!(%error, "failed to send logs over a WebSocket"),
         },

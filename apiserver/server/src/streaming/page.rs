@@ -83,7 +83,8 @@ async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Respons
                 Ok(page) => Bytes::from(view.page(page)),
                 Err(_) => bytes,
             };
-            // Rewriting changes the length, so the backend's `Content-Length` is wrong, even for a HEAD request.
+            // Rewriting changes the length, so the backend's `Content-Length` is wrong, even for
+            // a HEAD request.
             parts.headers.remove(CONTENT_LENGTH);
             http::Response::from_parts(parts, full(page))
         }

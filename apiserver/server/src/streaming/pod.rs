@@ -15,7 +15,8 @@ use kubeview::{List, View};
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// Returns the target of an exec, attach or port-forward request, and how to translate WebSockets if the node needs it.
+/// Returns the target of an exec, attach or port-forward request, and how to translate WebSockets
+/// if the node needs it.
 pub(super) async fn stream(
     state: &State,
     info: &RequestInfo,

@@ -62,7 +62,8 @@ pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
     ))
 }
 
-/// Returns the node's agent, or another port of the node. Only the agent gets this server's client certificate.
+/// Returns the node's agent, or another port of the node.
+/// Only the agent gets this server's client certificate.
 async fn node(state: &State, name: &str, port: &str) -> Result<Backend, ApiError> {
     let node = fetch_core(state, "nodes", "", name).await?;
     match port {

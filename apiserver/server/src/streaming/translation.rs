@@ -1,5 +1,5 @@
-//! Serves kubectl's WebSocket protocols for nodes that lack them, such as kubelets before 1.36. The connection to the
-//! node then uses SPDY.
+//! Serves kubectl's WebSocket protocols for nodes that lack them, such as kubelets before 1.36.
+//! The connection to the node then uses SPDY.
 //!
 //! Follows `pkg/registry/core/pod/rest/subresources.go` (Kubernetes 1.36).
 

@@ -96,7 +96,8 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     Ok(value_response(201, &status::success(201), call.accepted))
 }
 
-/// Returns the node's topology labels, which are copied to the pod (`plugin/pkg/admission/podtopologylabels`, 1.36).
+/// Returns the node's topology labels, which are copied to the pod
+/// (`plugin/pkg/admission/podtopologylabels`, 1.36).
 async fn topology_labels(state: &State, node: &str) -> Result<Vec<(&'static str, String)>, ApiError> {
     let nodes = state.filled("", "nodes").await?;
     let Some(node) = nodes.get(node) else {

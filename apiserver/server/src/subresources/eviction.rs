@@ -78,7 +78,8 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     admission::admit_posted(state, pods, &mut writer, &mut eviction).await?;
     // The NodeRestriction plugin ensures that a node evicts only its own pods.
     admission::validate(state, pods, &mut writer, Operation::Create, Some(&eviction), None).await?;
-    // An eviction that is meant for another pod, or another state of it, must neither spend the budget nor mark the pod.
+    // An eviction that is meant for another pod, or another state of it, must neither spend the
+    // budget nor mark the pod.
     deletion::check_preconditions(&pod, pods, &delete_options)?;
     // The UID precondition protects a newer pod with the same name.
     delete_options
@@ -90,8 +91,9 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     Ok(value_response(201, &status::success(201), call.accepted))
 }
 
-/// Checks the budget and deletes the pod. A pod that costs no disruption only because it is pending or unready may
-/// become ready meanwhile. So only the version that was judged is deleted, and a newer one is judged again.
+/// Checks the budget and deletes the pod. A pod that costs no disruption only because it is
+/// pending or unready may become ready meanwhile. So only the version that was judged is deleted,
+/// and a newer one is judged again.
 async fn evict(
     state: &State,
     pods: &Resource,
@@ -154,7 +156,8 @@ async fn mark_and_delete(
     Ok(())
 }
 
-/// Rewrites an Eviction in `policy/v1beta1`, which older clients send, to `policy/v1`. The fields are the same.
+/// Rewrites an Eviction in `policy/v1beta1`, which older clients send, to `policy/v1`.
+/// The fields are the same.
 fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     const OLD: &str = "policy/v1beta1";
     if protobuf::is_protobuf(body) {
@@ -178,8 +181,8 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     }
 }
 
-/// Sets the pod's `DisruptionTarget` condition, so that its Job can tell the eviction from a failure. Returns the
-/// new resource version.
+/// Sets the pod's `DisruptionTarget` condition, so that its Job can tell the eviction from a failure.
+/// Returns the new resource version.
 async fn mark_disrupted(
     state: &State,
     pods: &Resource,
@@ -244,7 +247,8 @@ fn is_ready(pod: &Value) -> bool {
     conditions.find_true("Ready").is_some()
 }
 
-/// Takes a disruption from the pod's budget, if it has one. Returns whether the budget exempts the pod as unready.
+/// Takes a disruption from the pod's budget, if it has one.
+/// Returns whether the budget exempts the pod as unready.
 async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result<bool, ApiError> {
     let registry = state.registry();
     let Some(budgets) = registry.lookup("policy", "v1", "poddisruptionbudgets") else {

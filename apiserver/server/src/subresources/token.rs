@@ -21,8 +21,9 @@ use kubeview::core_v1::Pod;
 const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
-/// A pod's token that is requested for exactly this time is extended to a year, for clients that don't reload their
-/// token file. Its `warnafter` claim keeps the requested time (upstream: WarnOnlyBoundTokenExpirationPeriod).
+/// A pod's token that is requested for exactly this time is extended to a year, for clients that don't reload
+/// their token file. Its `warnafter` claim keeps the requested time (upstream:
+/// WarnOnlyBoundTokenExpirationPeriod).
 const WARN_ONLY_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 

@@ -10,8 +10,8 @@ use jsontree::Value;
 use kubeview::{Object, View};
 use std::time::Duration;
 
-/// A refused client waits this long, which slows one down that ignores `Retry-After`. Components don't wait, because
-/// their workers serve all namespaces.
+/// A refused client waits this long, which slows one down that ignores `Retry-After`.
+/// Components don't wait, because their workers serve all namespaces.
 const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 /// A component's update of an object up to this size always passes, such as a binding or a status.
 const STATUS_BYTES: u64 = 128 << 10;

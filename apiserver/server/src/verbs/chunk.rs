@@ -27,8 +27,9 @@ impl Chunks {
     }
 
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // A large piece that is shared with the watch cache is sent alone, without a copy. Other pieces are joined and
-        // returned now, because bytes that stay in this buffer don't count against the user's memory limit.
+        // A large piece that is shared with the watch cache is sent alone, without a copy. Other
+        // pieces are joined and returned now, because bytes that stay in this buffer don't count
+        // against the user's memory limit.
         let joined = self
             .pieces
             .iter()

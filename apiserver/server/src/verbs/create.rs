@@ -128,8 +128,8 @@ pub(crate) async fn create_object(
     ))
 }
 
-/// Returns the stored object if it has our random UID, which proves that our write created it. Another client may have
-/// changed it since.
+/// Returns the stored object if it has our random UID, which proves that our write created it.
+/// Another client may have changed it since.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found).ok().filter(|object| tree::uid(object) == uid)
 }
@@ -156,8 +156,8 @@ mod tests {
     use crate::store::Stored;
     use jsontree::json;
 
-    /// The response was lost and the pod was bound meanwhile. The same UID must not go to a second pod with another
-    /// generated name.
+    /// The response was lost and the pod was bound meanwhile.
+    /// The same UID must not go to a second pod with another generated name.
     #[test]
     fn what_a_lost_answer_has_made_is_known_by_its_uid() {
         let stored = Stored {

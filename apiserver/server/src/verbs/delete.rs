@@ -52,7 +52,8 @@ pub(crate) async fn delete(
         call.warn(JOBS_KEEP_PODS.to_owned());
     }
     match deleted {
-        // Pods and some other resources return their last state instead of a Status (upstream: ReturnDeletedObject).
+        // Pods and some other resources return their last state instead of a Status (upstream:
+        // ReturnDeletedObject).
         Deleted::Removed(object) if returns_object(resource) => object_response(call, resource, 200, &object),
         Deleted::Removed(object) => {
             let status = status::deleted(&resource.group_resource(), &name, tree::uid(&object));

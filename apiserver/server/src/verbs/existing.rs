@@ -1,10 +1,10 @@
-//! Finds the existing object that an update or a deletion starts from. The first attempt uses the cache, which saves a
-//! store read.
+//! Finds the existing object that an update or a deletion starts from.
+//! The first attempt uses the cache, which saves a store read.
 //!
-//! An outdated cached object does no harm: the store accepts a write only if the object hasn't changed, and a conflict
-//! returns the current object. If an attempt ends in an error or changes nothing, that result is returned only after
-//! the store has confirmed that the cached object is current. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes
-//! 1.36).
+//! An outdated cached object does no harm: the store accepts a write only if the object hasn't changed, and a
+//! conflict returns the current object. If an attempt ends in an error or changes nothing, that result is
+//! returned only after the store has confirmed that the cached object is current. Follows `GuaranteedUpdate`
+//! in etcd3/store.go (Kubernetes 1.36).
 
 use crate::cache::{Entry, key_of};
 use crate::objects::{parse, to_served_version};
@@ -15,7 +15,8 @@ use jsontree::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
+/// The number of attempts without a delay. Later attempts wait for a random time, so that writers
+/// stop colliding.
 const QUICK_ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 100;
 
@@ -24,7 +25,8 @@ pub(super) struct Existing {
     pub value: Value,
     pub revision: i64,
     pub lease: i64,
-    /// Whether it must be written even if it doesn't change, to get the present encryption key. The cache doesn't know.
+    /// Whether it must be written even if it doesn't change, to get the present encryption key.
+    /// The cache doesn't know.
     pub is_stale: bool,
     /// Whether the object was read from the store during this request, and not from the cache.
     is_confirmed: bool,
@@ -135,9 +137,9 @@ impl<'a, T> Attempts<'a, T> {
     }
 }
 
-/// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict for a
-/// change without a resourceVersion. Only the request's timeout ends the retries (upstream: `GuaranteedUpdate` in
-/// `etcd3/store.go`).
+/// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict
+/// for a change without a resourceVersion. Only the request's timeout ends the retries (upstream:
+/// `GuaranteedUpdate` in `etcd3/store.go`).
 async fn pause(state: &State, attempt: u32) {
     if attempt >= QUICK_ATTEMPTS {
         let most = LONGEST_PAUSE_MS.min(1 << attempt.min(10));
@@ -146,7 +148,8 @@ async fn pause(state: &State, attempt: u32) {
     }
 }
 
-/// Returns the cached object. Events are never taken from the cache, because it doesn't know their store leases.
+/// Returns the cached object. Events are never taken from the cache, because it doesn't know
+/// their store leases.
 async fn cached(
     state: &State,
     resource: &Resource,

@@ -1,5 +1,5 @@
-//! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
-//! history. Events are listed from the store unless a watch has filled their cache.
+//! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the
+//! cache's history. Events are listed from the store unless a watch has filled their cache.
 
 use super::selection::{after_conversion, filter, narrow};
 use super::store_list::StoreList;
@@ -86,8 +86,8 @@ async fn select_entries(
     let prefix = resource.key_prefix(namespace);
     if !options.continue_token.is_empty() {
         let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
-        // A resourceVersion of -1 in the token means that the first page's revision was compacted. The list then
-        // continues at the current revision.
+        // A resourceVersion of -1 in the token means that the first page's revision was compacted.
+        // The list then continues at the current revision.
         let revision = token.resource_version.max(0);
         return at_revision(state, resource, call, &filter, &token.start_key, revision, limit).await;
     }
@@ -125,8 +125,8 @@ async fn select_entries(
 
 /// Returns the cache that serves the lists of `resource`, or `None` if they read the store.
 ///
-/// A cluster has several times as many Events as pods, and upstream caches none. So `kubectl describe` or the deletion
-/// of a namespace must not load all of them into memory.
+/// A cluster has several times as many Events as pods, and upstream caches none.
+/// So `kubectl describe` or the deletion of a namespace must not load all of them into memory.
 fn cache_for_lists(state: &State, resource: &Resource) -> Option<Arc<WatchCache>> {
     if !resource.is_events() {
         return Some(state.cache_of(resource));
@@ -159,8 +159,9 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
     }
 }
 
-/// Lists at a given revision: from the cache if its history reaches back that far, otherwise from the store. Compacted
-/// revisions are rejected even if the cache has them, so that a continue token is valid on all replicas or on none.
+/// Lists at a given revision: from the cache if its history reaches back that far, otherwise from the store.
+/// Compacted revisions are rejected even if the cache has them, so that a continue token is valid on all
+/// replicas or on none.
 async fn at_revision(
     state: &State,
     resource: &Resource,

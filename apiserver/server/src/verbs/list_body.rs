@@ -46,8 +46,8 @@ pub(super) async fn respond(
             .transpose()
     };
     if resource.has_conversion_webhook() {
-        // All items are converted before the status line is sent, because the conversion webhook may fail. The reserved
-        // memory covers the copies of the items in the webhook's request and response.
+        // All items are converted before the status line is sent, because the conversion webhook may fail.
+        // The reserved memory covers the copies of the items in the webhook's request and response.
         let _copies = reserve(size * 4)?;
         let values = items.iter().map(|item| item.value(form)).collect();
         let converted = all_to_served_version(state, values, resource).await?;
@@ -179,8 +179,8 @@ impl Format {
         self.resource.needs_conversion() && !self.resource.has_conversion_webhook()
     }
 
-    /// The form in which the cache's bytes are the list's items, apart from their type. A conversion may change the
-    /// metadata, so it needs the whole object.
+    /// The form in which the cache's bytes are the list's items, apart from their type.
+    /// A conversion may change the metadata, so it needs the whole object.
     fn final_form(&self) -> Option<Form> {
         let metadata_version = match self.shape {
             Shape::Objects => None,
@@ -281,12 +281,13 @@ impl Format {
         }
     }
 
-    /// Encodes the whole list as protobuf, which can't be streamed because its length comes first. Returns `None` for a
-    /// kind without a protobuf form.
+    /// Encodes the whole list as protobuf, which can't be streamed because its length comes first.
+    /// Returns `None` for a kind without a protobuf form.
     async fn protobuf(&self, head: &Value, items: &[Item], client: Option<&Client>) -> Option<Vec<u8>> {
         let kind =
             GroupVersionKind::from_api_version(TypeMeta::new(head).api_version(), TypeMeta::new(head).kind());
-        // Concatenating protobuf messages merges their repeated fields, so each item is encoded as a list of one.
+        // Concatenating protobuf messages merges their repeated fields, so each item is encoded
+        // as a list of one.
         let mut message = Vec::new();
         for index in 0..=items.len() {
             let part = match index.checked_sub(1) {

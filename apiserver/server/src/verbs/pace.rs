@@ -1,8 +1,8 @@
 //! Decides when a watch writes, so that one write to a connection carries much.
 //!
-//! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes, writing each
-//! change of an EndpointSlice to each node would take all CPU time. So a watch that allows it pauses after it has
-//! written. A single change is still sent at once.
+//! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes,
+//! writing each change of an EndpointSlice to each node would take all CPU time. So a watch that allows it
+//! pauses after it has written. A single change is still sent at once.
 
 use crate::call::Call;
 use jiff::Timestamp;
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 
 /// With the value `true`, this header allows pauses.
 const HEADER: &str = "trireme-pace";
-/// The pause for each watcher of an event. So all watchers of a resource cause at most about 400 writes a second, until
-/// the longest pause is reached.
+/// The pause for each watcher of an event. So all watchers of a resource cause at most about 400 writes a
+/// second, until the longest pause is reached.
 const PAUSE_PER_WATCHER: Duration = Duration::from_millis(3);
 /// Fewer watchers cause no pause.
 const MIN_WATCHERS: u32 = 16;
 /// The default `minSyncPeriod` of kube-proxy, which delays its changes as long.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// A pause ends late if the server is overloaded. The next one grows by its own length for each such delay, so that
-/// requests still get CPU time.
+/// A pause ends late if the server is overloaded. The next one grows by its own length for each such delay,
+/// so that requests still get CPU time.
 const OVERLOAD_THRESHOLD: Duration = Duration::from_millis(20);
 const MAX_GROWTH: f64 = 3.0;
 
@@ -30,14 +30,14 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// A watch gets no bookmark sooner than this.
 const MIN_BOOKMARK_DELAY: Duration = Duration::from_secs(15);
 
-/// Returns the time between a watch's bookmarks. A node has many watches of single objects, which rarely need one to
-/// resume. Our clients take five minutes of silence for a broken watch.
+/// Returns the time between a watch's bookmarks. A node has many watches of single objects, which rarely need
+/// one to resume. Our clients take five minutes of silence for a broken watch.
 pub(super) fn bookmark_interval(is_node: bool, is_of_one_object: bool) -> Duration {
     BOOKMARK_INTERVAL * if is_node && is_of_one_object { 3 } else { 1 }
 }
 
-/// Returns the time until a watch's first bookmark. A node has a watch for each ConfigMap, Secret and peer of its pods,
-/// so all watches of a user get their bookmarks in the same second of a minute.
+/// Returns the time until a watch's first bookmark. A node has a watch for each ConfigMap, Secret and peer of
+/// its pods, so all watches of a user get their bookmarks in the same second of a minute.
 pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);

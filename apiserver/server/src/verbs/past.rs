@@ -1,5 +1,5 @@
-//! Serves the history. Each request is a list with the parameter `history`, so it is authorized, audited and queued as
-//! that list is today. A list without the parameter never sees the history.
+//! Serves the history. Each request is a list with the parameter `history`, so it is authorized, audited and
+//! queued as that list is today. A list without the parameter never sees the history.
 
 use super::list::{Listed, list_entries};
 use super::selection::{after_conversion, filter};
@@ -225,7 +225,8 @@ impl<'a> Past<'a> {
         Ok(listed)
     }
 
-    /// Takes the first keys off `keys`, and returns their past values: the present ones, with `writes` undone.
+    /// Takes the first keys off `keys`, and returns their past values: the present ones, with
+    /// `writes` undone.
     async fn step(
         &self,
         pager: &mut Pager,
@@ -258,8 +259,8 @@ impl<'a> Past<'a> {
         Ok(self.history.search(load).await?)
     }
 
-    /// Reads the first keys in `[start, end)` from the store, at the revision at which the history ends. Also returns
-    /// whether more follow.
+    /// Reads the first keys in `[start, end)` from the store, at the revision at which the history ends.
+    /// Also returns whether more follow.
     async fn present(&self, pager: &mut Pager, start: &str, end: &str) -> Result<(Values, bool), ApiError> {
         let [start, end] = [start, end].map(|key| format!("{}{key}", self.directory).into_bytes());
         let store = &self.state.store;

@@ -1,9 +1,11 @@
-//! Enforces ResourceQuotas: a write's usage is added to the quotas of its namespace, or the write is rejected.
+//! Enforces ResourceQuotas: a write's usage is added to the quotas of its namespace, or the write
+//! is rejected.
 //!
-//! This is the last check before a write, so that rejected writes use no quota. Concurrent writes in one namespace are
-//! charged as a batch with one update of each quota, so hundreds of parallel creations don't conflict with each other.
-//! If a write fails afterwards, its usage stays counted until the quota controller recalculates it, as upstream.
-//! Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
+//! This is the last check before a write, so that rejected writes use no quota. Concurrent writes in one
+//! namespace are charged as a batch with one update of each quota, so hundreds of parallel creations don't
+//! conflict with each other. If a write fails afterwards, its usage stays counted until the quota controller
+//! recalculates it, as upstream. Follows apiserver/pkg/admission/plugin/resourcequota/controller.go
+//! (Kubernetes 1.36).
 
 use crate::cache::Filter;
 use crate::ownership::{Next, Ownership};
@@ -60,7 +62,8 @@ pub(crate) async fn charge(
         let serving = serving.await.map_err(|_| too_long())?;
         match result.try_recv() {
             Ok(result) => return result,
-            // The request that was processing our batch was dropped, because its client disconnected. Queue again.
+            // The request that was processing our batch was dropped, because its client disconnected.
+            // Queue again.
             Err(oneshot::error::TryRecvError::Closed) => continue,
             Err(oneshot::error::TryRecvError::Empty) => {}
         }
@@ -80,16 +83,16 @@ pub(crate) async fn charge(
     }
 }
 
-/// Whether all quotas allow the write, and none has to be updated for it. Such a write joins no batch, so it neither
-/// waits for the update of a quota nor fails with it.
+/// Whether all quotas allow the write, and none has to be updated for it.
+/// Such a write joins no batch, so it neither waits for the update of a quota nor fails with it.
 fn passes_uncharged(quotas: &[Arc<Value>], charge: &QuotaCharge, dry_run: bool) -> bool {
     quotas
         .iter()
         .all(|quota| charge.add_to(quota).is_ok_and(|next| dry_run || next.is_none()))
 }
 
-/// Whether the namespace has ResourceQuotas. If the cache has none, the store is asked too, but only for writes that
-/// can increase usage. So a Lease renewal never waits for that read.
+/// Whether the namespace has ResourceQuotas. If the cache has none, the store is asked too, but only for
+/// writes that can increase usage. So a Lease renewal never waits for that read.
 async fn has_quotas(
     state: &State,
     resource: &Resource,
@@ -117,8 +120,8 @@ async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, Ap
     Ok(entries.iter().map(|entry| entry.shared()).collect())
 }
 
-/// Charges the namespace's quotas for each queued write that fits into all of them. Returns the rejection of each
-/// write, if any.
+/// Charges the namespace's quotas for each queued write that fits into all of them.
+/// Returns the rejection of each write, if any.
 async fn serve(state: &State, namespace: &str, queue: &[Waiting]) -> Result<Vec<Option<ApiError>>, ApiError> {
     let mut rejections = evaluate(&quotas_of(state, namespace).await?, queue);
     if rejections.iter().any(Option::is_some) {
@@ -159,8 +162,8 @@ fn evaluate(quotas: &[Arc<Value>], queue: &[Waiting]) -> Vec<Option<ApiError>> {
     queue.iter().map(&mut evaluate).collect()
 }
 
-/// Adds the usage of all accepted writes to one ResourceQuota. If the stored quota has less unused capacity than the
-/// cached one, the writes that would now exceed it are rejected.
+/// Adds the usage of all accepted writes to one ResourceQuota. If the stored quota has less unused capacity
+/// than the cached one, the writes that would now exceed it are rejected.
 async fn write(
     state: &State,
     namespace: &str,
@@ -201,7 +204,8 @@ async fn write(
     );
     loop {
         match change_object(state, quotas, &mut own, namespace, name, &mut change).await {
-            // Other replicas and the quota controller write the quota too. The caller's timeout limits the retries.
+            // Other replicas and the quota controller write the quota too.
+            // The caller's timeout limits the retries.
             Err(error) if error.code == 409 => tokio::time::sleep(backoff.delay()).await,
             // The quota was deleted meanwhile.
             Err(error) if error.code == 404 => return Ok(()),

@@ -92,7 +92,8 @@ pub(crate) fn filter(
     })
 }
 
-/// Restricts a list or a watch to the namespaces in the header `Trireme-Namespaces`. No selector can name several.
+/// Restricts a list or a watch to the namespaces in the header `Trireme-Namespaces`.
+/// No selector can name several.
 pub(super) fn narrow(filter: &mut Filter, call: &Call, resource: &Resource) {
     let names = call.header("trireme-namespaces");
     let applies = resource.namespaced && call.parts.method.is_safe();
@@ -108,8 +109,8 @@ pub(super) fn narrow(filter: &mut Filter, call: &Call, resource: &Resource) {
     filter.fields = Some(predicate);
 }
 
-/// Reads the headers with which Trireme's own clients ask for less of each object. Unknown values are ignored, as other
-/// servers ignore the headers.
+/// Reads the headers with which Trireme's own clients ask for less of each object.
+/// Unknown values are ignored, as other servers ignore the headers.
 pub(super) fn form(call: &Call, resource: &Resource) -> Form {
     let view = (resource.gvr.resource.as_str(), call.header("trireme-view"));
     Form {
@@ -120,8 +121,8 @@ pub(super) fn form(call: &Call, resource: &Resource) -> Form {
     }
 }
 
-/// Returns the field requirements that can only be evaluated after the conversion webhook, because cached entries have
-/// the stored version.
+/// Returns the field requirements that can only be evaluated after the conversion webhook, because cached
+/// entries have the stored version.
 pub(super) fn after_conversion(resource: &Resource, options: &ListOptions) -> FieldSelector {
     let requirements = options.field_selector.requirements.iter();
     FieldSelector {

@@ -22,8 +22,8 @@ const CLUSTER_RULES: [&str; 6] = [
 ];
 const NAMESPACE_RULES: [&str; 2] = ["limitranges", "resourcequotas"];
 
-/// Rejects a request that an unreadable admission rule might forbid. Leases are exempt, so that heartbeats of nodes and
-/// leaders continue.
+/// Rejects a request that an unreadable admission rule might forbid.
+/// Leases are exempt, so that heartbeats of nodes and leaders continue.
 pub(crate) async fn check_admission_rules(
     state: &State,
     resource: &Resource,
@@ -55,8 +55,8 @@ pub(crate) async fn check_admission_rules(
     Ok(())
 }
 
-/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a separate RBAC verb. Follows
-/// `registry/generic/registry/corrupt_obj_deleter.go` (1.36).
+/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a separate RBAC verb.
+/// Follows `registry/generic/registry/corrupt_obj_deleter.go` (1.36).
 pub(super) async fn delete(
     state: &State,
     resource: &Resource,

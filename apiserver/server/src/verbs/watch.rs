@@ -30,16 +30,18 @@ use tokio::sync::mpsc::{self};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
-/// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration, as with
-/// upstream's `--min-request-timeout`.
+/// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration,
+/// as with upstream's `--min-request-timeout`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
-/// The last bookmark is sent this long before a watch times out, so that the client can resume from a recent revision.
+/// The last bookmark is sent this long before a watch times out, so that the client can resume
+/// from a recent revision.
 const LAST_BOOKMARK_MARGIN: Duration = Duration::from_secs(2);
-/// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
+/// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would
+/// overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// With the value `now`, this header asks for a bookmark as soon as the watch has sent every change that the store had
-/// made before the request. The response repeats the header if the bookmark's revision is at least the store's.
-/// That needs exact progress notifications.
+/// With the value `now`, this header asks for a bookmark as soon as the watch has sent every change that the
+/// store had made before the request. The response repeats the header if the bookmark's revision is at least
+/// the store's. That needs exact progress notifications.
 const BOOKMARK_HEADER: &str = "trireme-bookmark";
 /// With the value `true`, this header lets a watch send a change as the difference from the previous version.
 const DELTAS_HEADER: &str = "trireme-deltas";
@@ -146,7 +148,8 @@ pub(crate) async fn watch(
     Ok(response)
 }
 
-/// Returns the form in which the cache's bytes can be sent without conversion or re-encoding, if there is one.
+/// Returns the form in which the cache's bytes can be sent without conversion or re-encoding, if
+/// there is one.
 fn final_form(call: &Call, resource: &Resource, form: Form) -> Option<Form> {
     let metadata_version = match call.accepted.view {
         View::Object => None,
@@ -226,8 +229,8 @@ struct WatchView {
 }
 
 impl WatchView {
-    /// Applies the field requirements that need the conversion webhook to an event that the cache reported as `change`.
-    /// Returns the event type for the client, or `None` if the event isn't sent.
+    /// Applies the field requirements that need the conversion webhook to an event that the cache reported as
+    /// `change`. Returns the event type for the client, or `None` if the event isn't sent.
     async fn change(&self, change: Change, event: &Event) -> Result<Option<Change>, ApiError> {
         if self.selector.is_empty() {
             return Ok(Some(change));
@@ -292,7 +295,8 @@ impl WatchView {
         }
         let object = json!({"kind": self.resource.kind, "apiVersion": self.resource.api_version(), "metadata": metadata});
         let object = match self.call.accepted.view {
-            // A Table's own metadata has no annotations, so clients find the end of the initial events in its row.
+            // A Table's own metadata has no annotations, so clients find the end of the initial
+            // events in its row.
             View::Table(version) => {
                 let options = TableOptions {
                     include: IncludeObject::Metadata,
@@ -395,8 +399,8 @@ impl WatchStream {
                     }
                     break;
                 }
-                // The cache ended the watch. Either the client was too slow, the cache lost its history or its contact
-                // with the store, or a stored value is unreadable.
+                // The cache ended the watch. Either the client was too slow, the cache lost its history or
+                // its contact with the store, or a stored value is unreadable.
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
                     self.cache.check_readable(&self.filter)?;
@@ -466,7 +470,8 @@ impl WatchStream {
     }
 
     fn add_bookmark(&mut self) {
-        // All events up to the cache's revision are already queued, so the bookmark is sent once the queue is drained.
+        // All events up to the cache's revision are already queued, so the bookmark is sent once
+        // the queue is drained.
         self.bookmark_due = Some(self.cache.revision());
         let last = self.deadline - LAST_BOOKMARK_MARGIN.min(self.deadline - Instant::now());
         // The phase stays, unless the client has blocked the watch for a whole interval.

@@ -1,7 +1,7 @@
 //! The write pipeline that every change of an object takes.
 //!
-//! Read, change, default, track ownership, admit, prepare, validate, and write on condition that the revision is unchanged. After
-//! a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
+//! Read, change, default, track ownership, admit, prepare, validate, and write on condition that the revision
+//! is unchanged. After a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
 use super::written::{Pending, Written};
@@ -52,7 +52,8 @@ impl Changed {
     }
 }
 
-/// Updates or creates `namespace/name`, through a subresource if the writer names one. Retries after conflicts.
+/// Updates or creates `namespace/name`, through a subresource if the writer names one.
+/// Retries after conflicts.
 pub(crate) async fn change_object(
     state: &State,
     resource: &Resource,
@@ -87,8 +88,8 @@ pub(crate) async fn change_object(
     }
 }
 
-/// Like [`change_object`], but fails with 404 if the object doesn't exist. The writer becomes the owner of the changed
-/// fields.
+/// Like [`change_object`], but fails with 404 if the object doesn't exist.
+/// The writer becomes the owner of the changed fields.
 pub(crate) async fn change_existing(
     state: &State,
     resource: &Resource,
@@ -129,8 +130,8 @@ pub(crate) async fn change_existing_as(
     change_object(state, resource, writer, namespace, name, &mut next).await
 }
 
-/// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read. It may
-/// take the value out of `existing`.
+/// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read.
+/// It may take the value out of `existing`.
 async fn change_from(
     state: &State,
     resource: &Resource,
@@ -197,7 +198,8 @@ async fn change_from(
     })
 }
 
-/// Defaults, admits and validates the desired state. Returns the object to store and its Service reservations.
+/// Defaults, admits and validates the desired state.
+/// Returns the object to store and its Service reservations.
 async fn prepare(
     state: &State,
     resource: &Resource,
@@ -234,8 +236,9 @@ async fn prepare(
     Ok((new, reserved))
 }
 
-/// Defaults an object, records its writer as the owner of the changed fields, and runs mutating admission. As upstream,
-/// the strategy comes afterwards, so that it sees what admission has changed. Nobody owns what these two add.
+/// Defaults an object, records its writer as the owner of the changed fields, and runs mutating
+/// admission. As upstream, the strategy comes afterwards, so that it sees what admission has
+/// changed. Nobody owns what these two add.
 pub(super) async fn mutate(
     state: &State,
     resource: &Resource,
@@ -273,7 +276,8 @@ pub(super) async fn mutate(
     Ok(())
 }
 
-/// Runs all checks on the final object: size limits, validation, escalation, validating admission, budget and quota.
+/// Runs all checks on the final object: size limits, validation, escalation, validating
+/// admission, budget and quota.
 pub(super) async fn check(
     state: &State,
     resource: &Resource,

@@ -12,8 +12,9 @@ use jsontree::Value;
 
 /// An object in the version of the request.
 ///
-/// A tree takes several times the memory of its JSON. Hundreds of writes may wait for the store, and their trees
-/// wouldn't fit into the processor's cache. So a write drops its tree before it waits, if the stored bytes can replace it.
+/// A tree takes several times the memory of its JSON. Hundreds of writes may wait for the store, and their
+/// trees wouldn't fit into the processor's cache. So a write drops its tree before it waits, if the stored
+/// bytes can replace it.
 #[derive(Debug)]
 pub(crate) enum Written {
     Tree(Value),

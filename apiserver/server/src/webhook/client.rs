@@ -9,7 +9,8 @@ use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use support::traces;
 
-/// The size limit of a webhook's response. It is large enough for a patch that contains an object of the maximum size.
+/// The size limit of a webhook's response. It is large enough for a patch that contains an object
+/// of the maximum size.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The connection pool and the metrics that all webhook calls share.
@@ -27,8 +28,8 @@ pub(crate) struct Message<'a> {
     pub authorization: Option<HeaderValue>,
 }
 
-/// Sends the message over the `idle` connection, or over a new one from `connect` if there is none or the server has
-/// closed it. Also returns the connection, for reuse.
+/// Sends the message over the `idle` connection, or over a new one from `connect` if there is none or the
+/// server has closed it. Also returns the connection, for reuse.
 pub(crate) async fn post(
     message: &Message<'_>,
     idle: Option<Connection>,

@@ -14,8 +14,8 @@ pub(crate) type Connection = SendRequest<Full<Bytes>>;
 
 /// The maximum number of idle connections to one target.
 const IDLE: usize = 32;
-/// The maximum number of targets in the pool. A full pool is cleared, which also removes the targets of deleted
-/// configurations.
+/// The maximum number of targets in the pool. A full pool is cleared, which also removes the targets of
+/// deleted configurations.
 const TARGETS: usize = 256;
 
 #[derive(Default)]

@@ -197,7 +197,8 @@ impl ReviewServer {
             identity,
         };
         let authorization = Authorization::read(&user, directory)?;
-        // The credentials are loaded once here, so that errors are reported at start-up and not at the first request.
+        // The credentials are loaded once here, so that errors are reported at start-up and not
+        // at the first request.
         if encrypted {
             security.tls()?;
         }

@@ -33,7 +33,8 @@ impl<T> Default for ResponseCache<T> {
 }
 
 impl<T: Clone> ResponseCache<T> {
-    /// Returns the cached response, or awaits `call`, which yields a response and its TTL. Errors aren't cached.
+    /// Returns the cached response, or awaits `call`, which yields a response and its TTL.
+    /// Errors aren't cached.
     pub(crate) async fn get_or_call<E>(
         &self,
         request: &Value,

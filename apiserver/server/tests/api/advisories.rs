@@ -214,7 +214,8 @@ async fn endless_patches_and_endpoints_on_the_node_itself_are_refused() {
 async fn the_most_verbose_logs_of_server_and_client_contain_no_token() {
     let cluster = Cluster::start().await;
     let log = tempfile::NamedTempFile::new().expect("a file");
-    // With a single subscriber, `tracing` lets the threads of other tests disable log statements for all threads.
+    // With a single subscriber, `tracing` lets the threads of other tests disable log statements
+    // for all threads.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::TRACE)

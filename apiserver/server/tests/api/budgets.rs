@@ -255,7 +255,8 @@ async fn sessions_and_large_bodies_count_against_their_user() {
     for _ in 0..9 {
         sessions.push(exec(&ann).await);
     }
-    // There is room for 20 more connections, but not for this body. Its declared length counts, so none has to be sent.
+    // There is room for 20 more connections, but not for this body.
+    // Its declared length counts, so none has to be sent.
     let large = [
         ("content-type", "application/json"),
         ("content-length", "3000000"),
@@ -265,7 +266,8 @@ async fn sessions_and_large_bodies_count_against_their_user() {
         429
     );
     let sessions = std::cell::RefCell::new(sessions);
-    // Two thirds of 8 MiB hold 15 sessions with their connections. That leaves room for a connection and 85 KiB.
+    // Two thirds of 8 MiB hold 15 sessions with their connections.
+    // That leaves room for a connection and 85 KiB.
     until("the user has its whole share", async || {
         let response = exec(&ann).await;
         let mut sessions = sessions.borrow_mut();

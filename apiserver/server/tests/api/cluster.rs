@@ -159,8 +159,8 @@ impl Etcd {
         eventually(async || Ok(TokioNetwork.connect(&self.address).await?)).await;
     }
 
-    /// The first endpoint is always down, so every server has to fail over. An empty store is used only if a majority
-    /// of the endpoints respond.
+    /// The first endpoint is always down, so every server has to fail over.
+    /// An empty store is used only if a majority of the endpoints respond.
     pub fn endpoints(&self) -> Vec<String> {
         let by_name = self.address.replace("127.0.0.1", "localhost");
         vec!["127.0.0.1:1".to_owned(), self.address.clone(), by_name]

@@ -367,8 +367,8 @@ async fn the_audit_log_contains_users_requests_and_results() {
 /// A request for the issuer's key. It hangs until it is sent the ID under which to publish the key.
 type Fetch = oneshot::Sender<&'static str>;
 
-/// Starts an OIDC issuer with one key, and an API server that trusts it. The first fetch gets the key with the ID `k`.
-/// Returns the issuer's URL and the later fetches.
+/// Starts an OIDC issuer with one key, and an API server that trusts it.
+/// The first fetch gets the key with the ID `k`. Returns the issuer's URL and the later fetches.
 async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::Receiver<Fetch>) {
     use base64::Engine as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -57,7 +57,8 @@ async fn a_list_is_paged_at_one_revision_and_narrowed_by_selectors() {
         ))
         .await;
     assert_eq!(names(&selected), ["m4"]);
-    // The selector isn't evaluated beyond a full page, so that page has a token although nothing else matches.
+    // The selector isn't evaluated beyond a full page, so that page has a token although nothing
+    // else matches.
     let backs = format!("{MAPS}?labelSelector=tier%3Dback&limit=2");
     let (_, selected) = client.get(&backs).await;
     assert_eq!(names(&selected), ["m1", "m3"]);

@@ -90,7 +90,8 @@ async fn a_policy_adds_what_is_missing() {
     );
 }
 
-/// The policy applies whatever version the client uses. Its parameter's version also differs from the stored one.
+/// The policy applies whatever version the client uses.
+/// Its parameter's version also differs from the stored one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_sees_and_changes_the_version_that_its_rules_name() {
     let cluster = Cluster::start().await;

@@ -163,8 +163,8 @@ async fn a_subject_without_permissions_is_rejected_everywhere() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Describes the attempts that got anything but a denial. They share a connection, because a TLS handshake costs more
-/// than a request.
+/// Describes the attempts that got anything but a denial.
+/// They share a connection, because a TLS handshake costs more than a request.
 async fn not_rejected(stranger: &Client, attempts: &[Attempt]) -> Vec<String> {
     let (mut sender, connection) = stranger.connect().await;
     tokio::spawn(connection);

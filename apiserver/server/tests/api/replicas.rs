@@ -150,8 +150,8 @@ impl Network for SlowResponses {
     }
 }
 
-/// A write starts from the replica's cache, which may lack the last write. That must not change the result of a
-/// precondition.
+/// A write starts from the replica's cache, which may lack the last write.
+/// That must not change the result of a precondition.
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_of_writes_are_judged_by_what_other_replicas_have_written() {
     let mut cluster = Cluster::start().await;

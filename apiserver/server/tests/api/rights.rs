@@ -1,5 +1,5 @@
-//! What users and nodes may do, compared with kube-apiserver. `tests/rights/README.md` describes the data files, and how
-//! to run these tests against kube-apiserver.
+//! What users and nodes may do, compared with kube-apiserver.
+//! `tests/rights/README.md` describes the data files, and how to run these tests against kube-apiserver.
 
 mod matrix;
 mod routes;

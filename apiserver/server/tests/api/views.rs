@@ -1,4 +1,5 @@
-//! The forms of responses: list items, tables in watches and of subresources, and the pages about the server itself.
+//! The forms of responses: list items, tables in watches and of subresources, and the pages about
+//! the server itself.
 
 use crate::cluster::{Client, Cluster, MAPS, until};
 use bytes::Bytes;
@@ -151,7 +152,8 @@ async fn a_flow_schema_says_whether_its_priority_level_exists() {
     until("the level is found", async || is_missing("False").await).await;
 }
 
-/// Otherwise, kube-controller-manager finds no revision that equals its own, and creates new ones without end.
+/// Otherwise, kube-controller-manager finds no revision that equals its own, and creates new ones
+/// without end.
 #[tokio::test(flavor = "multi_thread")]
 async fn go_clients_get_the_data_of_a_revision_with_the_escapes_of_go() {
     let cluster = Cluster::start().await;

@@ -31,8 +31,8 @@ async fn a_watch_resumes_after_its_revision_and_follows_its_selector() {
     let (code, relabelled) = client.json(Method::PUT, &format!("{MAPS}/a"), &relabelled).await;
     assert_eq!(code, 200);
     assert_eq!(all.next_name().await, ("MODIFIED".to_owned(), "a".to_owned()));
-    // An object that stops matching is DELETED for this watcher, with its last matching state and the change's
-    // revision.
+    // An object that stops matching is DELETED for this watcher, with its last matching state and the
+    // change's revision.
     let gone = selected.next().await.expect("an event");
     assert_eq!(
         (&gone["type"], &gone["object"]["metadata"]["labels"]["x"]),

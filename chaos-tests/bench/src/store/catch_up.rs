@@ -1,4 +1,5 @@
-//! One of three members is down while the store is filled. It then catches up over a narrow link, while clients write.
+//! One of three members is down while the store is filled.
+//! It then catches up over a narrow link, while clients write.
 
 use super::requests::{self, Kv};
 use crate::load::{Length, Rows, Worker, drive};
@@ -187,7 +188,8 @@ async fn snapshots() -> anyhow::Result<f64> {
     Ok(counts.sum::<u32>().into())
 }
 
-/// Limits the packets to the late member's peer port, with a queue of 20 ms and two of loopback's largest packets.
+/// Limits the packets to the late member's peer port, with a queue of 20 ms and two of loopback's
+/// largest packets.
 async fn narrow_link(megabits: NonZeroU32) -> anyhow::Result<()> {
     let queue = u64::from(megabits.get()) * 2_500 + (132 << 10);
     let port = LATE + 1;

@@ -1,4 +1,5 @@
-//! The load of API servers: guarded writes, gets, lists in pages at one revision, and watches with previous values.
+//! The load of API servers: guarded writes, gets, lists in pages at one revision, and watches
+//! with previous values.
 
 use super::Store;
 use super::requests::{self, Kv, PAGE};

@@ -72,7 +72,8 @@ pub async fn open_watches(
     watches: Vec<WatchCreateRequest>,
     events: &mut Events,
 ) -> anyhow::Result<()> {
-    // After a linearizable read, the member has applied the writes of earlier loads, so the watches won't see them.
+    // After a linearizable read, the member has applied the writes of earlier loads, so the
+    // watches won't see them.
     kv(channel).range(get("/".into())).await?;
     let count = watches.len();
     let requests = stream::iter(watches).map(|watch| WatchRequest {

@@ -18,8 +18,8 @@ const INIT: &str = r#"
     "$0" "$@"
     exit"#;
 
-/// Executes this program again in new PID and mount namespaces, and returns there. Storage tests enter the mounts of
-/// process 1, which must not be the machine's.
+/// Executes this program again in new PID and mount namespaces, and returns there.
+/// Storage tests enter the mounts of process 1, which must not be the machine's.
 pub fn enter_namespaces() -> anyhow::Result<()> {
     if std::env::var_os(INSIDE).is_some() {
         return Ok(());
@@ -39,8 +39,8 @@ struct Route {
     dev: String,
 }
 
-/// Gives the tests' connections a source address outside of the nodes' subnet. A test of load balancers takes one inside
-/// it for a node's, and concludes that the client's address was lost.
+/// Gives the tests' connections a source address outside of the nodes' subnet. A test of load balancers takes
+/// one inside it for a node's, and concludes that the client's address was lost.
 async fn connect_from_outside() -> anyhow::Result<()> {
     let ip = || tokio::process::Command::new("ip");
     let routes = output(ip().args(["-json", "route", "show", "scope", "link"])).await?;

@@ -15,7 +15,8 @@ pub enum Suite {
     CsiMock,
 }
 
-/// One run of ginkgo. A test must match the labels and one of the focus patterns, and none of the skipped ones.
+/// One run of ginkgo. A test must match the labels and one of the focus patterns, and none of the
+/// skipped ones.
 pub struct Part {
     pub name: &'static str,
     pub is_serial: bool,
@@ -68,7 +69,8 @@ const BEYOND_CONFORMANCE: &[Part] = &[
     },
 ];
 
-/// What needs a cloud, SSH, an outside address or a CSI driver's images, and what loads or disrupts the machine.
+/// What needs a cloud, SSH, an outside address or a CSI driver's images, and what loads or
+/// disrupts the machine.
 const NEVER: &str = concat!(
     r"\[Conformance\]|\[Disruptive\]|\[Flaky\]|\[Alpha\]|OffByDefault|sig-windows|sig-cloud|SSH|NFS|Flexvolumes",
     "|CSI Mock|CSI Volumes|Volume metrics|DNS configMap|DNS horizontal|Cluster size|DynamicProvisioner",
@@ -132,7 +134,8 @@ const SLOW_AND_STORAGE: &[Part] = &[
     },
 ];
 
-/// The labels leave out features that are off by default, snapshots, which need their own controller, and `SELinux`.
+/// The labels leave out features that are off by default, snapshots, which need their own
+/// controller, and `SELinux`.
 const CSI_MOCK: &[Part] = &[Part {
     name: "csi-mock",
     labels: "!Disruptive && Feature: isEmpty",

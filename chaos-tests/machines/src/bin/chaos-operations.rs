@@ -1,5 +1,5 @@
-//! Performs administrative tasks on a highly available cluster under load and prints how long each one took and which writes
-//! failed. Needs root and the packages that `cargo xtask setup` installs.
+//! Performs administrative tasks on a highly available cluster under load and prints how long each one took
+//! and which writes failed. Needs root and the packages that `cargo xtask setup` installs.
 //!
 //! The exit status is 0 if no acknowledged write is lost and planned work has failed no write, otherwise 1.
 
@@ -16,7 +16,8 @@ struct Arguments {
     /// The `trireme` to test [default: the one beside this program]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Instead, start a cluster from the data folder of a local cluster of release 77c4e30 and make it highly available
+    /// Instead, start a cluster from the data folder of a local cluster of release 77c4e30 and
+    /// make it highly available
     #[arg(long, value_name = "FOLDER")]
     released: Option<PathBuf>,
     /// Instead, start three servers with the program of an earlier release and upgrade one after the other

@@ -38,8 +38,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts to write from `operator`, a machine outside of the cluster. `kubeconfig` is the server's own file,
-    /// which is replaced together with the server's certificates. Each writer pauses after each write.
+    /// Starts to write from `operator`, a machine outside of the cluster. `kubeconfig` is the server's own
+    /// file, which is replaced together with the server's certificates. Each writer pauses after each write.
     ///
     /// # Panics
     /// When the balancer doesn't become ready.

@@ -11,8 +11,8 @@ const NETWORK: &str = "10.200.0";
 /// An object that the old release created.
 const RELEASED: &str = "released";
 
-/// Starts a server with the keys and data of the old release in `folder`, adds two servers under load, and upgrades
-/// all three. Writers wait for `pause` after each write.
+/// Starts a server with the keys and data of the old release in `folder`, adds two servers under load, and
+/// upgrades all three. Writers wait for `pause` after each write.
 ///
 /// # Panics
 /// When a command fails.

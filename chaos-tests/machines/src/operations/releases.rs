@@ -1,5 +1,5 @@
-//! Upgrades three servers of an earlier release one after the other. They are started by hand, as the manual of that
-//! release describes. In between, both releases serve.
+//! Upgrades three servers of an earlier release one after the other.
+//! They are started by hand, as the manual of that release describes. In between, both releases serve.
 
 use super::report::Report;
 use super::tasks::{Work, names};
@@ -7,7 +7,8 @@ use crate::{Lan, Machine, run, wait};
 use std::path::Path;
 use std::time::Duration;
 
-/// How many pods the controllers must maintain, whichever release leads. There are no nodes, so they stay pending.
+/// How many pods the controllers must maintain, whichever release leads.
+/// There are no nodes, so they stay pending.
 const REPLICAS: usize = 3;
 
 /// Starts a cluster with the program `old` and upgrades it to `new`.

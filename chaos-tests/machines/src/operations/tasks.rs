@@ -70,7 +70,8 @@ impl Work {
     }
 }
 
-/// Creates a cluster of three servers and a node, and performs every task on it. Writers wait for `pause` after each write.
+/// Creates a cluster of three servers and a node, and performs every task on it.
+/// Writers wait for `pause` after each write.
 ///
 /// # Panics
 /// When a command fails.

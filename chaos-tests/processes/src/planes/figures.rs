@@ -42,8 +42,8 @@ type Key = (String, &'static str, Figure);
 pub struct Figures {
     times: BTreeMap<Key, Vec<Duration>>,
     pub acknowledged: usize,
-    /// The longest time without an acknowledged write although the control plane should have accepted writes, and
-    /// when it began.
+    /// The longest time without an acknowledged write although the control plane should have accepted writes,
+    /// and when it began.
     pub longest_refusal: (Duration, Duration),
     pub kubectl: Vec<Call>,
     /// Errors of `kubectl` by the faults that were active at the time.
@@ -174,7 +174,8 @@ fn made_at(changes: &[Change]) -> BTreeMap<String, Duration> {
     made
 }
 
-/// The longest time without an acknowledged write while a majority of the store and an API server were healthy.
+/// The longest time without an acknowledged write while a majority of the store and an API server
+/// were healthy.
 fn longest_refusal(material: &Material<'_>) -> (Duration, Duration) {
     let times = material.writes.iter().map(|write| write.returned);
     let stall = longest_stall(material.layout, material.past, times, material.trouble);

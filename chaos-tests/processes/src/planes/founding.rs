@@ -1,5 +1,6 @@
-//! Builds a control plane as an operator does: `trireme init` on the first machine, `trireme join` on the others.
-//! Afterwards, each machine runs its part as systemd would, with the configuration that these commands wrote.
+//! Builds a control plane as an operator does: `trireme init` on the first machine,
+//! `trireme join` on the others. Afterwards, each machine runs its part as systemd would, with
+//! the configuration that these commands wrote.
 
 use super::machines::Machines;
 use crate::places::{Places, address};

@@ -1,5 +1,5 @@
-//! The machines of a control plane. For topologies in which every role has its own machine, also the `trireme`
-//! command lines of the roles; scheduler and controllers then know every API server.
+//! The machines of a control plane. For topologies in which every role has its own machine, also the
+//! `trireme` command lines of the roles; scheduler and controllers then know every API server.
 
 use super::keys::Keys;
 use crate::places::{Places, address};

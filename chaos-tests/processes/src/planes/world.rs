@@ -1,5 +1,5 @@
-//! A run of a whole cluster: its control plane starts, users work, machines fail and return, all faults end, and the
-//! history is checked.
+//! A run of a whole cluster: its control plane starts, users work, machines fail and return, all faults end,
+//! and the history is checked.
 
 use super::acting::{self, Seen};
 use super::balancer::Balancer;
@@ -96,8 +96,8 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(20);
 /// How often to compare the pods of all nodes.
 const COMPARE: Duration = Duration::from_millis(500);
-/// A healthy control plane that accepts no write for this long is stuck. Longer than a restart takes on a slow, busy
-/// machine.
+/// A healthy control plane that accepts no write for this long is stuck.
+/// Longer than a restart takes on a slow, busy machine.
 const BOUND: Duration = Duration::from_secs(30);
 /// The time within which the cluster must be up and its nodes ready.
 const COMES_UP: Duration = Duration::from_secs(300);
@@ -105,7 +105,8 @@ const COMES_UP: Duration = Duration::from_secs(300);
 /// Runs to the end. Must be called inside a `LocalSet`.
 ///
 /// # Errors
-/// When a system command fails, or the cluster doesn't start. The report contains everything that goes wrong later.
+/// When a system command fails, or the cluster doesn't start.
+/// The report contains everything that goes wrong later.
 pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     history::count_real_time();
     let machines = Machines::of(plan.topology, plan.nodes);

@@ -1,4 +1,5 @@
-//! The machines of a bootstrap simulation: their configuration for the next start, and the faults that hit them.
+//! The machines of a bootstrap simulation: their configuration for the next start, and the faults
+//! that hit them.
 
 use crate::history::now;
 use crate::members::{Exit, Exits};
@@ -51,8 +52,8 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Half of the stores are restored from a backup, half of these with another token than the one that they are
-    /// started with.
+    /// Half of the stores are restored from a backup, half of these with another token than the one that they
+    /// are started with.
     pub fn new(names: &'static [&'static str], random: &Random) -> Self {
         let is_restored = random.below(0..2) == 0;
         let token = ["trireme", "another"][usize::from(random.below(0..2) == 0)];

@@ -1,5 +1,5 @@
-//! The operator of a bootstrap simulation. It writes a value, replaces members, wipes most of them, checks what they
-//! serve, and recovers the store from the survivors.
+//! The operator of a bootstrap simulation. It writes a value, replaces members, wipes most of them, checks
+//! what they serve, and recovers the store from the survivors.
 
 use super::at_present;
 use super::machines::{Machines, Order};
@@ -191,8 +191,8 @@ impl Operator {
         Err(Violation::liveness(promise, at_present("it still isn't")))
     }
 
-    /// Most members lose their disks and are started again, at any time and in any order. The rest is too few for a
-    /// quorum, and may be hard to reach for a while. Returns the survivors.
+    /// Most members lose their disks and are started again, at any time and in any order.
+    /// The rest is too few for a quorum, and may be hard to reach for a while. Returns the survivors.
     async fn lose_most(&self) -> Vec<&'static str> {
         let mut lost = self.names.to_vec();
         let mut survivors = Vec::new();

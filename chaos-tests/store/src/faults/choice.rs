@@ -61,7 +61,8 @@ impl Faults {
             FaultKind::LoseQuorum => lock_ttl() + Duration::from_millis(self.random.below(500..3_000)),
             FaultKind::SlowDisks | FaultKind::HungDisks => self.lasting_time(),
             _ if FaultKind::STALLS.contains(&kind) => self.lasting_time(),
-            // Clients give up a silent connection after 5 s, and with it the requests that wait in its socket.
+            // Clients give up a silent connection after 5 s, and with it the requests that wait
+            // in its socket.
             _ if FaultKind::CLOCKS.contains(&kind) => Duration::from_millis(self.random.below(200..5_000)),
             _ if FaultKind::OF_NODES.contains(&kind) => {
                 Duration::from_millis(self.random.below(2_000..45_000))

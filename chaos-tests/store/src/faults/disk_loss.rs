@@ -1,7 +1,7 @@
 //! Disks that lose a part of what they have acknowledged: they go back to an older copy, or lose their log.
 //!
-//! Raft assumes that this never happens, and no store can survive it together with any other fault. So it happens
-//! alone: other faults begin again only when the member serves again.
+//! Raft assumes that this never happens, and no store can survive it together with any other fault.
+//! So it happens alone: other faults begin again only when the member serves again.
 
 use super::Faults;
 use crate::fault_kind::FaultKind;
@@ -30,7 +30,8 @@ enum Step {
     Settling,
     /// The member keeps running, so that the copy of its disk becomes outdated.
     Ageing(&'static str, DiskCopy),
-    /// The member is down until the others have written without it. Then they have everything that it will lose.
+    /// The member is down until the others have written without it.
+    /// Then they have everything that it will lose.
     Down(&'static str, DiskCopy),
     /// The member was started without its log and must exit. The copy holds its complete disk.
     Refusing(&'static str, DiskCopy),
@@ -116,7 +117,8 @@ impl Faults {
         Step::Refusing(member, complete)
     }
 
-    /// Acts as the operator of a member that has stopped because it has lost data. Returns `false` for all others.
+    /// Acts as the operator of a member that has stopped because it has lost data.
+    /// Returns `false` for all others.
     pub(super) fn repair_disk(&mut self, sim: &mut Sim<'_>, stopped: &'static str, why: &Exit) -> bool {
         let Some(loss) = &mut self.disk_loss else {
             return false;

@@ -1,7 +1,8 @@
 //! A connected healthy majority makes progress, whatever happens to the rest.
 //!
-//! Source: Ongaro, "Consensus: Bridging Theory and Practice", section 2.1: a cluster is available as long as a majority
-//! of its servers work and can communicate with each other and with clients. Slow members and links count as healthy.
+//! Source: Ongaro, "Consensus: Bridging Theory and Practice", section 2.1: a cluster is available as long as
+//! a majority of its servers work and can communicate with each other and with clients. Slow members and
+//! links count as healthy.
 
 use super::Faults;
 use super::stalls::Stall;
@@ -15,8 +16,8 @@ use turmoil::Sim;
 /// When hosts and links were last impaired.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    /// The time of the last impairment by pair of hosts, in sorted order. A host's own faults are stored under a pair
-    /// with itself.
+    /// The time of the last impairment by pair of hosts, in sorted order.
+    /// A host's own faults are stored under a pair with itself.
     impaired_at: BTreeMap<(&'static str, &'static str), Duration>,
     /// Members that have lost data and haven't served since, with the time of the loss.
     refilling: BTreeMap<&'static str, Duration>,
@@ -40,8 +41,8 @@ impl Health {
         concerned.map(|(_, at)| *at).max().unwrap_or_default()
     }
 
-    /// The majority of `members` that has been healthy for longest, together with one of the API servers in `fronts`,
-    /// if any, and all of `others`.
+    /// The majority of `members` that has been healthy for longest, together with one of the API servers in
+    /// `fronts`, if any, and all of `others`.
     fn best_group(
         &self,
         members: &[&'static str],
@@ -137,7 +138,8 @@ impl Faults {
     }
 
     /// # Errors
-    /// When a majority has been healthy for longer than the limit, and no write or no read has succeeded in that time.
+    /// When a majority has been healthy for longer than the limit, and no write or no read has
+    /// succeeded in that time.
     pub(super) fn check_progress(&self, now: Duration) -> Result<(), Violation> {
         let limit = self.progress.limit();
         let written = self.progress.last();
@@ -163,8 +165,8 @@ impl Faults {
     }
 
     /// # Errors
-    /// When a member has been healthy together with the leader and a majority for longer than the limit, and has served
-    /// no linearizable read in that time.
+    /// When a member has been healthy together with the leader and a majority for longer than the limit, and
+    /// has served no linearizable read in that time.
     pub(super) fn check_catching_up(&self, now: Duration) -> Result<(), Violation> {
         // An API server may read from any member. A trial has its own limits.
         if !self.targets.fronts.is_empty() || self.trial.is_some() {

@@ -1,5 +1,5 @@
-//! Faults that hold up work without an error: hung disks, dropped large packets and stopped clocks. Also the faults of
-//! nodes. They can overlap, so an effect ends only with the last fault that has it.
+//! Faults that hold up work without an error: hung disks, dropped large packets and stopped clocks.
+//! Also the faults of nodes. They can overlap, so an effect ends only with the last fault that has it.
 
 use super::Faults;
 use crate::fault_kind::FaultKind;

@@ -1,7 +1,7 @@
 //! Faults that happen alone, because each has a promise that other faults would void:
 //! - Leadership stays when all members are equally slow. No other member could do better.
-//! - A member catches up under load with one snapshot. Source: etcd doesn't compact its log while a snapshot is in
-//!   flight (`inflightSnapshots` in `server/etcdserver/server.go`).
+//! - A member catches up under load with one snapshot. Source: etcd doesn't compact its log while a snapshot
+//!   is in flight (`inflightSnapshots` in `server/etcdserver/server.go`).
 
 use super::{Fault, Faults};
 use crate::fault_kind::FaultKind;

@@ -1,8 +1,8 @@
 //! Leases never expire early, and nothing is attached to an expired lease.
 //!
 //! Source: etcd's promise that a lease lives at least as long as the time to live reported to its holder
-//! (<https://etcd.io/docs/v3.6/learning/api/#lease-api>). A grant or renewal is processed after the call, so the full
-//! time counts from the call.
+//! (<https://etcd.io/docs/v3.6/learning/api/#lease-api>).
+//! A grant or renewal is processed after the call, so the full time counts from the call.
 
 use super::linearizability::{Cause, Causes};
 use crate::history::{Answer, Operation, Outcome, Request};
@@ -43,7 +43,8 @@ pub fn check(
             lease.revoke_called = Some(first);
         }
     }
-    // In the order in which the promises became known, so that each end is compared with the promises before it.
+    // In the order in which the promises became known, so that each end is compared with the
+    // promises before it.
     for (revision, cause) in causes {
         let Cause::LeaseEnd(id) = cause else { continue };
         let seen = revision_history.pages[revision].seen;

@@ -3,13 +3,14 @@
 //! Source: etcd's promise that all requests except serializable ranges are linearizable
 //! (<https://etcd.io/docs/v3.6/learning/api_guarantees/>).
 //!
-//! The store numbers its writes and so reports its own order. There is no need to search for one: an answered write
-//! that changed something has its place at the revision in its header, and a read directly after that revision. What
-//! remains to be checked:
-//! - Each response is what the model returns at that place, and each revision contains the events of its write.
+//! The store numbers its writes and so reports its own order. There is no need to search for one: an answered
+//! write that changed something has its place at the revision in its header, and a read directly after that
+//! revision. What remains to be checked:
+//! - Each response is what the model returns at that place, and each revision contains the events
+//!   of its write.
 //! - The order agrees with real time: a request that was called after another one returned has a later place.
-//! - Every revision was caused by an answered write, by a write with an unknown outcome, or by the expiry of a lease,
-//!   and no request caused two.
+//! - Every revision was caused by an answered write, by a write with an unknown outcome, or by the expiry of
+//!   a lease, and no request caused two.
 
 use crate::history::{Answer, Operation, Outcome, Request};
 use crate::model::{State, without_headers};
@@ -221,7 +222,8 @@ fn unreported_cause(
     seen: Duration,
     events: &[Event],
 ) -> Option<Cause> {
-    // Identical requests are interchangeable, except that the one called first fits wherever another one does.
+    // Identical requests are interchangeable, except that the one called first fits wherever
+    // another one does.
     let mut candidates: Vec<usize> = unknown
         .iter()
         .copied()

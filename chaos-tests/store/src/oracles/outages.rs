@@ -1,7 +1,7 @@
 //! A lease doesn't age while the store has no quorum, because nobody can renew it then.
 //!
-//! Source: etcd's leader steps down without a quorum, and the next one gives every lease its full time again (`Demote`
-//! and `Promote` in `server/lease/lessor.go`).
+//! Source: etcd's leader steps down without a quorum, and the next one gives every lease its full time again
+//! (`Demote` and `Promote` in `server/lease/lessor.go`).
 
 use crate::fault_kind::FaultKind;
 use crate::history::{Answer, Operation, Outcome, Request};
@@ -24,7 +24,8 @@ pub(crate) fn lock_ttl() -> Duration {
 /// # Errors
 /// The first lease that its holder found missing before it had had its time with a quorum.
 pub(crate) fn check_outages(operations: &[Operation], incidents: &[Incident]) -> Result<(), Violation> {
-    // The call and the time to live of each lease's last grant or renewal. No holder renews after a revocation.
+    // The call and the time to live of each lease's last grant or renewal.
+    // No holder renews after a revocation.
     let mut promises: BTreeMap<i64, (Duration, Duration)> = BTreeMap::new();
     for operation in operations {
         let Outcome::Answered { answer, .. } = &operation.outcome else {

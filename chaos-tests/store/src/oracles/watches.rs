@@ -1,8 +1,8 @@
 //! The guarantees of watches.
 //!
-//! Source: <https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis> and etcd's robustness tests: ordered,
-//! unique, reliable, atomic, resumable, bookmarkable. Previous values, filters and the distinction of creations must be
-//! correct too.
+//! Source: <https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis> and etcd's robustness tests:
+//! ordered, unique, reliable, atomic, resumable, bookmarkable. Previous values, filters and the distinction
+//! of creations must be correct too.
 
 use crate::history::{Operation, Outcome, Request, WatchSession};
 use crate::model::contains;
@@ -167,8 +167,8 @@ impl<'a> Reader<'a> {
             .collect()
     }
 
-    /// A previous value may only be missing if it was compacted. It may never be a different one, and is never sent
-    /// without a request.
+    /// A previous value may only be missing if it was compacted.
+    /// It may never be a different one, and is never sent without a request.
     fn same(&self, at: Duration, wanted: &Event, event: &Event) -> bool {
         let previous = match (&event.prev_kv, self.session.create.prev_kv) {
             (Some(_), false) => false,

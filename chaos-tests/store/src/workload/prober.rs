@@ -1,5 +1,5 @@
-//! A client that writes to one member continuously, with a short timeout. It measures unavailability to within a few
-//! dozen milliseconds.
+//! A client that writes to one member continuously, with a short timeout.
+//! It measures unavailability to within a few dozen milliseconds.
 
 use crate::client::Client;
 use crate::history::Request;

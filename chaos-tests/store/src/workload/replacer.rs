@@ -86,8 +86,8 @@ async fn find(client: &mut Client, name: &str) -> Option<Option<Member>> {
     )
 }
 
-/// Ends when `name` is removed. Never gives up, because a request whose response was lost may be executed at any
-/// later time.
+/// Ends when `name` is removed. Never gives up, because a request whose response was lost may be
+/// executed at any later time.
 async fn remove(client: &mut Client, name: &str) {
     loop {
         match find(client, name).await {

@@ -1,5 +1,5 @@
-//! The observer's clients of one member: one writes all the time, one reads, and one watches the writes of all members.
-//! See [`Progress`].
+//! The observer's clients of one member: one writes all the time, one reads, and one watches the writes of
+//! all members. See [`Progress`].
 
 use super::{prefix_end, range};
 use crate::client::Client;
@@ -45,7 +45,8 @@ pub(crate) async fn keep_reading(client: Client, board: Board, progress: Progres
     while board.working() {
         let mut outcome = client.ask_and_stay(read()).await;
         if matches!(outcome, Outcome::Unknown(_)) {
-            // If the member is suspended, this read waits in its socket, and begins after writes of the next leader.
+            // If the member is suspended, this read waits in its socket, and begins after writes
+            // of the next leader.
             outcome = client.ask(read()).await;
         }
         if matches!(outcome, Outcome::Answered { .. }) {
@@ -55,7 +56,8 @@ pub(crate) async fn keep_reading(client: Client, board: Board, progress: Progres
     }
 }
 
-/// Watches on the client's only member, as an API server does: it requires a leader, and never ends a watch itself.
+/// Watches on the client's only member, as an API server does: it requires a leader, and never
+/// ends a watch itself.
 pub async fn keep_watching(mut client: Client, progress: Progress) {
     loop {
         sleep(PACE).await;

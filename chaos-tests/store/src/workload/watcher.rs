@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// After this time without events, a watcher asks for the store's progress; after twice the time, it moves to another
-/// member.
+/// After this time without events, a watcher asks for the store's progress; after twice the time,
+/// it moves to another member.
 const SILENCE: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,7 +38,8 @@ pub async fn recorder(mut client: Client, board: Board) {
     }
 }
 
-/// Lists, watches from there, and starts again on another member after a while, sometimes at an older revision.
+/// Lists, watches from there, and starts again on another member after a while, sometimes at an
+/// older revision.
 pub async fn watcher(mut client: Client, board: Board) {
     let mut next = 0;
     let mut create = WatchCreateRequest::default();

@@ -10,8 +10,8 @@ const FOUNDING: &str = env!("CARGO_BIN_EXE_chaos-founding");
 const FEW_CLIENTS: &str =
     "--workload etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
 
-/// Runs a program of this crate, on a LAN unless the arguments name an environment. Returns its exit code and its
-/// output.
+/// Runs a program of this crate, on a LAN unless the arguments name an environment.
+/// Returns its exit code and its output.
 fn run(program: &str, arguments: &str) -> (Option<i32>, String) {
     let lan = (!arguments.contains("--environment")).then_some("--environment=lan");
     let output = Command::new(program)
@@ -81,8 +81,8 @@ fn a_member_notices_a_disk_that_ignores_syncs() {
     assert!(is_found("syncs-ignored", 3, ".raft is damaged at byte"));
 }
 
-/// Worlds like these found a leader that restarted within its lease, continued without an election, and answered
-/// reads with a state from before writes that it had acknowledged.
+/// Worlds like these found a leader that restarted within its lease, continued without an election, and
+/// answered reads with a state from before writes that it had acknowledged.
 #[test]
 fn a_restarted_leader_returns_acknowledged_writes() {
     for seed in [2, 3] {
@@ -92,8 +92,8 @@ fn a_restarted_leader_returns_acknowledged_writes() {
     }
 }
 
-/// A leader that was replaced without noticing must not renew leases, because the new leader's clock doesn't know
-/// about it.
+/// A leader that was replaced without noticing must not renew leases, because the new leader's
+/// clock doesn't know about it.
 #[test]
 fn a_replaced_leader_renews_no_leases() {
     needs_the_fix(
@@ -114,8 +114,8 @@ fn a_watcher_that_lags_behind_gets_no_progress_notice() {
     );
 }
 
-/// A restarted member votes for nobody while the leader may still serve reads under the lease that the member had
-/// promised.
+/// A restarted member votes for nobody while the leader may still serve reads under the lease
+/// that the member had promised.
 #[test]
 fn members_that_restart_within_a_lease_cause_no_stale_reads() {
     let faults = "--faults unlink=2,crash=4 --fault-pace-ms 300 --trouble-ms 15000";

@@ -1,4 +1,5 @@
-//! Decides which CSRs are approved automatically. Source: `pkg/controller/certificates/approver/sarapprove.go` (1.36).
+//! Decides which CSRs are approved automatically. Source:
+//! `pkg/controller/certificates/approver/sarapprove.go` (1.36).
 //!
 //! There are two differences from upstream:
 //! - A node's request for a serving certificate is approved if all requested names belong to that node.
@@ -19,7 +20,8 @@ use std::time::Duration;
 /// `MAX_RECHECK_DELAY`.
 const MIN_RECHECK_DELAY: Duration = Duration::from_secs(1);
 const MAX_RECHECK_DELAY: Duration = Duration::from_secs(60);
-/// CSRs younger than this get no warning event, because a new node sends its CSR before it is registered and labelled.
+/// CSRs younger than this get no warning event, because a new node sends its CSR before it is
+/// registered and labelled.
 const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -92,8 +94,8 @@ pub fn review(request: &CertificateSigningRequest, permission: Permission) -> Su
     }
 }
 
-/// Approves the CSR or leaves it pending, according to `verdict`. For a [`Verdict::Review`], `granted` is the first of
-/// the listed permissions that the requester has.
+/// Approves the CSR or leaves it pending, according to `verdict`.
+/// For a [`Verdict::Review`], `granted` is the first of the listed permissions that the requester has.
 pub fn plan(
     request: &CertificateSigningRequest,
     verdict: &Verdict,

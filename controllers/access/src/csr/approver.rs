@@ -52,8 +52,8 @@ impl CsrApprovingController {
         }
     }
 
-    /// The objects that matter for a request. A node can only ask for its own hosts, so these are the objects that
-    /// share a host with it, and the nodes of API servers.
+    /// The objects that matter for a request. A node can only ask for its own hosts, so these are the objects
+    /// that share a host with it, and the nodes of API servers.
     fn owners(&self, request: &CertificateSigningRequest) -> Owners {
         let name = request
             .spec

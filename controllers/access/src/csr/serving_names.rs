@@ -1,8 +1,8 @@
 //! The names and addresses for which a node gets a serving certificate approved automatically.
 //!
 //! Clients trust one CA for nodes and API servers, and a node chooses its own name and addresses. So a name
-//! must be in the node's object, and must not belong to a Service, an API server or another node. A node counts as
-//! sharing its machine with an API server only if it has a label that nodes can't set themselves.
+//! must be in the node's object, and must not belong to a Service, an API server or another node. A node
+//! counts as sharing its machine with an API server only if it has a label that nodes can't set themselves.
 
 use controllers_runtime::node_state;
 use controllers_runtime::object::MetaView as _;
@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use support::tls::AltName;
 
-/// Marks a node that shares its machine with an API server. Unlike the `control-plane` label, it has no other effect.
+/// Marks a node that shares its machine with an API server.
+/// Unlike the `control-plane` label, it has no other effect.
 pub const API_SERVER_LABEL: &str = "node-restriction.kubernetes.io/api-server";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// The names and addresses that are in every API server's certificate.
@@ -85,8 +86,8 @@ impl Owners {
         if is_of_api_server && !may_share {
             return Err(Objection::OfApiServer(host));
         }
-        // A worker node can report any address in its status. So when the host is the requesting node's name or an API
-        // server's address, only conflicts with nodes on API server machines count.
+        // A worker node can report any address in its status. So when the host is the requesting node's name
+        // or an API server's address, only conflicts with nodes on API server machines count.
         let only_servers_count = is_own_name || is_of_api_server;
         let others = self
             .nodes
@@ -183,8 +184,8 @@ pub fn hosts_of_service(service: &Service) -> Vec<String> {
     addresses.map(|address| normalized(address)).collect()
 }
 
-/// Whether `other` was unreachable before `node` was created. A new machine often reuses the IP address of a failed
-/// machine, for example after the cluster was restored from a backup.
+/// Whether `other` was unreachable before `node` was created. A new machine often reuses the IP address of a
+/// failed machine, for example after the cluster was restored from a backup.
 fn was_lost_before(other: &Node, node: &Node) -> bool {
     let lost = node_state::ready(other).filter(|ready| ready.status == "Unknown");
     let since = lost.and_then(|lost| lost.last_transition_time.as_ref());
@@ -196,8 +197,8 @@ fn claims(node: &Node, host: &Host) -> bool {
 }
 
 impl Host {
-    /// Parses a requested subject alternative name. Returns `None` if it isn't a plain host name or IP address, for
-    /// example if it has a wildcard.
+    /// Parses a requested subject alternative name.
+    /// Returns `None` if it isn't a plain host name or IP address, for example if it has a wildcard.
     fn requested(name: &AltName) -> Option<Self> {
         let is_plain = |label: &str| {
             !label.is_empty()

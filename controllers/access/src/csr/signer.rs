@@ -1,5 +1,5 @@
-//! The built-in signers, and the requests that each of them accepts. Source: `pkg/apis/certificates/helpers.go`,
-//! `pkg/controller/certificates/signer/signer.go` (1.36).
+//! The built-in signers, and the requests that each of them accepts.
+//! Source: `pkg/apis/certificates/helpers.go`, `pkg/controller/certificates/signer/signer.go` (1.36).
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequestSpec;
 use std::collections::BTreeSet;

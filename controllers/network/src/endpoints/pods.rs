@@ -140,7 +140,8 @@ pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     (spec.subdomain.as_deref() == Some(service.metadata.name())).then_some(host)
 }
 
-/// The labels that Endpoints and EndpointSlices inherit from the Service, plus the headless label if it applies.
+/// The labels that Endpoints and EndpointSlices inherit from the Service, plus the headless label
+/// if it applies.
 pub fn inherited_labels(service: &Service) -> BTreeMap<String, String> {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);

@@ -268,8 +268,9 @@ impl EndpointSliceController {
     }
 }
 
-/// Whether proxies send nothing to a terminating pod, whatever its `serving` condition says. They fall back to such a
-/// pod if no endpoint is ready, or none on their node under a local policy. UDP flows stay with it while it serves.
+/// Whether proxies send nothing to a terminating pod, whatever its `serving` condition says. They fall back
+/// to such a pod if no endpoint is ready, or none on their node under a local policy. UDP flows stay with it
+/// while it serves.
 pub(super) fn is_bypassed(
     service: &Service,
     pod: &Pod,
@@ -289,8 +290,9 @@ pub(super) fn is_bypassed(
     if policies.contains(&Some("Local")) || protocols.any(|protocol| protocol != "TCP") {
         return false;
     }
-    // The endpoints of one slice have the same ports. Another pod must be ready both in the slice, which proxies read,
-    // and in the cache, which is newer. If it stops being ready afterwards, that causes a plan at once.
+    // The endpoints of one slice have the same ports. Another pod must be ready both in the
+    // slice, which proxies read, and in the cache, which is newer. If it stops being ready
+    // afterwards, that causes a plan at once.
     let takes_traffic = |other: Arc<Pod>| {
         pod_state::is_active(&other) && pod_state::is_ready(&other) && selects(service, &other)
     };

@@ -4,8 +4,8 @@
 //! Invariants:
 //! - A slice has at most [`MAX_ENDPOINTS`] endpoints, all with the same address type and ports.
 //! - An endpoint that still exists stays in its slice. A slice that doesn't change isn't written.
-//! - An empty placeholder slice is reused before a new slice is created. So clients never see the placeholder, which
-//!   has no ports, next to a slice that has ports.
+//! - An empty placeholder slice is reused before a new slice is created.
+//!   So clients never see the placeholder, which has no ports, next to a slice that has ports.
 
 use super::pods::Port;
 use super::trigger_time;
@@ -48,7 +48,8 @@ pub fn reconcile(
     let mut by_group: BTreeMap<Group, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     let mut gone = Vec::new();
     for slice in existing {
-        // The garbage collector deletes the slices of an earlier owner with this name, so don't put endpoints there.
+        // The garbage collector deletes the slices of an earlier owner with this name, so don't
+        // put endpoints there.
         let is_owned = slice.metadata.is_controlled_by(&slice_template.reference.uid);
         match group_of(slice).filter(|group| is_owned && wanted.contains_key(group)) {
             Some(group) => by_group.entry(group).or_default().push(slice),
@@ -88,8 +89,8 @@ fn one_group(
             .filter_map(|endpoint| missing.remove(&identity(endpoint)));
         kept.push((slice, stay.map(|endpoint| *endpoint).collect()));
     }
-    // Put new endpoints first into slices that are updated anyway, then into the fullest slices that are still below
-    // the size limit, and then into new slices.
+    // Put new endpoints first into slices that are updated anyway, then into the fullest slices that are
+    // still below the size limit, and then into new slices.
     let mut order: Vec<usize> = (0..kept.len()).collect();
     order.sort_by_key(|&at| {
         let (slice, stay) = &kept[at];

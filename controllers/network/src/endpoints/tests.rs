@@ -278,7 +278,8 @@ fn a_slice_has_canonical_addresses() {
     assert_eq!(ips(&made(&actions[0], "s")), ["fd00::1"]);
 }
 
-/// Changes pods step by step, and checks the trigger time of each write that `plan` makes for the stored object.
+/// Changes pods step by step, and checks the trigger time of each write that `plan` makes for the
+/// stored object.
 fn check_trigger_times(plan: impl Fn(&Arc<Service>, &[Arc<Pod>], Option<Value>) -> Vec<Action>) {
     let service = service(json!({"metadata": {"creationTimestamp": ago(500)}}));
     let since = |name: &str, ip: &str, status: &str, seconds: i64| {

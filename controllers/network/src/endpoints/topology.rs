@@ -1,5 +1,5 @@
-//! Topology aware routing: gives each zone a share of a Service's endpoints that matches its share of the CPUs.
-//! Source: `staging/src/k8s.io/endpointslice/topologycache` (1.36).
+//! Topology aware routing: gives each zone a share of a Service's endpoints that matches its share of the
+//! CPUs. Source: `staging/src/k8s.io/endpointslice/topologycache` (1.36).
 
 use super::service_slices::ZONE;
 use controllers_runtime::node_state;

@@ -1,5 +1,5 @@
-//! The annotation with the time of the change that caused a write of endpoints. Proxies measure their latency from it.
-//! Source: `staging/src/k8s.io/endpointslice/util/trigger_time_tracker.go` (1.36).
+//! The annotation with the time of the change that caused a write of endpoints. Proxies measure their latency
+//! from it. Source: `staging/src/k8s.io/endpointslice/util/trigger_time_tracker.go` (1.36).
 //!
 //! Upstream remembers the pods of its last sync. Here, the stored endpoints tell which pods have changed.
 
@@ -15,8 +15,8 @@ pub const ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// An endpoint's pod, and whether it is listed as ready.
 pub type Listed<'a> = (Option<&'a ObjectReference>, bool);
 
-/// Returns the Service's creation time if nothing is stored for it. Otherwise returns the earliest transition of `Ready`
-/// among the pods that are new or have changed their readiness.
+/// Returns the Service's creation time if nothing is stored for it. Otherwise returns the earliest transition
+/// of `Ready` among the pods that are new or have changed their readiness.
 pub fn of<'a>(
     service: &Service,
     pods: &[Arc<Pod>],

@@ -27,8 +27,8 @@ const CONTEST_SECONDS: i64 = 600;
 const ADDRESS_REQUESTED: &str = "AddressRequested";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// The maximum number of addresses of a Service. Clients only try one or two, and each address needs a rule for each
-/// port on every node.
+/// The maximum number of addresses of a Service. Clients only try one or two, and each address needs a rule
+/// for each port on every node.
 const MAX_ADDRESSES: usize = 16;
 
 pub struct Observed {
@@ -77,14 +77,15 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
     seen(old) != seen(new)
 }
 
-/// Whether a change of this node can affect the Service. One that has all its addresses depends only on their nodes.
+/// Whether a change of this node can affect the Service.
+/// One that has all its addresses depends only on their nodes.
 pub fn depends_on(service: &Service, node: &Node) -> bool {
     let current = addresses(service);
     current.len() < MAX_ADDRESSES || address(node).is_some_and(|address| current.contains(&address))
 }
 
-/// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced or has
-/// external IPs.
+/// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced
+/// or has external IPs.
 pub fn claimed_ports(service: &Service) -> BTreeSet<Port> {
     let served =
         (is_balanced(service) || external_ips(service).next().is_some()).then(|| service_ports(service));
@@ -144,8 +145,9 @@ pub fn plan(observed: &Observed) -> Plan {
 
 /// Returns the reason and an explanation if a Service without addresses shall get none.
 ///
-/// One removal of the addresses proves nothing, because the API server removes them too when the type changes. A
-/// request for an address counts only from the start, so that it doesn't cut off a Service that has been served.
+/// One removal of the addresses proves nothing, because the API server removes them too when the type
+/// changes. A request for an address counts only from the start, so that it doesn't cut off a Service that
+/// has been served.
 fn left_to_others(service: &Service, observed: &Observed) -> Option<(&'static str, String)> {
     if service.spec.as_ref()?.load_balancer_class.is_some() || !addresses(service).is_empty() {
         return None;
@@ -193,7 +195,8 @@ fn write(service: &Service, addresses: &[IpAddr], condition: Option<Condition>) 
                 protocol: protocol.to_ascii_uppercase(),
                 error: None,
             });
-        // Only the first address lists the ports, so that a Service with thousands of them still fits into the store.
+        // Only the first address lists the ports, so that a Service with thousands of them still
+        // fits into the store.
         let mut ports = Some(ports.collect());
         let ingress = addresses.iter().map(|address| LoadBalancerIngress {
             ip: Some(address.to_string()),
@@ -316,7 +319,8 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Returns the addresses at which a Service of another namespace already serves one of the ports, by its `externalIPs`.
+/// Returns the addresses at which a Service of another namespace already serves one of the ports,
+/// by its `externalIPs`.
 fn taken_by_external_ips(observed: &Observed, current: &[IpAddr]) -> BTreeMap<IpAddr, (Port, String)> {
     let service = observed.service.as_ref();
     let wanted = service_ports(service);
@@ -355,8 +359,8 @@ fn has_other_balancer(service: &Service) -> bool {
 
 /// Returns the nodes for a Service with the policy `Local`, or `None` if all are equally good.
 ///
-/// A node stays while its terminating pods serve, because it would refuse their clients otherwise. A Service without
-/// endpoints keeps its nodes, so that DNS records and installers don't depend on its pods.
+/// A node stays while its terminating pods serve, because it would refuse their clients otherwise.
+/// A Service without endpoints keeps its nodes, so that DNS records and installers don't depend on its pods.
 fn local_nodes<'a>(observed: &'a Observed, current: &[IpAddr]) -> Option<BTreeSet<&'a str>> {
     let kept: BTreeSet<&str> = (observed.nodes.iter())
         .filter(|node| is_eligible(node) && address(node).is_some_and(|own| current.contains(&own)))

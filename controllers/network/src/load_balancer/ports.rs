@@ -105,7 +105,8 @@ impl<'a> Taken<'a> {
             .find_map(|port| Some((port.clone(), self.by(node, port)?)))
     }
 
-    /// Describes what uses a port on this node: a pod or the machine. Returns `None` if the Service can share the port.
+    /// Describes what uses a port on this node: a pod or the machine.
+    /// Returns `None` if the Service can share the port.
     fn by(&self, node: &Node, port: &Port) -> Option<String> {
         let pods = self.by_pods.get(node.metadata.name());
         if let Some(pod) = pods.and_then(|ports| ports.get(port)) {

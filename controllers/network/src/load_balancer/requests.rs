@@ -1,4 +1,5 @@
-//! Recognises Services that ask for an address which the nodes don't have: a fixed one, one from a pool, or an internal one.
+//! Recognises Services that ask for an address which the nodes don't have: a fixed one, one from a pool, or
+//! an internal one.
 
 use k8s_openapi::api::core::v1::Service;
 use std::net::IpAddr;
@@ -28,7 +29,8 @@ pub fn address_request<'a>(service: &'a Service, is_of_node: &dyn Fn(IpAddr) -> 
     found.map(|(key, _)| key.as_str())
 }
 
-/// Each cloud has its own annotation, such as `azure-load-balancer-internal: "true"` or `load-balancer-type: Internal`.
+/// Each cloud has its own annotation, such as `azure-load-balancer-internal: "true"` or
+/// `load-balancer-type: Internal`.
 fn is_internal(key: &str, value: &str) -> bool {
     key.contains("load-balancer")
         && (value.eq_ignore_ascii_case("internal") || (key.contains("internal") && value != "false"))

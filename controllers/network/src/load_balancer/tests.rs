@@ -102,7 +102,8 @@ fn addresses_and_classes_of_other_balancers_are_left_alone() {
         json!({"spec": {"loadBalancerClass": "trireme.io/node-addresses"}}),
     );
     assert!(super::is_balanced(&own));
-    // When another balancer is installed later, it replaces ours: our condition is removed, and its addresses stay.
+    // When another balancer is installed later, it replaces ours: our condition is removed, and
+    // its addresses stay.
     let served = after(&plan(&observed(&service("web", 80, json!({})))));
     let replaced = serde_json::to_value(served.as_ref()).expect("a service");
     let replaced: Arc<Service> = object(merged(replaced, theirs));

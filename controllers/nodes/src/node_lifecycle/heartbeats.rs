@@ -1,23 +1,25 @@
 //! Tracks when each node last sent a heartbeat.
 //!
 //! Invariants:
-//! - Times come from this process's monotonic clock, so that a jump of the wall clock makes no node look dead.
+//! - Times come from this process's monotonic clock, so that a jump of the wall clock makes no
+//!   node look dead.
 //! - Only a new heartbeat counts. Seeing the same lease again, as a new leader does, changes nothing.
-//! - Missing heartbeats count against a node only while this process could have received them. If no node sent a
-//!   heartbeat for a while, the next heartbeat gives all nodes a new grace period. Upstream applies this rule at the
-//!   end of a full disruption (`handleDisruption`, 1.36). Here it also covers a paused process and interrupted watches.
-//! - The Lease watch can stall on its own. While it delivers no node's lease, a status update from any node counts as a
-//!   heartbeat of every node.
-//! - Leader election also renews leases. So if no lease at all changes, the cluster's store may be rejecting writes,
-//!   and no node is considered unreachable.
+//! - Missing heartbeats count against a node only while this process could have received them. If no node
+//!   sent a heartbeat for a while, the next heartbeat gives all nodes a new grace period. Upstream applies
+//!   this rule at the end of a full disruption (`handleDisruption`, 1.36). Here it also covers a paused
+//!   process and interrupted watches.
+//! - The Lease watch can stall on its own. While it delivers no node's lease, a status update from any node
+//!   counts as a heartbeat of every node.
+//! - Leader election also renews leases. So if no lease at all changes, the cluster's store may be rejecting
+//!   writes, and no node is considered unreachable.
 
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// If no lease changes for this long, the store is assumed to be stalled. Leader election leases are renewed at least
-/// twice in this time.
+/// If no lease changes for this long, the store is assumed to be stalled.
+/// Leader election leases are renewed at least twice in this time.
 const STALL_THRESHOLD: Duration = Duration::from_secs(6);
 
 /// A lease renewal or status update from a node's agent, with the agent's timestamp.
@@ -42,7 +44,8 @@ struct NodeRecord {
 #[derive(Default)]
 pub struct Heartbeats {
     nodes: BTreeMap<Arc<str>, NodeRecord>,
-    /// The nodes, ordered by the earliest time at which they can be overdue. A check reads only the first entries.
+    /// The nodes, ordered by the earliest time at which they can be overdue.
+    /// A check reads only the first entries.
     deadlines: BTreeSet<(Duration, Arc<str>)>,
     /// When all nodes last got a new grace period.
     reset: Duration,
@@ -68,8 +71,8 @@ impl Heartbeats {
         }
     }
 
-    /// Records a heartbeat. A duplicate of the node's last heartbeat is ignored. `at` is the time since the process
-    /// started.
+    /// Records a heartbeat. A duplicate of the node's last heartbeat is ignored.
+    /// `at` is the time since the process started.
     pub fn observe(&mut self, node: &str, heartbeat: Heartbeat, at: Duration) {
         let record = self.record(node);
         let slot = match heartbeat {
@@ -86,8 +89,8 @@ impl Heartbeats {
             Heartbeat::Lease(_) => self.lease = Some(at),
             Heartbeat::Status(_) => self.status = at,
         }
-        // After a long pause in all heartbeats, this process may have missed some, so restart all grace periods. A node
-        // with a long lease renews it rarely, so allow a pause of half its lease duration.
+        // After a long pause in all heartbeats, this process may have missed some, so restart all grace
+        // periods. A node with a long lease renews it rarely, so allow a pause of half its lease duration.
         if at.saturating_sub(self.last) > self.gap.max(lease_duration / 2) {
             self.reset_grace_periods(at);
         }
@@ -156,8 +159,9 @@ impl Heartbeats {
         }
     }
 
-    /// Returns the nodes that may be overdue; no other node is. All nodes get a new grace period if no heartbeats have arrived
-    /// recently and the checks were interrupted, as when this process wasn't the leader or the API server was down.
+    /// Returns the nodes that may be overdue; no other node is. All nodes get a new grace period if no
+    /// heartbeats have arrived recently and the checks were interrupted, as when this process wasn't the
+    /// leader or the API server was down.
     pub fn check(&mut self, at: Duration) -> Vec<Arc<str>> {
         let away = self
             .checked

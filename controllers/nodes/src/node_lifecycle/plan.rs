@@ -2,9 +2,10 @@
 //! Source: `pkg/controller/nodelifecycle/node_lifecycle_controller.go` (1.36).
 //!
 //! Invariants:
-//! - A node counts as silent only after its grace period, measured by this process's own clock. It is tainted for
-//!   eviction only by a process that has itself seen no heartbeat for that long. A process that has just started, or
-//!   was partitioned, gives all nodes a new grace period (see [`Heartbeats`](super::heartbeats::Heartbeats)).
+//! - A node counts as silent only after its grace period, measured by this process's own clock. It is tainted
+//!   for eviction only by a process that has itself seen no heartbeat for that long. A process that has just
+//!   started, or was partitioned, gives all nodes a new grace period (see
+//!   [`Heartbeats`](super::heartbeats::Heartbeats)).
 //! - No node is tainted for eviction while all zones are down, because then this process is probably the one
 //!   that is partitioned. When the first node returns, the others get a new grace period.
 //! - Nodes in a zone are tainted no faster than its eviction rate. The first one is tainted at once.
@@ -93,7 +94,8 @@ pub fn plan(observed: &Observed) -> Decision {
                 steps.push(Action::record(node.as_ref(), false, "NodeNotReady", message));
             }
             actions.push(Action::Batch(steps));
-            // Skip the node's taints for now. The next plan sets them, once the cache shows the node's new conditions.
+            // Skip the node's taints for now. The next plan sets them, once the cache shows the
+            // node's new conditions.
             continue;
         }
         let zone = zone_of(node);
@@ -155,7 +157,8 @@ pub fn is_starting(node: &Node, config: &NodeConfig, now: Timestamp) -> bool {
         && created.is_some_and(|created| now.duration_since(created.0) <= config.startup_grace_period)
 }
 
-/// Whether the node is ready and has the right taints. It then needs no plan for as long as it sends heartbeats.
+/// Whether the node is ready and has the right taints.
+/// It then needs no plan for as long as it sends heartbeats.
 pub fn is_settled(node: &Node) -> bool {
     is_ready(node) && taints::wanted(node, false, false, Timestamp::UNIX_EPOCH) == node_state::taints(node)
 }
@@ -174,8 +177,9 @@ fn is_silent(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node)
 }
 
-/// Whether half of a node's grace period has passed without a heartbeat. Nodes that are partitioned together time out
-/// one by one. Counting overdue nodes as lost reveals a zone outage before the first node is tainted.
+/// Whether half of a node's grace period has passed without a heartbeat. Nodes that are
+/// partitioned together time out one by one. Counting overdue nodes as lost reveals a zone outage
+/// before the first node is tainted.
 fn is_overdue(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node) / 2
 }
@@ -228,9 +232,9 @@ fn pause_at(rate: f64) -> Duration {
     Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX)
 }
 
-/// Returns an eviction if the zone's rate limit allows tainting this node now. The node that was tainted last in the
-/// zone is exempt from the limit, because writing its taint may have failed, or the node may have recovered and failed
-/// again.
+/// Returns an eviction if the zone's rate limit allows tainting this node now. The node that was tainted last
+/// in the zone is exempt from the limit, because writing its taint may have failed, or the node may have
+/// recovered and failed again.
 fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> Option<Eviction> {
     let rate = match state {
         ZoneState::Normal | ZoneState::FullDisruption => observed.config.eviction_rate,

@@ -38,18 +38,19 @@ pub type Census = BTreeMap<String, usize>;
 const WORKERS: &str = "workers/";
 const OTHERS: &str = "others/";
 
-/// The group in which a node is counted: whether it accepts ordinary pods, and its zone. An excluded node has none.
+/// The group in which a node is counted: whether it accepts ordinary pods, and its zone.
+/// An excluded node has none.
 pub fn group(node: &Node) -> Option<String> {
     let prefix = if takes_pods(node) { WORKERS } else { OTHERS };
     let is_counted = node.metadata.label(EXCLUDED).is_none();
     is_counted.then(|| format!("{prefix}{}", zone_of(node)))
 }
 
-/// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`. `nodes` must include
-/// all such nodes.
+/// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`.
+/// `nodes` must include all such nodes.
 ///
-/// Unlike upstream, only nodes that accept ordinary pods are counted, if there are any. Control plane nodes stay ready
-/// when all workers are partitioned from them, which would otherwise hide a full disruption.
+/// Unlike upstream, only nodes that accept ordinary pods are counted, if there are any. Control plane nodes
+/// stay ready when all workers are partitioned from them, which would otherwise hide a full disruption.
 pub fn zones(
     census: &Census,
     nodes: &[Arc<Node>],

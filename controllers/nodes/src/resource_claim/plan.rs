@@ -21,8 +21,8 @@ const MAX_BASE: usize = 57;
 /// Interval between checks for a missing template.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Creates the claims of a pod, writes their names to the pod's status, and reserves claims with devices for a pod
-/// that was bound without the scheduler.
+/// Creates the claims of a pod, writes their names to the pod's status, and reserves claims with devices for
+/// a pod that was bound without the scheduler.
 pub(super) fn for_pod(
     pod: &Pod,
     claims: &Claims,
@@ -154,11 +154,11 @@ fn base_name(pod: &str, claim: &str) -> String {
     format!("{}-{}", part(pod), part(claim))
 }
 
-/// Removes finished pods from a claim's `reservedFor`, and deallocates the claim when no pod is left. Deletes the claim
-/// if it was generated for a pod that has ended.
+/// Removes finished pods from a claim's `reservedFor`, and deallocates the claim when no pod is left.
+/// Deletes the claim if it was generated for a pod that has ended.
 ///
-/// `gone` holds the uids of pods that no longer use the claim. `owner` is the pod for which the claim was generated, if
-/// that pod exists.
+/// `gone` holds the uids of pods that no longer use the claim.
+/// `owner` is the pod for which the claim was generated, if that pod exists.
 pub(super) fn for_claim(
     claim: &ResourceClaim,
     gone: &BTreeSet<String>,

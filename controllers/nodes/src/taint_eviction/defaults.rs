@@ -8,17 +8,19 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 use kuberules::toleration::tolerates;
 
-/// Upstream's default for `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds`.
+/// Upstream's default for `--default-not-ready-toleration-seconds` and
+/// `--default-unreachable-toleration-seconds`.
 pub const UPSTREAM_SECONDS: i64 = 300;
 
-/// The taint keys and `tolerationSeconds` of the API server's `DefaultTolerations`, in the order in which it appends
-/// them.
+/// The taint keys and `tolerationSeconds` of the API server's `DefaultTolerations`, in the order
+/// in which it appends them.
 const SHORT: [(&str, i64); 2] = [
     ("node.kubernetes.io/not-ready", 30),
     ("node.kubernetes.io/unreachable", 4),
 ];
 
-/// Returns the `not-ready` and `unreachable` tolerations that admission added to the pod. `owner` is its ReplicaSet.
+/// Returns the `not-ready` and `unreachable` tolerations that admission added to the pod.
+/// `owner` is its ReplicaSet.
 pub fn short(pod: &Pod, owner: Option<&ReplicaSet>) -> Vec<Toleration> {
     let own = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
     let own = own.unwrap_or_default();

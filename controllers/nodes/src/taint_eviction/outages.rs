@@ -1,7 +1,7 @@
 //! The times without a working control plane. No node can report back then, so they don't use up tolerations.
 //!
-//! The control plane works while the controllers' Lease is renewed. The time before this process started is unknown, and
-//! counts as an outage. Upstream, too, starts its timers anew after a restart.
+//! The control plane works while the controllers' Lease is renewed. The time before this process started is
+//! unknown, and counts as an outage. Upstream, too, starts its timers anew after a restart.
 
 use std::collections::VecDeque;
 use std::ops::Range;

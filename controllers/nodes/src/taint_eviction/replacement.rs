@@ -31,7 +31,8 @@ pub struct ReplacementContext<'a> {
 
 type Pods = Vec<Arc<Pod>>;
 
-/// The requests and host ports in use, by node name and pod priority. A node is added when it is first examined.
+/// The requests and host ports in use, by node name and pod priority.
+/// A node is added when it is first examined.
 #[derive(Default)]
 pub struct Loads(Mutex<BTreeMap<String, BTreeMap<i32, Load>>>);
 
@@ -103,8 +104,8 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     })
 }
 
-/// The topology domains that the pod's anti-affinity excludes. The evicted pod's own domain is included, because that
-/// pod stays terminating until its node returns.
+/// The topology domains that the pod's anti-affinity excludes.
+/// The evicted pod's own domain is included, because that pod stays terminating until its node returns.
 fn taken_domains(pod: &Pod, spec: &PodSpec, cluster: &ReplacementContext<'_>) -> BTreeSet<(String, String)> {
     let terms = || {
         let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;

@@ -1,7 +1,7 @@
 //! Finds the pods that were bound to a node after its disk had stalled, but before the node reported that.
 //!
-//! They can't start, and lose nothing when they are replaced. A pod with a sandbox stays: its own pull or init container
-//! may be what keeps the disk busy, and would do the same on the next node.
+//! They can't start, and lose nothing when they are replaced. A pod with a sandbox stays: its own pull or
+//! init container may be what keeps the disk busy, and would do the same on the next node.
 
 use super::Eviction;
 use controllers_runtime::object::MetaView;

@@ -4,7 +4,8 @@
 use controllers_runtime::count::{saturated, sum};
 use jiff::{SignedDuration, Timestamp};
 
-/// How long history is kept. The API server limits stabilization windows to an hour and policy periods to 30 minutes.
+/// How long history is kept. The API server limits stabilization windows to an hour and policy
+/// periods to 30 minutes.
 const RETENTION: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,7 +14,8 @@ pub struct History {
     recommended: Vec<(Timestamp, i32)>,
     /// Scale events: when the target was scaled, and by how many replicas (negative when scaled down).
     changes: Vec<(Timestamp, i32)>,
-    /// The old and new replica counts of the last write to `scale`. The change is recorded once the target shows it.
+    /// The old and new replica counts of the last write to `scale`.
+    /// The change is recorded once the target shows it.
     pub written: Option<(i32, i32)>,
 }
 

@@ -1,5 +1,6 @@
-//! Limits the recommended replica count by stabilization windows, scaling policies, `minReplicas` and `maxReplicas`.
-//! Source: `horizontal.go` `normalizeDesiredReplicas`, `normalizeDesiredReplicasWithBehaviors` (1.36).
+//! Limits the recommended replica count by stabilization windows, scaling policies, `minReplicas`
+//! and `maxReplicas`. Source: `horizontal.go` `normalizeDesiredReplicas`,
+//! `normalizeDesiredReplicasWithBehaviors` (1.36).
 
 use super::history::History;
 use jiff::{SignedDuration, Timestamp};
@@ -108,7 +109,8 @@ impl Bounds<'_> {
         (stable, text)
     }
 
-    /// Returns the lower of `maxReplicas` and the scale-up limit `fastest`, with the condition text for that limit.
+    /// Returns the lower of `maxReplicas` and the scale-up limit `fastest`, with the condition
+    /// text for that limit.
     fn upper_limit(&self, fastest: i32) -> (i32, ConditionText) {
         if self.max > fastest {
             (fastest, TOO_FAST_UP)
@@ -117,8 +119,8 @@ impl Bounds<'_> {
         }
     }
 
-    /// Applies the limits for an HPA without `behavior`. One step may at most double the replica count, but scaling up
-    /// to four replicas is always allowed.
+    /// Applies the limits for an HPA without `behavior`.
+    /// One step may at most double the replica count, but scaling up to four replicas is always allowed.
     fn by_default(&self, wanted: i32) -> (i32, ConditionText) {
         let fastest = self.current.saturating_mul(2).max(4);
         let (most, why) = self.upper_limit(fastest);

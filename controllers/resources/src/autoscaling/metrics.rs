@@ -1,5 +1,5 @@
-//! Reads metrics: from `metrics.k8s.io`, `custom.metrics.k8s.io` and `external.metrics.k8s.io` if they are served,
-//! otherwise from the nodes. Source: `pkg/controller/podautoscaler/metrics/client.go` (1.36).
+//! Reads metrics: from `metrics.k8s.io`, `custom.metrics.k8s.io` and `external.metrics.k8s.io` if they are
+//! served, otherwise from the nodes. Source: `pkg/controller/podautoscaler/metrics/client.go` (1.36).
 
 use super::node_usage::NodeUsage;
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -161,7 +161,8 @@ fn names(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
     pods.iter().map(|pod| pod.metadata.name()).collect()
 }
 
-/// Sums the usage of a pod's containers. Returns `None` if a selected container has no value for the resource.
+/// Sums the usage of a pod's containers. Returns `None` if a selected container has no value for
+/// the resource.
 fn sample(
     item: &PodMetrics,
     resource: &str,

@@ -1,5 +1,5 @@
-//! The resource usage of containers, read from their nodes (`/metrics/resource` through the node proxy). For clusters
-//! without `metrics.k8s.io`. CPU usage is computed from two samples, as in metrics-server.
+//! The resource usage of containers, read from their nodes (`/metrics/resource` through the node proxy).
+//! For clusters without `metrics.k8s.io`. CPU usage is computed from two samples, as in metrics-server.
 
 use super::metrics::{Sample, Samples};
 use anyhow::{Context as _, ensure};

@@ -1,5 +1,6 @@
 //! The plan for one autoscaler.
-//! Source: `pkg/controller/podautoscaler/horizontal.go` `reconcileAutoscaler`, `computeReplicasForMetrics` (1.36).
+//! Source: `pkg/controller/podautoscaler/horizontal.go` `reconcileAutoscaler`,
+//! `computeReplicasForMetrics` (1.36).
 
 use super::history::History;
 use super::limits::Bounds;
@@ -421,7 +422,8 @@ fn milli(text: Option<&Text>) -> i64 {
 fn amount(value: i64, bytes: bool) -> Text {
     let mut amount = Quantity::from_milli(value);
     if bytes && let Ok(one) = "1Ki".parse::<Quantity>() {
-        // A sum has the format of its first operand, so adding and subtracting `1Ki` switches to binary suffixes.
+        // A sum has the format of its first operand, so adding and subtracting `1Ki` switches to
+        // binary suffixes.
         amount = one + amount - one;
     }
     Text(amount.to_string())

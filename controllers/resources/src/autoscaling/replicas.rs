@@ -1,5 +1,5 @@
-//! Computes a number of replicas from measurements. Source: `pkg/controller/podautoscaler/replica_calculator.go`,
-//! `metrics/utilization.go` (1.36).
+//! Computes a number of replicas from measurements.
+//! Source: `pkg/controller/podautoscaler/replica_calculator.go`, `metrics/utilization.go` (1.36).
 
 use super::metrics::Samples;
 use controllers_runtime::count::saturated;
@@ -12,7 +12,8 @@ use kuberules::resources::{self, Options, PodResources as _, Side};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The CPU initialization period. For this long after a pod starts, its CPU usage counts only if the pod is ready.
+/// The CPU initialization period. For this long after a pod starts, its CPU usage counts only if
+/// the pod is ready.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// A pod that became unready within this time after its start is treated as never having been ready.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
@@ -64,7 +65,8 @@ pub struct Replicas<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub replicas: i32,
-    /// The metric's value in milli-units. It is the total for a `Value` target, and otherwise the average per pod.
+    /// The metric's value in milli-units. It is the total for a `Value` target, and otherwise the
+    /// average per pod.
     pub value: i64,
     /// The usage as a percentage of the pods' requests.
     pub utilization: Option<i32>,
@@ -167,7 +169,8 @@ impl Replicas<'_> {
                 up(ratio * many(groups.ready))
             }));
         }
-        // Be conservative about pods without metrics: assume high usage when scaling down, and none when scaling up.
+        // Be conservative about pods without metrics: assume high usage when scaling down, and
+        // none when scaling up.
         let mut assume = |pod: &String, value: i64| {
             let window = SignedDuration::ZERO;
             let sample = super::metrics::Sample {
@@ -274,8 +277,8 @@ struct Groups {
 
 /// Each pod's request for `resource`, in milli-units.
 ///
-/// A pod with pod-level requests counts as it does for the scheduler. The sum for other pods differs from that, as in
-/// upstream: it leaves out the overhead and the init containers that aren't sidecars.
+/// A pod with pod-level requests counts as it does for the scheduler. The sum for other pods differs from
+/// that, as in upstream: it leaves out the overhead and the init containers that aren't sidecars.
 ///
 /// # Errors
 /// Fails if a pod or the named container has no such request, because utilization is then undefined.

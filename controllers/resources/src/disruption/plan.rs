@@ -15,15 +15,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// If a pod isn't terminating this long after its eviction was approved, the eviction is assumed to have failed.
-/// Source: `DeletionTimeout`.
+/// If a pod isn't terminating this long after its eviction was approved, the eviction is assumed to have
+/// failed. Source: `DeletionTimeout`.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
 pub struct Observed {
     pub budget: Arc<PodDisruptionBudget>,
     /// The pods that the budget selects.
     pub pods: Vec<Arc<Pod>>,
-    /// The scales of the pods' workloads, if the budget [needs them](needs_scales). A workload may be repeated.
+    /// The scales of the pods' workloads, if the budget [needs them](needs_scales).
+    /// A workload may be repeated.
     pub scales: Result<Vec<Scale>, ScaleError>,
     pub now: Timestamp,
 }

@@ -1,4 +1,5 @@
-//! Finds the workload of a pod and its desired replica count. Source: `getExpectedScale` and its finders (1.36).
+//! Finds the workload of a pod and its desired replica count.
+//! Source: `getExpectedScale` and its finders (1.36).
 
 use crate::garbage_collector::Monitor;
 use controllers_runtime::object::{Key, MetaView, Object};

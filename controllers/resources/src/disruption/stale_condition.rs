@@ -1,5 +1,5 @@
-//! Resets the condition `DisruptionTarget` of a pod that wasn't deleted after all. Otherwise, a Job's failure policy
-//! could ignore a later failure of the pod. Source: `syncStalePodDisruption` (1.36).
+//! Resets the condition `DisruptionTarget` of a pod that wasn't deleted after all. Otherwise, a Job's failure
+//! policy could ignore a later failure of the pod. Source: `syncStalePodDisruption` (1.36).
 
 use controllers_runtime::action::{Action, Plan, time_left};
 use controllers_runtime::object::Key;

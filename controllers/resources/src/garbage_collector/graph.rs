@@ -88,7 +88,8 @@ impl Graph {
         affected
     }
 
-    /// Removes an object. Returns the uids to recheck: its dependents, and its owners that are in foreground deletion.
+    /// Removes an object. Returns the uids to recheck: its dependents, and its owners that are in
+    /// foreground deletion.
     pub fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else {
             return Vec::new();

@@ -1,6 +1,7 @@
 //! Keeps the graph current: follows every deletable resource that the server has.
 //!
-//! Kinds that the controllers cache anyway are read from those caches. Each other resource gets a metadata informer.
+//! Kinds that the controllers cache anyway are read from those caches.
+//! Each other resource gets a metadata informer.
 
 use super::counts::{Counts, name_of};
 use super::graph::Graph;
@@ -171,7 +172,8 @@ impl Monitor {
         all.filter(|found| is_collected(found)).cloned().collect()
     }
 
-    /// Starts periodic discovery and watches all resources found. Uids that must be checked are added to `queue`.
+    /// Starts periodic discovery and watches all resources found.
+    /// Uids that must be checked are added to `queue`.
     pub fn start(self: &Arc<Self>, queue: Queue<Key>) {
         let weak = Arc::downgrade(self);
         let task = support::spawn(async move {

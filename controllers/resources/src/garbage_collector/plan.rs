@@ -22,8 +22,8 @@ pub struct Item {
     pub meta: SharedMeta,
 }
 
-/// The metadata of an object of any kind. It points to the object in its informer's cache, unless the cache may
-/// [compact](controllers_runtime::compacting) that object. A pointer would keep it whole.
+/// The metadata of an object of any kind. It points to the object in its informer's cache, unless the cache
+/// may [compact](controllers_runtime::compacting) that object. A pointer would keep it whole.
 #[derive(Clone)]
 pub struct SharedMeta(Arc<dyn HasMeta>);
 
@@ -86,7 +86,8 @@ pub enum OwnerState {
 
 pub struct Observed {
     pub item: Item,
-    /// The object's dependents: from the API server if [`orphans_dependents`] is true, otherwise from the graph.
+    /// The object's dependents: from the API server if [`orphans_dependents`] is true, otherwise
+    /// from the graph.
     pub dependents: Vec<Item>,
     /// The state of each of the object's owners, by uid.
     pub owners: BTreeMap<String, OwnerState>,
@@ -97,7 +98,8 @@ pub fn orphans_dependents(item: &Item) -> bool {
     item.meta.is_terminating() && item.meta.has_finalizer(ORPHAN)
 }
 
-/// Whether the decision for this object requires knowing all its dependents. Background deletion doesn't require that.
+/// Whether the decision for this object requires knowing all its dependents.
+/// Background deletion doesn't require that.
 pub fn needs_all_dependents(observed: &Observed) -> bool {
     let meta = &observed.item.meta;
     let waits = meta.is_terminating() && (meta.has_finalizer(ORPHAN) || meta.has_finalizer(FOREGROUND));
@@ -135,7 +137,8 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     }
     if !kept.is_empty() {
-        // At least one owner still exists, so keep the object and remove only its references to deleted owners.
+        // At least one owner still exists, so keep the object and remove only its references to
+        // deleted owners.
         return vec![patch(item, json!({"ownerReferences": kept}))].into();
     }
     let is_awaited = owners

@@ -1,10 +1,11 @@
 //! The plan for one terminating namespace.
-//! Source: `pkg/controller/namespace/deletion/namespaced_resources_deleter.go`, `status_condition_utils.go` (1.36).
+//! Source: `pkg/controller/namespace/deletion/namespaced_resources_deleter.go`, `status_condition_utils.go`
+//! (1.36).
 //!
 //! Invariants:
 //! - Pods are deleted first; other resources only when no pod is left (`OrderedNamespaceDeletion`).
-//! - The finalizer is removed only after a pass that listed every resource and found no objects, and that began
-//!   after the grace period.
+//! - The finalizer is removed only after a pass that listed every resource and found no objects, and that
+//!   began after the grace period.
 
 use controllers_runtime::action::{Action, Deletion, Plan, Target};
 use controllers_runtime::object::{Key, MetaView, ResourceType};

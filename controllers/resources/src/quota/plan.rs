@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a quota is planned while one of its counts is unknown. No event tells when all counts have become known.
+/// How often a quota is planned while one of its counts is unknown.
+/// No event tells when all counts have become known.
 const UNKNOWN_COUNT_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Observed<'a> {
@@ -113,7 +114,8 @@ fn amounts(text: &Text) -> Option<Quantity> {
     text.0.parse().ok()
 }
 
-/// Whether [`Observed`] holds the full objects of this resource, so that its `count` function isn't needed for them.
+/// Whether [`Observed`] holds the full objects of this resource, so that its `count` function
+/// isn't needed for them.
 fn is_listed(resource: &str) -> bool {
     matches!(
         resource,

@@ -1,11 +1,14 @@
 //! The list of a plan's actions, which can't grow beyond fixed limits.
 //!
 //! Invariants:
-//! - The list keeps the first writes that were pushed. Dropping the rest is as safe as a crash between two writes.
-//! - If the list was truncated, the runner plans again. So a plan must not repeat writes that have taken effect.
+//! - The list keeps the first writes that were pushed.
+//!   Dropping the rest is as safe as a crash between two writes.
+//! - If the list was truncated, the runner plans again.
+//!   So a plan must not repeat writes that have taken effect.
 //! - Iterators are read only up to the first write that doesn't fit. Actions that copy a template, or whose
 //!   number comes from a spec, must be produced lazily.
-//! - Events don't count towards the limit on writes. Each plan may repeat them, so they could crowd out the writes.
+//! - Events don't count towards the limit on writes.
+//!   Each plan may repeat them, so they could crowd out the writes.
 
 use super::Action;
 use serde_json::Value;
@@ -15,11 +18,13 @@ use std::ops::Deref;
 const MAX_WRITES: usize = 500;
 /// A plan accepts no more writes once its bodies use this much memory. Several hundred ordinary pods fit.
 const MAX_BYTES: usize = 8 << 20;
-/// A plan always accepts this many writes (a status update and one more), so that huge objects make progress too.
+/// A plan always accepts this many writes (a status update and one more), so that huge objects
+/// make progress too.
 const MIN_WRITES: usize = 2;
 /// The maximum number of events in one plan. Further events are dropped.
 const MAX_EVENTS: usize = 1000;
-/// The fewest bytes that a JSON map allocates. Many small maps can take thirty times the size of their JSON text.
+/// The fewest bytes that a JSON map allocates. Many small maps can take thirty times the size of
+/// their JSON text.
 const MAP_BYTES: usize = 640;
 
 /// Actions in the order of their execution.

@@ -1,11 +1,11 @@
 //! Slows down the creation of pods in a namespace that has thousands of unscheduled ones.
 //!
 //! Invariants:
-//! - Below the threshold, only the number of concurrent creations is limited. So a rollout that outruns the scheduler
-//!   continues at the scheduler's pace.
+//! - Below the threshold, only the number of concurrent creations is limited.
+//!   So a rollout that outruns the scheduler continues at the scheduler's pace.
 //! - Creation never stops, because a gang of pods may be scheduled only once it is complete.
-//! - A plan ends at the first pod that it may not create. Its owner waits for a turn without holding a worker. Any change
-//!   still leads to a plan at once, so scaling down doesn't wait.
+//! - A plan ends at the first pod that it may not create. Its owner waits for a turn without holding a
+//!   worker. Any change still leads to a plan at once, so scaling down doesn't wait.
 
 mod line;
 
@@ -23,7 +23,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-/// The most pods that are being created in a namespace at a time. An HTTP/2 connection has room for four times as many.
+/// The most pods that are being created in a namespace at a time.
+/// An HTTP/2 connection has room for four times as many.
 const MAX_IN_FLIGHT: usize = 64;
 /// How often the namespaces with waiting owners are checked.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -161,8 +162,8 @@ impl Pass<'_> {
     }
 }
 
-/// Whether no node has taken the pod. One whose template names a node passes no scheduler, so it counts until that node
-/// reports it, and also if the node rejects it.
+/// Whether no node has taken the pod. One whose template names a node passes no scheduler, so it counts until
+/// that node reports it, and also if the node rejects it.
 fn is_unscheduled(pod: &Pod) -> bool {
     if pod_state::node(pod).is_empty() {
         return pod_state::is_active(pod);

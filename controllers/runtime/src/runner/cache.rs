@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 type Handler<K> = Box<dyn Fn(&Change<K>, Origin) + Send + Sync>;
 
-/// How many changes are passed to the handlers before other tasks get the thread. An informer stores up to 128 changes
-/// in its turn. The handlers must keep up with that, or they miss states that plans have seen.
+/// How many changes are passed to the handlers before other tasks get the thread. An informer stores up to
+/// 128 changes in its turn. The handlers must keep up with that, or they miss states that plans have seen.
 const CHANGES_PER_TURN: usize = 1024;
 
 /// A typed, read-only view of an informer. Cheap to clone.
@@ -106,7 +106,8 @@ impl<K: Object> Cache<K> {
         self.0.seen.send_if_modified(|seen| {
             let grew = newest > *seen;
             *seen = newest.max(*seen);
-            // Also wake the waiting tasks when an object is deleted, because that change has no newer resourceVersion.
+            // Also wake the waiting tasks when an object is deleted, because that change has no newer
+            // resourceVersion.
             grew || change.new.is_none()
         });
     }
@@ -144,12 +145,13 @@ pub(super) enum Expectation {
 pub(super) trait AnyCache: Send + Sync {
     /// Passes every object and every later change to the handlers; never returns.
     fn run(&self) -> BoxFuture<'static, ()>;
-    /// Waits until [`AnyCache::run`] has passed the first list to the handlers. No plan may be made earlier, because the
-    /// handlers never learn of the deletion of an object that they haven't seen.
+    /// Waits until [`AnyCache::run`] has passed the first list to the handlers. No plan may be made earlier,
+    /// because the handlers never learn of the deletion of an object that they haven't seen.
     fn synced(&self) -> BoxFuture<'static, ()>;
     /// Waits until the cache shows everything that was written before this call.
     fn refreshed(&self) -> BoxFuture<'static, ()>;
-    /// Waits until the cache meets the expectation. Returns whether someone else has deleted the written object since.
+    /// Waits until the cache meets the expectation.
+    /// Returns whether someone else has deleted the written object since.
     fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, bool>;
     /// Passes every object to the handlers again.
     fn replay(&self) -> BoxFuture<'static, ()>;

@@ -29,11 +29,11 @@ use tokio::time::Instant;
 const FIELD_MANAGER: &str = "kube-controller-manager";
 /// The maximum size of a slow-start batch. It limits how many requests one plan sends concurrently.
 const BATCH_MAX: usize = 64;
-/// The time limit for an `Action::Sweep` in which a write was rejected; no batch starts after it. Each rejection may
-/// take as long as a webhook's timeout.
+/// The time limit for an `Action::Sweep` in which a write was rejected; no batch starts after it.
+/// Each rejection may take as long as a webhook's timeout.
 const SWEEP_TIME_LIMIT: Duration = Duration::from_secs(2);
-/// Event messages are truncated to this length. Messages may quote whole fields, and the event recorder keeps thousands
-/// of them in memory.
+/// Event messages are truncated to this length. Messages may quote whole fields, and the event recorder keeps
+/// thousands of them in memory.
 const MAX_MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
@@ -161,8 +161,8 @@ impl Executor {
                     let request = request.map_err(kube::core::request::Error::BuildRequest)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
-                        // For other actions, a 404 means that the plan was outdated. Here it means that the deletion
-                        // didn't happen, so report a failure.
+                        // For other actions, a 404 means that the plan was outdated.
+                        // Here it means that the deletion didn't happen, so report a failure.
                         Err(kube::Error::Api(status)) if status.code == 404 => {
                             return Err(ExecuteError::Rejected(status));
                         }
@@ -175,7 +175,8 @@ impl Executor {
                     let mut request = resource.requests(namespace).delete_collection(&all, &list)?;
                     request.extensions_mut().insert(Unadapted);
                     match fence.write(self.client.request_stream(request)).await? {
-                        // The response has all deleted objects, which may not fit in memory again. They are gone even if it breaks off.
+                        // The response has all deleted objects, which may not fit in memory again.
+                        // They are gone even if it breaks off.
                         Ok(deleted) => drop(futures::io::copy_buf(deleted, &mut futures::io::sink()).await),
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
                         Err(error) => return Err(classify_error(error)),
@@ -401,7 +402,8 @@ impl Executor {
     ) {
         let failure = match done {
             Ok(_) => None,
-            // Record no event for these errors: either the plan will be recomputed, or the object no longer matters.
+            // Record no event for these errors: either the plan will be recomputed, or the object
+            // no longer matters.
             Err(
                 ExecuteError::Stale(_) | ExecuteError::NamespaceTerminating | ExecuteError::LeadershipLost(_),
             ) => return,
@@ -448,7 +450,8 @@ fn classify_error(error: kube::Error) -> ExecuteError {
     }
 }
 
-/// Whether a patch was meant for an earlier object of this name. The API server reports that as a change of the uid.
+/// Whether a patch was meant for an earlier object of this name.
+/// The API server reports that as a change of the uid.
 fn is_replaced(status: &Status) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     status.code == 422 && causes.any(|cause| cause.field == "metadata.uid")

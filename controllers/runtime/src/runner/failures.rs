@@ -3,8 +3,8 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A key's failures are logged as warnings once they have lasted this long. Brief failures are normal. For example, a
-/// pod is rejected until its ServiceAccount has been created.
+/// A key's failures are logged as warnings once they have lasted this long. Brief failures are normal.
+/// For example, a pod is rejected until its ServiceAccount has been created.
 const WARN_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The failures of a key since its last success.
@@ -27,8 +27,8 @@ impl Failures {
         self.since.get_or_insert_with(Instant::now).elapsed() >= WARN_THRESHOLD
     }
 
-    /// Returns whether the conflict is worth a warning. Conflicts over a different object each time aren't: a sweep
-    /// meets them for as long as many objects change.
+    /// Returns whether the conflict is worth a warning. Conflicts over a different object each time aren't: a
+    /// sweep meets them for as long as many objects change.
     pub(super) fn record_conflict(&mut self, message: &str) -> bool {
         self.conflict.take_if(|(earlier, _)| earlier.as_str() != message);
         let (_, since) = self

@@ -49,7 +49,8 @@ impl Informers {
         self.selected("")
     }
 
-    /// The cache of the objects that a field selector selects. The runner doesn't wait for writes to reach this cache.
+    /// The cache of the objects that a field selector selects.
+    /// The runner doesn't wait for writes to reach this cache.
     pub fn selected<K: Object>(&self, fields: &str) -> Cache<K> {
         let mut caches = self.caches.lock();
         let entry = caches
@@ -116,14 +117,14 @@ impl Informers {
         join_all(self.entries().iter().map(|entry| entry.any.synced())).await;
     }
 
-    /// Waits until every cache shows everything that was written before this call, in particular by the previous
-    /// leader.
+    /// Waits until every cache shows everything that was written before this call, in particular by the
+    /// previous leader.
     pub async fn refreshed(&self) {
         join_all(self.entries().iter().map(|entry| entry.any.refreshed())).await;
     }
 
-    /// Lets large caches lag until [`Informers::refreshed`]. Leases and Nodes don't, because a standby notes when each
-    /// heartbeat arrives.
+    /// Lets large caches lag until [`Informers::refreshed`].
+    /// Leases and Nodes don't, because a standby notes when each heartbeat arrives.
     pub fn stand_by(&self) {
         let caches = self.caches.lock();
         for ((resource, _), entry) in caches.iter() {
@@ -133,14 +134,16 @@ impl Informers {
         }
     }
 
-    /// Passes every object to its handlers again, because another leader may have changed things in the meantime.
+    /// Passes every object to its handlers again, because another leader may have changed things
+    /// in the meantime.
     pub async fn replay(&self) {
         for entry in self.entries() {
             entry.any.replay().await;
         }
     }
 
-    /// Waits until the caches show what was written. Returns whether someone else has deleted a written object since.
+    /// Waits until the caches show what was written.
+    /// Returns whether someone else has deleted a written object since.
     pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) -> bool {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {

@@ -1,10 +1,11 @@
 //! Decides when a key enters the work queue of a controller.
 //!
 //! Invariants:
-//! - Keys from a list, and keys that changed while this process didn't lead, wait in a backlog. Most of them need no
-//!   write, so changes that the leader sees go first. The backlog is worked off from its newest key to its oldest.
-//! - The backlog doesn't starve: while it has keys, the queue isn't empty and regularly gets one of them, from each
-//!   namespace in turn. A namespace that has used up its workers is passed over.
+//! - Keys from a list, and keys that changed while this process didn't lead, wait in a backlog.
+//!   Most of them need no write, so changes that the leader sees go first. The backlog is worked
+//!   off from its newest key to its oldest.
+//! - The backlog doesn't starve: while it has keys, the queue isn't empty and regularly gets one of them,
+//!   from each namespace in turn. A namespace that has used up its workers is passed over.
 //! - A delayed key is never postponed by further changes.
 
 use super::Urgency;
@@ -115,10 +116,12 @@ impl Intake {
         state.backlog.len() + self.queue.len()
     }
 
-    /// Drops the older keys of the backlog and the obsolete ones of the queue. The caches must be replayed afterwards.
+    /// Drops the older keys of the backlog and the obsolete ones of the queue.
+    /// The caches must be replayed afterwards.
     pub(super) fn shed_keys(&self, is_obsolete: impl Fn(&Key) -> bool) {
         self.state.lock().backlog.keep_highest(RECENT_KEYS);
-        // `is_obsolete` runs without the queue's lock, because controllers add keys while they hold their own.
+        // `is_obsolete` runs without the queue's lock, because controllers add keys while they
+        // hold their own.
         let mut keys = Vec::new();
         let ready = std::iter::from_fn(|| self.queue.next().now_or_never().flatten());
         for work in ready.take(self.queue.len()) {

@@ -1,7 +1,7 @@
 //! Indexed lookups, whose cost follows the size of their result and not that of the namespace.
 //!
-//! Create them together with the controller, so that no plan has to build an index. All lookups of one cache share their
-//! indexes by name.
+//! Create them together with the controller, so that no plan has to build an index.
+//! All lookups of one cache share their indexes by name.
 
 #[cfg(test)]
 mod tests;
@@ -54,7 +54,8 @@ impl<K: Object> Labeled<K> {
         self.index.get(&label(namespace, key, value))
     }
 
-    /// The objects that match, sorted by name. Only a selector that requires no value of any label scans the namespace.
+    /// The objects that match, sorted by name. Only a selector that requires no value of any
+    /// label scans the namespace.
     pub fn matching(&self, namespace: &str, selector: &Selector) -> Vec<Arc<K>> {
         let listed = selector
             .requirements
@@ -117,8 +118,8 @@ impl<K: Object> Children<K> {
 
     /// The children of `owner`, and the orphans that it selects.
     pub fn claimable(&self, owner: &impl Selecting) -> Vec<Arc<K>> {
-        // The selected objects are read first and include the children. So an object that is adopted between the two
-        // reads is found, and so is one that is released.
+        // The selected objects are read first and include the children.
+        // So an object that is adopted between the two reads is found, and so is one that is released.
         let meta = owner.meta();
         let mut selected = self.labeled.selected_by(owner);
         selected.retain(|object| {
@@ -133,8 +134,8 @@ impl<K: Object> Children<K> {
 
 /// Finds the objects whose selectors may match given labels.
 ///
-/// The index is a prefix tree. A selector's path consists of the labels that it requires, in the order of their keys. A
-/// lookup only follows paths that exist, so a label that all selectors share costs nothing.
+/// The index is a prefix tree. A selector's path consists of the labels that it requires, in the order of
+/// their keys. A lookup only follows paths that exist, so a label that all selectors share costs nothing.
 #[derive(Clone)]
 pub struct Selectors<K>(Index<K>);
 

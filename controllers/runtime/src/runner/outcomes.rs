@@ -6,7 +6,8 @@ use crate::action::{Action, Event};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kuberules::well_known::POD_CLAIM_NAME;
 
-/// Builds the event for a creation or deletion. `name` is the name from the response; `failure` is the error, if any.
+/// Builds the event for a creation or deletion. `name` is the name from the response; `failure`
+/// is the error, if any.
 pub(super) fn event(
     owner: &ObjectReference,
     action: &Action,

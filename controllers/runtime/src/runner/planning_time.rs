@@ -38,7 +38,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::{Instant, advance};
 
-    /// Makes plans that each hold the thread for `millis`. Returns for how many milliseconds they rested in all.
+    /// Makes plans that each hold the thread for `millis`.
+    /// Returns for how many milliseconds they rested in all.
     async fn rest(time: &PlanningTime, namespace: &str, plans: u32, millis: u64) -> u128 {
         let began = Instant::now();
         let each = Duration::from_millis(millis);

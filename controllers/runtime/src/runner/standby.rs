@@ -1,7 +1,7 @@
 //! Bounds the keys that wait in a process that doesn't lead.
 //!
-//! A standby processes no key, so it would keep those of deleted objects for ever. A process that has just started has
-//! only the keys that existing objects map to, so those are always enough.
+//! A standby processes no key, so it would keep those of deleted objects for ever. A process that has just
+//! started has only the keys that existing objects map to, so those are always enough.
 
 use super::{Informers, Runner};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// Fewer keys than this aren't worth a pass over all caches.
 pub(super) const MIN_KEYS: usize = 2048;
 
-/// Rebuilds the waiting keys from the caches whenever their number has doubled. Never returns. It must keep running
-/// through a takeover, which may come in the middle of a rebuild.
+/// Rebuilds the waiting keys from the caches whenever their number has doubled. Never returns.
+/// It must keep running through a takeover, which may come in the middle of a rebuild.
 pub async fn bound_waiting_keys(runners: Vec<Arc<Runner>>, informers: Arc<Informers>) {
     let waiting = || runners.iter().map(|runner| runner.standby_keys()).sum::<usize>();
     informers.synced().await;

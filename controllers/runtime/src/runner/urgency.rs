@@ -10,7 +10,8 @@ use kubeclient::Change;
 pub enum Urgency {
     /// The controller doesn't read what has changed.
     Never,
-    /// An intermediate step that nothing waits for. Under load, it usually shares the plan of the next change.
+    /// An intermediate step that nothing waits for.
+    /// Under load, it usually shares the plan of the next change.
     Later,
     /// The change only reports progress. Under load, its plan may wait for further changes.
     Soon,
@@ -77,8 +78,8 @@ impl Urgency {
         }
     }
 
-    /// For controllers that replace a pod as soon as it terminates. Between that loss and the readiness of the
-    /// replacement, all steps are intermediate.
+    /// For controllers that replace a pod as soon as it terminates.
+    /// Between that loss and the readiness of the replacement, all steps are intermediate.
     pub fn of_replica(change: &Change<Pod>) -> Self {
         let old = change.old.as_deref();
         let new = change.new.as_deref();

@@ -54,8 +54,8 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// When a child object changes, enqueues its previous and its current owner. If the child has no owner, enqueues
-    /// those `owners` that select it and for which `adopts` is true.
+    /// When a child object changes, enqueues its previous and its current owner.
+    /// If the child has no owner, enqueues those `owners` that select it and for which `adopts` is true.
     pub fn children<C: Object, O: Selecting>(
         &mut self,
         cache: &Cache<C>,
@@ -143,7 +143,8 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// The queue itself, for controllers with their own watches. They must implement `Controller::is_obsolete`.
+    /// The queue itself, for controllers with their own watches.
+    /// They must implement `Controller::is_obsolete`.
     pub fn queue(&self) -> Queue<Key> {
         self.intake.queue.clone()
     }

@@ -24,7 +24,8 @@ use tracing::Instrument as _;
 /// The delay before a failed key is first retried, as upstream. `MAX_BACKOFF` is low, for quick recovery.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and then requests the rest.
+/// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and
+/// then requests the rest.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Why a key must be tried again.
@@ -75,7 +76,8 @@ impl Runner {
         }
     }
 
-    /// Reports a stalled work queue. Only the time spent as leader counts, because only the leader processes keys.
+    /// Reports a stalled work queue. Only the time spent as leader counts, because only the
+    /// leader processes keys.
     pub fn degraded(&self, led_for: Duration) -> Option<Degraded> {
         Degraded::for_stalled_loop(
             self.controller.name(),
@@ -101,7 +103,8 @@ impl Runner {
         let _leading = self.intake.lead();
         let workers = (0..self.intake.queue.max_workers()).map(|_| async {
             while let Some(work) = self.intake.next().await {
-                // Skip an object that was only partly deserialized: a plan would treat the missing fields as unset.
+                // Skip an object that was only partly deserialized: a plan would treat the
+                // missing fields as unset.
                 if self.informers.is_unreadable(work.key()) {
                     self.retry(work);
                     continue;
@@ -126,7 +129,8 @@ impl Runner {
         let key = work.key().clone();
         let mut written = Written::new();
         let outcome = panics::contained("plan", self.attempt(&key, fence, &mut written)).await;
-        // The handlers may never see an object that is deleted right after its creation. A failed key is retried anyway.
+        // The handlers may never see an object that is deleted right after its creation.
+        // A failed key is retried anyway.
         if self.informers.wait_for_writes(written).await && matches!(outcome, Ok(Ok(_))) {
             self.intake.queue.add(key.clone());
         }
@@ -221,8 +225,8 @@ impl Runner {
                 }
                 Err(error) => {
                     if let (Action::Sweep(_), Some(period)) = (action, requeue_after) {
-                        // Also requeue at the usual interval, so that the retry backoff for one failing object doesn't
-                        // delay the other objects.
+                        // Also requeue at the usual interval, so that the retry backoff for one failing
+                        // object doesn't delay the other objects.
                         self.intake.queue.add_after(key.clone(), period);
                     }
                     return Err(error.into());

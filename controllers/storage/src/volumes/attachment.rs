@@ -143,7 +143,8 @@ impl Controller for AttachmentController {
     }
 }
 
-/// Writes the attached volumes to the status of each node, because kubelets mount only the volumes listed there.
+/// Writes the attached volumes to the status of each node, because kubelets mount only the
+/// volumes listed there.
 pub struct AttachedVolumes {
     pods_by_claim: Index<Pod>,
     nodes: Cache<Node>,

@@ -1,4 +1,5 @@
-//! The controller that binds PVCs to PVs and releases them. In its queue, PVC keys have a namespace and PV keys don't.
+//! The controller that binds PVCs to PVs and releases them.
+//! In its queue, PVC keys have a namespace and PV keys don't.
 
 use super::{BIND_COMPLETED, claims_of, created_object, deleted_object, directories, matching, named_volume};
 use super::{WITHOUT_VOLUME, claim, claim_key, claims_by_volume, keys_of, pods_by_claim, release};
@@ -59,7 +60,8 @@ impl VolumeBinder {
             let finished = claim.metadata.annotation(BIND_COMPLETED).is_some();
             let volume = match known {
                 None if finished => {
-                    // The cache may be stale, so confirm that the PV is gone before the PVC is marked as lost.
+                    // The cache may be stale, so confirm that the PV is gone before the PVC is
+                    // marked as lost.
                     let api = Api::<PersistentVolume>::all(context.client.clone());
                     api.get_opt(&path_segment(name)?).await?.map(Arc::new)
                 }
@@ -150,7 +152,8 @@ impl Controller for VolumeBinder {
         let claims = self.claims_by_volume.clone();
         let volumes = self.volumes_by_claim.clone();
         watches.on(&self.claims, move |change| {
-            // When a PVC is deleted, requeue all PVs whose `claimRef` points to it, even if it has no `volumeName`.
+            // When a PVC is deleted, requeue all PVs whose `claimRef` points to it, even if it
+            // has no `volumeName`.
             let Some(claim) = deleted_object(change) else {
                 return Vec::new();
             };

@@ -53,7 +53,8 @@ fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Val
     if before.access_modes != spec.access_modes {
         status["accessModes"] = json!(spec.access_modes);
     }
-    // Copy the PV's capacity only when binding. During a later expansion, the PV grows before its file system does.
+    // Copy the PV's capacity only when binding. During a later expansion, the PV grows before its
+    // file system does.
     if claim_phase(claim) != "Bound" {
         status["phase"] = json!("Bound");
         let size = |amounts: &Option<Amounts>| bytes(storage(amounts.as_ref()));
@@ -82,14 +83,16 @@ fn volume_phase_after(volume: &PersistentVolume, phase: &str) -> Option<Action> 
     (volume_phase(volume) != phase).then(|| Action::patch_status_after(volume, status))
 }
 
-/// The patch that sets a claim's phase and clears the fields copied from its volume. `None` if the phase is the same.
+/// The patch that sets a claim's phase and clears the fields copied from its volume.
+/// `None` if the phase is the same.
 pub fn claim_phase_to(claim: &PersistentVolumeClaim, phase: &str) -> Option<Action> {
     let status = json!({"status": {"phase": phase, "accessModes": null, "capacity": null,
         "currentVolumeAttributesClassName": null}});
     (claim_phase(claim) != phase).then(|| Action::patch_status_after(claim, status))
 }
 
-/// Unbinds a volume whose claim is bound to another volume. A `claimRef` that a user set is kept, without the uid.
+/// Unbinds a volume whose claim is bound to another volume.
+/// A `claimRef` that a user set is kept, without the uid.
 pub fn unbind(volume: &PersistentVolume) -> Vec<Action> {
     let patch = if volume.metadata.annotation(BOUND_BY_CONTROLLER).is_some() {
         json!({"metadata": {"annotations": {BOUND_BY_CONTROLLER: null}}, "spec": {"claimRef": null}})

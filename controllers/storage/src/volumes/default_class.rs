@@ -1,6 +1,8 @@
-//! Creates the default StorageClass of a new cluster. This happens only once, so that a user can change or delete it.
+//! Creates the default StorageClass of a new cluster.
+//! This happens only once, so that a user can change or delete it.
 //!
-//! Turning the part `default-storage-class` off deletes the class, unless a user has replaced it. Its volumes stay.
+//! Turning the part `default-storage-class` off deletes the class, unless a user has replaced it.
+//! Its volumes stay.
 
 use super::{DEFAULT_CLASS, directories};
 use controllers_runtime::action::{Action, Plan};
@@ -37,8 +39,8 @@ fn remove(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
     actions.into()
 }
 
-/// Whether the class is ours, apart from being the default and allowing expansion. Tools that apply a class leave a label
-/// or an annotation.
+/// Whether the class is ours, apart from being the default and allowing expansion.
+/// Tools that apply a class leave a label or an annotation.
 fn is_as_created(found: &StorageClass) -> bool {
     let meta = &found.metadata;
     let created = StorageClass {

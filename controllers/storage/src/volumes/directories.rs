@@ -1,8 +1,8 @@
 //! The built-in provisioner: a volume is a directory on the node of its first consumer, and later pods are
 //! scheduled to that node.
 //!
-//! An annotation of each node names the parent directory of its volumes. The node agent creates a volume's directory at
-//! the first mount, and deletes it when this controller sends a request through the node proxy.
+//! An annotation of each node names the parent directory of its volumes. The node agent creates a volume's
+//! directory at the first mount, and deletes it when this controller sends a request through the node proxy.
 
 mod unsupported;
 mod usage;

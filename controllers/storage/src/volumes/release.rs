@@ -1,5 +1,5 @@
-//! The plan for one volume: its binding, and its reclaim policy when the claim is gone. Source: `pv_controller.go`
-//! `syncVolume`, `reclaimVolume`, `deleteVolumeOperation` (1.36).
+//! The plan for one volume: its binding, and its reclaim policy when the claim is gone.
+//! Source: `pv_controller.go` `syncVolume`, `reclaimVolume`, `deleteVolumeOperation` (1.36).
 
 use super::binding::{unbind, volume_phase_to};
 use super::matching::{is_claimed, modes_differ};

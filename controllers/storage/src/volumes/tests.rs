@@ -151,8 +151,8 @@ impl Cluster {
         done
     }
 
-    /// Executes plans on the current state, as far as they are still valid, until nothing changes. Returns the events
-    /// and the requests to nodes.
+    /// Executes plans on the current state, as far as they are still valid, until nothing changes.
+    /// Returns the events and the requests to nodes.
     async fn settle(&self) -> Vec<String> {
         let mut told = BTreeSet::new();
         for _ in 0..30 {

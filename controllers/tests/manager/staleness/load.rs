@@ -1,4 +1,5 @@
-//! Many pods at once: they share the writes of their status and endpoints, and unscheduled ones are created slowly.
+//! Many pods at once: they share the writes of their status and endpoints, and unscheduled ones
+//! are created slowly.
 
 use super::scene::{Scene, require, running, text};
 use serde_json::json;

@@ -112,7 +112,8 @@ fn a_namespace_takes_its_contents_along_and_nothing_of_the_next_of_its_name() {
         .for_each(story);
 }
 
-/// Guards against deleting the contents of a new namespace because the cache still shows its deleted predecessor.
+/// Guards against deleting the contents of a new namespace because the cache still shows its
+/// deleted predecessor.
 #[test]
 fn the_contents_of_a_namespace_made_anew_are_left_alone() {
     story(15);

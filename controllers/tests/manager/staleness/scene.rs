@@ -77,7 +77,8 @@ fn config(identity: &str, controllers: &[&str]) -> Config {
     config
 }
 
-/// Simulates the scheduler and node agents: starts new pods, completes those of Jobs, and removes deleted ones.
+/// Simulates the scheduler and node agents: starts new pods, completes those of Jobs, and removes
+/// deleted ones.
 pub async fn agents(world: World) {
     loop {
         sleep(Duration::from_millis(world.random.below(20..400))).await;

@@ -15,8 +15,8 @@ fn template(app: &str) -> Value {
         "spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "v1"}]}})
 }
 
-/// The number of successes in a Job's status never exceeds the real one. In the end, the Job is complete, and its
-/// pods have no finalizers. Returns the whole history.
+/// The number of successes in a Job's status never exceeds the real one.
+/// In the end, the Job is complete, and its pods have no finalizers. Returns the whole history.
 fn job(seed: u64, bug: Option<&'static str>) -> String {
     World::run(seed, &[], bug, |world| async move {
         let mut succeeded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();

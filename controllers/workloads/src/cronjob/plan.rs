@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - The name of a Job contains its scheduled time, so no start can happen twice.
-//! - A Job that exists counts as started even if the status doesn't list it, because a leader may die between the two
-//!   writes.
+//! - A Job that exists counts as started even if the status doesn't list it, because a leader may
+//!   die between the two writes.
 
 use super::schedule::{due, wait};
 use controllers_runtime::action::{Action, Deletion, Plan, Propagation, Target, reference};
@@ -23,7 +23,8 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 pub struct Observed {
     pub cron: Arc<CronJob>,
-    /// The Jobs that the CronJob controls or whose names it may need, plus those in `status.active` that only a live read found.
+    /// The Jobs that the CronJob controls or whose names it may need, plus those in `status.active` that only
+    /// a live read found.
     pub jobs: Vec<Arc<Job>>,
     pub now: Timestamp,
 }
@@ -135,7 +136,8 @@ fn start(
     if let Some(wait) = wait(&schedule, observed.now) {
         plan.schedule_requeue(wait);
     }
-    // Use the updated status. It includes Jobs that the stored status lacks, so their runs aren't started again.
+    // Use the updated status. It includes Jobs that the stored status lacks, so their runs aren't
+    // started again.
     let mut current = cron.clone();
     current.status = Some(status.clone());
     let due = match due(&current, &schedule, observed.now) {
@@ -165,7 +167,8 @@ fn start(
     }
     let name = format!("{}-{}", cron.metadata.name(), time.as_second().div_euclid(60));
     if observed.jobs.iter().any(|job| job.metadata.name() == name) {
-        // A Job of another owner has this name. If this CronJob owned it, the run would already count as started.
+        // A Job of another owner has this name. If this CronJob owned it, the run would already
+        // count as started.
         let message = format!("Error creating job: jobs.batch \"{name}\" already exists");
         actions.extend(warn("FailedCreate", message));
         return actions;

@@ -1,5 +1,5 @@
-//! The delay before a failed daemon pod is deleted, which keeps the controller from fighting a node that rejects the pod.
-//! Source: `failedPodsBackoff` in `pkg/controller/daemon/daemon_controller.go` (1.36).
+//! The delay before a failed daemon pod is deleted, which keeps the controller from fighting a node that
+//! rejects the pod. Source: `failedPodsBackoff` in `pkg/controller/daemon/daemon_controller.go` (1.36).
 
 use controllers_runtime::action::time_left;
 use controllers_runtime::object::MetaView;

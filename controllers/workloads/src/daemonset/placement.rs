@@ -33,7 +33,8 @@ pub fn daemon_spec(template: &PodTemplateSpec) -> PodSpec {
             effect: Some(effect.into()),
             ..Toleration::default()
         };
-        // Replace an equal toleration from the template, because it may have a time limit that lets the pod be evicted.
+        // Replace an equal toleration from the template, because it may have a time limit that
+        // lets the pod be evicted.
         let same = |other: &Toleration| {
             other.value.as_deref().unwrap_or_default().is_empty()
                 && (&other.key, &other.operator, &other.effect)

@@ -1,5 +1,6 @@
 //! The plan for one DaemonSet.
-//! Source: `pkg/controller/daemon/daemon_controller.go` `manage`, `podsShouldBeOnNode`, `updateDaemonSetStatus` (1.36).
+//! Source: `pkg/controller/daemon/daemon_controller.go` `manage`, `podsShouldBeOnNode`,
+//! `updateDaemonSetStatus` (1.36).
 
 use super::placement::{daemon_spec, pod_for};
 use super::version::Version;
@@ -153,7 +154,8 @@ fn without_node<'a>(observed: &Observed, owned: &'a [Arc<Pod>]) -> Vec<&'a Arc<P
     owned.iter().filter(is_lost).collect()
 }
 
-/// Ensures that each eligible node has one daemon pod and other nodes have none. Keeps both pods of a surge update.
+/// Ensures that each eligible node has one daemon pod and other nodes have none.
+/// Keeps both pods of a surge update.
 fn place_pods<'a>(
     plan: &mut Plan,
     observed: &Observed,
@@ -189,7 +191,8 @@ fn place_pods<'a>(
         }
         step.delete.push(pod);
     }
-    // A terminating pod still holds its ports and files, so its replacement waits unless the set allows a surge.
+    // A terminating pod still holds its ports and files, so its replacement waits unless the set
+    // allows a surge.
     let surges = update::allows_surge(spec);
     let is_free = on_node
         .pods
@@ -198,7 +201,8 @@ fn place_pods<'a>(
     if is_free && on_node.placement.starts {
         step.create.push(on_node.node);
     }
-    // Keep the oldest pod. During a surge, keep the oldest with the current template and the oldest without it.
+    // Keep the oldest pod. During a surge, keep the oldest with the current template and the
+    // oldest without it.
     let mut kept = BTreeSet::new();
     step.delete.extend(
         working

@@ -70,15 +70,16 @@ pub fn step<'a>(
         match (old, new) {
             (None, new) => unavailable += usize::from(!new.is_some_and(|pod| is_up(pod))),
             (Some(old), Some(new)) => {
-                // The node has an old and a new pod. Delete the old pod if the new pod is available or the old pod
-                // isn't.
+                // The node has an old and a new pod.
+                // Delete the old pod if the new pod is available or the old pod isn't.
                 if is_up(new) || !is_up(old) {
                     step.delete.push(old);
                 } else {
                     surging += 1;
                 }
             }
-            // No new pod can start on this node, so a surge pod would stay pending and hold up the other nodes.
+            // No new pod can start on this node, so a surge pod would stay pending and hold up
+            // the other nodes.
             (Some(old), None) if max_surge > 0 && !on_node.placement.starts => {
                 if !is_up(old) {
                     step.delete.push(old);

@@ -37,7 +37,8 @@ pub struct Desired {
 
 impl Desired {
     /// Resolves defaults and percentages.
-    /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`, `HasProgressDeadline` (1.36).
+    /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`,
+    /// `HasProgressDeadline` (1.36).
     pub fn from_spec(spec: &DeploymentSpec) -> Self {
         let replicas = spec.replicas.unwrap_or(1).max(0);
         let strategy = spec.strategy.as_ref();

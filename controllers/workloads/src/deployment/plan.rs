@@ -43,7 +43,8 @@ pub fn plan(observed: &Observed) -> Plan {
         status::write(&mut plan, observed, &desired, &revisions, None);
         return plan;
     }
-    // Clients read the revision once the status reports a complete rollout, so the revision is never written later.
+    // Clients read the revision once the status reports a complete rollout, so the revision is
+    // never written later.
     let refresh = match &revisions.new {
         Some(new) => revision::refresh(deployment, spec, new, &revisions.old),
         None => revision::Refresh::default(),

@@ -86,8 +86,9 @@ pub fn shrunk_sizes(
         .collect()
 }
 
-/// The number of available pods that aren't about to be deleted. The status of a ReplicaSet that was just scaled down
-/// still includes its surplus pods. Upstream counts those as available, and so can remove one pod too many.
+/// The number of available pods that aren't about to be deleted. The status of a ReplicaSet that
+/// was just scaled down still includes its surplus pods. Upstream counts those as available, and
+/// so can remove one pod too many.
 pub fn staying(set: &ReplicaSet) -> i32 {
     available(set).min(spec_replicas(set))
 }

@@ -16,7 +16,8 @@ fn number(meta: &ObjectMeta, annotation: &str) -> Option<i32> {
     meta.annotation(annotation)?.parse().ok()
 }
 
-/// Records the Deployment's replica counts in a ReplicaSet's annotations, so that later scaling can be detected.
+/// Records the Deployment's replica counts in a ReplicaSet's annotations, so that later scaling
+/// can be detected.
 pub fn annotate(annotations: &mut BTreeMap<String, String>, desired: &Desired) {
     annotations.insert(DESIRED_REPLICAS.to_owned(), desired.replicas.to_string());
     annotations.insert(MAX_REPLICAS.to_owned(), desired.max_total().to_string());
@@ -56,12 +57,13 @@ fn write(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, replicas:
     actions
 }
 
-/// Handles a change of the Deployment's `replicas`. If only one ReplicaSet is active, or the rollout is complete, one
-/// ReplicaSet gets all replicas. During a rollout, all active ones are scaled proportionally.
+/// Handles a change of the Deployment's `replicas`. If only one ReplicaSet is active, or the rollout is
+/// complete, one ReplicaSet gets all replicas. During a rollout, all active ones are scaled proportionally.
 pub fn scale(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<Action> {
     if let Some(only) = active_or_latest(revisions) {
         if spec_replicas(only) == desired.replicas {
-            // The replica count is right, but the annotation may be stale. `was_scaled` stays true until it is updated.
+            // The replica count is right, but the annotation may be stale.
+            // `was_scaled` stays true until it is updated.
             return if spec_replicas(only) > 0 {
                 write(deployment, desired, only, desired.replicas)
             } else {
@@ -89,8 +91,8 @@ pub fn scale(deployment: &Deployment, desired: &Desired, revisions: &Revisions) 
         .collect()
 }
 
-/// Returns the only active ReplicaSet, or `None` if several are active. If none is active, returns the ReplicaSet of
-/// the current template, or else the newest one.
+/// Returns the only active ReplicaSet, or `None` if several are active.
+/// If none is active, returns the ReplicaSet of the current template, or else the newest one.
 fn active_or_latest(revisions: &Revisions) -> Option<&Arc<ReplicaSet>> {
     let active: Vec<_> = revisions.all().filter(|set| spec_replicas(set) > 0).collect();
     match active.as_slice() {
@@ -106,8 +108,8 @@ fn is_saturated(desired: &Desired, set: &ReplicaSet) -> bool {
         && available(set) == desired.replicas
 }
 
-/// Scales all active ReplicaSets proportionally. Returns each with its new replica count, largest first. Replicas that
-/// are left over after rounding go to the largest ReplicaSet.
+/// Scales all active ReplicaSets proportionally. Returns each with its new replica count, largest first.
+/// Replicas that are left over after rounding go to the largest ReplicaSet.
 fn shares(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
     let mut active: Vec<Arc<ReplicaSet>> = revisions
         .all()

@@ -200,7 +200,8 @@ fn until_deadline(desired: &Desired, status: &DeploymentStatus, now: Timestamp) 
     Some(Duration::try_from(left).unwrap_or_default() + Duration::from_secs(1))
 }
 
-/// The reason and message of a ReplicaSet's `ReplicaFailure` condition. The current ReplicaSet takes precedence.
+/// The reason and message of a ReplicaSet's `ReplicaFailure` condition.
+/// The current ReplicaSet takes precedence.
 fn replica_failure(revisions: &Revisions) -> Option<(String, String)> {
     revisions.new.iter().chain(&revisions.old).find_map(|set| {
         let conditions = set.status.as_ref()?.conditions.as_ref()?;

@@ -448,8 +448,8 @@ mod properties {
             prop_assert!(total <= (replicas + max_surge).max(before));
 
             let up_before: i32 = revisions.all().map(|set| staying(set)).sum();
-            // Unavailable pods are deleted first (see `ranking.rs`), so a smaller set keeps as many available ones as
-            // possible.
+            // Unavailable pods are deleted first (see `ranking.rs`), so a smaller set keeps as many available
+            // ones as possible.
             let up_after: i32 = up_before - shrunk_sizes(&desired, &new, &old).iter()
                 .map(|(set, size)| (staying(set) - size).max(0)).sum::<i32>();
             prop_assert!(up_after >= up_before.min(replicas - max_unavailable));

@@ -18,7 +18,8 @@ const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(10);
 /// The delay has reached `MAX_BACKOFF` after this many failures.
 const FAILURES_TO_MAX: usize = 7;
 
-/// The failures of a Job since its last success. The controller keeps them in memory, because a deleted pod counts too.
+/// The failures of a Job since its last success. The controller keeps them in memory, because a
+/// deleted pod counts too.
 #[derive(Clone, Debug, Default)]
 pub struct Backoff {
     job_uid: String,

@@ -91,8 +91,8 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     waits.into_iter().for_each(|wait| plan.schedule_requeue(wait));
 }
 
-/// Selects at least `count` running pods to remove: first those with unwanted or duplicate indexes, then those that aren't
-/// ready, then the youngest. Source: `activePodsForRemoval` (1.36).
+/// Selects at least `count` running pods to remove: first those with unwanted or duplicate indexes, then
+/// those that aren't ready, then the youngest. Source: `activePodsForRemoval` (1.36).
 fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     let mut ranked = active.to_vec();
     ranked.sort_by_key(|pod| {

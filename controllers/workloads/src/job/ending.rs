@@ -76,7 +76,8 @@ fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tall
     (failed.len() > 0 && all).then(|| Outcome::new(false, "FailedIndexes", "Job has failed indexes"))
 }
 
-/// Whether container restarts have reached the backoff limit. This applies only to `restartPolicy: OnFailure`.
+/// Whether container restarts have reached the backoff limit.
+/// This applies only to `restartPolicy: OnFailure`.
 fn restarts_exceed(spec: &JobSpec, tally: &Tally, limit: i32) -> bool {
     let in_place = spec
         .template
@@ -119,7 +120,8 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
     enough.then(|| Outcome::new(true, "CompletionsReached", message))
 }
 
-/// Sets `FailureTarget` or `SuccessCriteriaMet`. Once all pods have ended and are counted, sets `Failed` or `Complete`.
+/// Sets `FailureTarget` or `SuccessCriteriaMet`. Once all pods have ended and are counted, sets
+/// `Failed` or `Complete`.
 pub fn write(ending: Outcome, status: &mut JobStatus, tally: &Tally, now: Timestamp) {
     let (early, last) = if ending.success {
         ("SuccessCriteriaMet", "Complete")
@@ -128,8 +130,8 @@ pub fn write(ending: Outcome, status: &mut JobStatus, tally: &Tally, now: Timest
     };
     set(status, early, "True", &ending, now);
     if tally.active.is_empty() && tally.terminating.is_empty() && tally.settled {
-        // The API server requires a start time, which a suspended Job lacks. It must not be after the completion time,
-        // even if another leader's clock has set it.
+        // The API server requires a start time, which a suspended Job lacks.
+        // It must not be after the completion time, even if another leader's clock has set it.
         let started = status.start_time.get_or_insert(Time(now)).0;
         set(status, last, "True", &ending, now);
         if ending.success {

@@ -2,8 +2,8 @@
 //! `trackJobStatusAndRemoveFinalizers` (1.36).
 //!
 //! Invariants:
-//! - A finished pod is counted exactly once. First its uid is written to the Job's status, then its finalizer is
-//!   removed, and only then is the counter incremented.
+//! - A finished pod is counted exactly once. First its uid is written to the Job's status, then its finalizer
+//!   is removed, and only then is the counter incremented.
 //! - `Complete` and `Failed` are written only when no pod is running any more and nothing is left to count.
 
 use super::ending::{self, Outcome};
@@ -50,7 +50,8 @@ pub fn plan(observed: &Observed) -> Plan {
     let before = job.status.clone().unwrap_or_default();
     let pods = observed.pods.iter().cloned();
     if ending::is_finished(&before) {
-        // The Job has finished and its counts are final, so only remove the finalizers from its remaining pods.
+        // The Job has finished and its counts are final, so only remove the finalizers from its
+        // remaining pods.
         return release_all(pods.filter(|pod| pod.metadata.is_controlled_by(job.metadata.uid())));
     }
     let matches = |meta: &ObjectMeta| selector::selects(wanted, meta.labels.as_ref());
@@ -102,8 +103,8 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Removes the tracking finalizer from pods that name the Job `name` as their controller, but not its current `uid`.
-/// If `name` is empty, does so for pods without a controller. Source: `handleSingleOrphanPod` (1.36).
+/// Removes the tracking finalizer from pods that name the Job `name` as their controller, but not its current
+/// `uid`. If `name` is empty, does so for pods without a controller. Source: `handleSingleOrphanPod` (1.36).
 pub fn release_abandoned(name: &str, uid: Option<&str>, pods: &[Arc<Pod>]) -> Plan {
     let is_abandoned = |pod: &&Arc<Pod>| match pod.metadata.controller() {
         Some(owner) => {
@@ -137,8 +138,8 @@ fn release(pod: &Arc<Pod>) -> Action {
 
 /// Deletes running pods without counting them. Their finalizers are removed first.
 pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
-    // A pod's finalizer removal and deletion must fit into the same plan, because the next plan may choose other pods.
-    // The deletions trigger the next plan, which handles the remaining pods.
+    // A pod's finalizer removal and deletion must fit into the same plan, because the next plan may choose
+    // other pods. The deletions trigger the next plan, which handles the remaining pods.
     let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
     // The finalizers go first, because a deleted pod that still has one would count as failed.

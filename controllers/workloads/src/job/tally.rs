@@ -13,7 +13,8 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most uids that `uncountedTerminatedPods` gets, so that the Job stays small. Source: `MaxUncountedPods`.
+/// The most uids that `uncountedTerminatedPods` gets, so that the Job stays small.
+/// Source: `MaxUncountedPods`.
 const MAX_UNCOUNTED: usize = 500;
 
 /// A summary of the pods of a Job.
@@ -100,7 +101,8 @@ impl Tally {
                 }
                 counts
             };
-            // The first outcome counts. A pod that was noted as failed while it was terminating may still exit with 0.
+            // The first outcome counts. A pod that was noted as failed while it was terminating
+            // may still exit with 0.
             let uid = pod.metadata.uid();
             if counts && !succeeded.contains(uid) && !failed.contains(uid) {
                 let is_full = succeeded.len() + failed.len() >= MAX_UNCOUNTED;
@@ -208,7 +210,8 @@ pub fn replaces_only_failed(spec: &JobSpec) -> bool {
     spec.pod_replacement_policy.as_deref() == Some("Failed") || spec.pod_failure_policy.is_some()
 }
 
-/// Indexes that have failed more often than allowed. Source: `backoff_utils.go`, `indexed_job_utils.go` (1.36).
+/// Indexes that have failed more often than allowed.
+/// Source: `backoff_utils.go`, `indexed_job_utils.go` (1.36).
 fn failed_indexes(spec: &JobSpec, tally: &Tally, status: &mut JobStatus) -> Option<Indexes> {
     let limit = spec.backoff_limit_per_index?;
     let completions = spec.completions.unwrap_or(0);

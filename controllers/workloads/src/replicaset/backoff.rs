@@ -1,5 +1,5 @@
-//! The delay before pods are created after nodes have rejected earlier ones. It follows from the rejected pods alone, so
-//! it outlasts a change of leaders, and deleting them ends it.
+//! The delay before pods are created after nodes have rejected earlier ones.
+//! It follows from the rejected pods alone, so it outlasts a change of leaders, and deleting them ends it.
 
 use controllers_runtime::action::time_left;
 use controllers_runtime::object::MetaView;

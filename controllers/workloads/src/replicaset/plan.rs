@@ -1,10 +1,10 @@
-//! The plan for everything that maintains a number of identical pods: ReplicaSets and ReplicationControllers. Source:
-//! `pkg/controller/replicaset/replica_set.go`, `replica_set_utils.go` (1.36).
+//! The plan for everything that maintains a number of identical pods: ReplicaSets and ReplicationControllers.
+//! Source: `pkg/controller/replicaset/replica_set.go`, `replica_set_utils.go` (1.36).
 //!
 //! Invariants:
 //! - Only pods that the owner controls (by uid) are counted or deleted.
-//! - The status is written before pods are created or deleted. So the status describes what was observed, and is
-//!   written even if creating a pod fails.
+//! - The status is written before pods are created or deleted.
+//!   So the status describes what was observed, and is written even if creating a pod fails.
 
 use super::ranking;
 use controllers_runtime::action::{Action, Plan};
@@ -40,7 +40,8 @@ pub struct Status {
     pub failure: Option<(String, String)>,
 }
 
-/// The pod writes and the new status. The caller writes the status to its ReplicaSet or ReplicationController.
+/// The pod writes and the new status. The caller writes the status to its ReplicaSet or
+/// ReplicationController.
 pub struct Decision {
     pub status: Status,
     pub pods: Plan,

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// Selects `count` pods of `active` to delete. Pods on nodes with more `siblings` (pods of related owners) go first.
+/// Selects `count` pods of `active` to delete. Pods on nodes with more `siblings` (pods of
+/// related owners) go first.
 pub fn victims<'a>(
     active: &[&'a Arc<Pod>],
     siblings: &[Arc<Pod>],
@@ -28,8 +29,8 @@ pub fn victims<'a>(
     ranked
 }
 
-/// Returns the pod's sort key; lower keys are deleted first. Ages are compared on a logarithmic scale, so pods of
-/// similar age tie. The uid breaks the tie, which makes the choice among them effectively random.
+/// Returns the pod's sort key; lower keys are deleted first. Ages are compared on a logarithmic scale, so
+/// pods of similar age tie. The uid breaks the tie, which makes the choice among them effectively random.
 fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord + use<> {
     let node = pod_state::node(pod);
     let phase = match pod_state::phase(pod) {

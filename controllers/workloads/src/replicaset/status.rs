@@ -1,5 +1,6 @@
 //! Computes the status of a ReplicaSet or ReplicationController.
-//! Source: `pkg/controller/replicaset/replica_set_utils.go`, `updateReplicaSetStatus`, `calculateStatus` (1.36).
+//! Source: `pkg/controller/replicaset/replica_set_utils.go`, `updateReplicaSetStatus`,
+//! `calculateStatus` (1.36).
 
 use super::plan::Status;
 use jiff::Timestamp;

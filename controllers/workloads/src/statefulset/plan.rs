@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - A pod of an ordinal is created only when no object of that name exists, so two never run at once.
-//! - With `OrderedReady`, at most one pod changes at a time, and only while all pods with lower ordinals are healthy.
+//! - With `OrderedReady`, at most one pod changes at a time, and only while all pods with lower
+//!   ordinals are healthy.
 
 use super::identity::{Claims, claim, claims_by_ordinal, ordinal_of, pod, pod_name, restore_identity};
 use super::retention::{self, Retention};
@@ -156,7 +157,8 @@ pub fn plan(observed: &Observed) -> Plan {
 fn steps(view: &View<'_>, history: &History) -> Actions {
     let monotonic = view.spec.pod_management_policy.as_deref() != Some("Parallel");
     let mut actions = Actions::default();
-    // The loop is bounded even for a huge `replicas`: each ordinal has a pod or adds a write, and writes are limited.
+    // The loop is bounded even for a huge `replicas`: each ordinal has a pod or adds a write, and
+    // writes are limited.
     for ordinal in view.ordinals.clone() {
         let blocks = replica(view, history, ordinal, &mut actions);
         if actions.is_truncated() || (monotonic && (blocks || !actions.is_empty())) {
@@ -248,7 +250,8 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     !view.is_healthy(present)
 }
 
-/// Returns the revision for a new pod. Ordinals below the partition get the revision of the last completed rollout.
+/// Returns the revision for a new pod. Ordinals below the partition get the revision of the last
+/// completed rollout.
 fn revision_for<'h>(view: &View<'_>, history: &'h History, ordinal: i32) -> &'h ControllerRevision {
     let below = ordinal - view.ordinals.start() < partition(view.spec);
     let current = history
@@ -300,7 +303,8 @@ fn own_claims(view: &View<'_>, ordinal: i32, pod: &Pod) -> Vec<Action> {
         .collect()
 }
 
-/// Deletes the outdated pod with the highest ordinal, provided that all pods with higher ordinals are healthy.
+/// Deletes the outdated pod with the highest ordinal, provided that all pods with higher ordinals
+/// are healthy.
 fn roll(view: &View<'_>) -> Vec<Action> {
     if !is_rolling(view.spec) {
         return Vec::new();

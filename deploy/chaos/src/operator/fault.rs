@@ -34,8 +34,8 @@ pub enum ApiKind {
 /// What a fault hits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Aim {
-    /// The operator's write that would be stored as this one of the step, from 1. If that write can't have the fault,
-    /// the next one gets it.
+    /// The operator's write that would be stored as this one of the step, from 1.
+    /// If that write can't have the fault, the next one gets it.
     Write(usize),
     /// The operator's watches of this resource.
     Watches(String),

@@ -1,7 +1,7 @@
 //! Draws the faults of each trial from a seed, and from what the operator did without faults.
 //!
-//! One fault often hides another: a restart repairs what a lost event has left wrong. So the first round gives each kind
-//! trials of its own, in which it hits every place that it can. Its slow trials come last.
+//! One fault often hides another: a restart repairs what a lost event has left wrong. So the first round
+//! gives each kind trials of its own, in which it hits every place that it can. Its slow trials come last.
 //! Later trials mix kinds, places and lengths.
 
 use super::fault::DEFAULT_DURATION;

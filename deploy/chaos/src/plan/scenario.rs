@@ -142,8 +142,8 @@ fn keys(step: &Step) -> Vec<String> {
     keys
 }
 
-/// Gives steps with the same targets consecutive round-robin positions, so that three faults that target `node` hit
-/// three different nodes. A step may state its position instead.
+/// Gives steps with the same targets consecutive round-robin positions, so that three faults that target
+/// `node` hit three different nodes. A step may state its position instead.
 fn in_turns(steps: impl Iterator<Item = (Step, Option<u16>)>) -> Vec<Step> {
     let mut turns = std::collections::BTreeMap::new();
     let with_turn = |(step, given): (Step, Option<u16>)| {

@@ -1,7 +1,7 @@
 //! Generates random plans from a seed.
 //!
-//! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used. So even a short
-//! run is varied.
+//! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used.
+//! So even a short run is varied.
 
 use super::{Obstacle, Pace, Plan, PlanError, Start, Step, StepError};
 use crate::fault::Fault;
@@ -37,8 +37,8 @@ pub struct Draw {
 pub struct Tempo {
     /// How long a fault lasts.
     pub lasts: Range<Duration>,
-    /// The time from the end of a fault to the start of the next one. With [`Overlap::Always`], it is measured from the
-    /// start of the earlier fault instead.
+    /// The time from the end of a fault to the start of the next one.
+    /// With [`Overlap::Always`], it is measured from the start of the earlier fault instead.
     pub between: Range<Duration>,
     pub overlap: Overlap,
 }
@@ -46,14 +46,15 @@ pub struct Tempo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overlap {
     Never,
-    /// Half of the faults that can begin during the previous one do so. They are the same faults as with `Never`.
+    /// Half of the faults that can begin during the previous one do so.
+    /// They are the same faults as with `Never`.
     Pairs,
     Always,
 }
 
 impl Tempo {
-    /// The tempo for users. The durations vary, so that only some faults last long enough for a failed node's pods to
-    /// be replaced.
+    /// The tempo for users. The durations vary, so that only some faults last long enough for a failed node's
+    /// pods to be replaced.
     pub const USUAL: Self = Self {
         lasts: Duration::from_secs(10)..Duration::from_secs(35),
         between: Duration::from_secs(5)..Duration::from_secs(10),
@@ -123,7 +124,8 @@ impl Kind {
 }
 
 impl Plan {
-    /// Generates the plan for a seed. With the same seed, a longer run begins with the faults of a shorter one.
+    /// Generates the plan for a seed. With the same seed, a longer run begins with the faults of
+    /// a shorter one.
     ///
     /// # Errors
     /// Fails if a kind of fault isn't possible in this cluster, or the run is too short for even one fault.
@@ -218,8 +220,8 @@ struct Dealer<'a> {
     targets_with_disks: Deck<Target>,
     /// Each target that the user gave, with each kind that can hit it.
     given: Deck<(Kind, Target)>,
-    /// The round-robin position of each target. Faults that take down all pods of a machine use a separate counter, so
-    /// that every node gets such a fault early in the run.
+    /// The round-robin position of each target. Faults that take down all pods of a machine use a separate
+    /// counter, so that every node gets such a fault early in the run.
     turns: BTreeMap<(String, bool), usize>,
 }
 
@@ -260,8 +262,8 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// Picks the plan's next steps at random. `dealt` is the number of steps so far. Returns `None` if there is no kind
-    /// of fault left to pick.
+    /// Picks the plan's next steps at random. `dealt` is the number of steps so far.
+    /// Returns `None` if there is no kind of fault left to pick.
     fn next(&mut self, dealt: usize) -> Option<Vec<Step>> {
         if !self.given.all.is_empty() {
             let (kind, target) = self.given.deal(&self.random)?;
@@ -287,7 +289,8 @@ impl<'a> Dealer<'a> {
         };
         let mut step = self.step(kind, target);
         if kind == Kind::Wipe {
-            // Wipe only once, and with no other fault active: no store survives the loss of most of its disks.
+            // Wipe only once, and with no other fault active: no store survives the loss of most
+            // of its disks.
             self.kinds.all.retain(|kind| *kind != Kind::Wipe);
             step.start = Start::Rest(ISOLATION_DELAY.max(self.tempo.between.start));
         }

@@ -8,7 +8,8 @@ use crate::time::{Period, clock, shown};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Without `--min-success`, this share must succeed. An application with two replicas has half while one is dead.
+/// Without `--min-success`, this share must succeed.
+/// An application with two replicas has half while one is dead.
 const DEFAULT_PERCENT: f64 = 40.0;
 /// The default isn't applied to fewer attempts, whose share is a matter of luck.
 const FEWEST_ATTEMPTS: usize = 12;

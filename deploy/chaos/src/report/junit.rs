@@ -1,5 +1,5 @@
-//! The report for CI systems: one test case for each guarantee that a run checks. A guarantee that couldn't be checked
-//! is reported as an error, so that CI doesn't count it as passed.
+//! The report for CI systems: one test case for each guarantee that a run checks.
+//! A guarantee that couldn't be checked is reported as an error, so that CI doesn't count it as passed.
 
 use super::promises::{Outcome, Promise, Violation};
 use super::{Report, escaped};

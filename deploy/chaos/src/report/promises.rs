@@ -122,8 +122,9 @@ impl Violation {
     }
 }
 
-/// Returns the faults that were active during `onset`, with the words "caused by" for use in a message. If none was
-/// active, returns the fault that ended last, with the word "after". One without effect isn't blamed beside another.
+/// Returns the faults that were active during `onset`, with the words "caused by" for use in a
+/// message. If none was active, returns the fault that ended last, with the word "after". One
+/// without effect isn't blamed beside another.
 pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
     let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
@@ -252,7 +253,8 @@ fn recovers(rules: &Rules, record: &Record) -> Promise {
     )
 }
 
-/// A fault that had no effect isn't counted. A seed may draw such a fault, but each fault of a scenario must count.
+/// A fault that had no effect isn't counted. A seed may draw such a fault, but each fault of a
+/// scenario must count.
 fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
     const NAME: &str = "every planned fault is injected";
     if let Some(reason) = cut_short {

@@ -1,7 +1,7 @@
 //! The cluster file: one YAML document that describes a cluster, for `init`, `join`, `apply` and `up`.
 //!
-//! The keys of its sections are flags, and each value is checked by its flag's parser. So a new flag needs no code here.
-//! The file holds no token or key.
+//! The keys of its sections are flags, and each value is checked by its flag's parser.
+//! So a new flag needs no code here. The file holds no token or key.
 
 pub mod backups;
 mod schema;
@@ -196,7 +196,8 @@ impl ClusterFile {
         self.machines.iter().filter(move |machine| machine.role == role)
     }
 
-    /// Returns the flags of `init` or `join` on the machine with this name. A machine that isn't listed joins as a node.
+    /// Returns the flags of `init` or `join` on the machine with this name.
+    /// A machine that isn't listed joins as a node.
     ///
     /// # Errors
     /// Fails if the file gives the machine the other command. So a file can't found two clusters.
@@ -230,8 +231,8 @@ impl ClusterFile {
         Ok(flags)
     }
 
-    /// Returns the names or addresses at which a joining machine may find a server: those of the listed servers, and
-    /// then those that all servers share.
+    /// Returns the names or addresses at which a joining machine may find a server: those of the listed
+    /// servers, and then those that all servers share.
     pub fn contacts(&self, joining: &str) -> Vec<String> {
         let others = self
             .with_role(Role::Server)

@@ -26,7 +26,8 @@ pub(super) fn sets_up_a_node(command: &Command) -> bool {
     has_flag(command, "max-pods")
 }
 
-/// Converts the fields to flags of `command`, skipping those that are already `given`. The error lists all refusals.
+/// Converts the fields to flags of `command`, skipping those that are already `given`.
+/// The error lists all refusals.
 pub(super) fn flags(
     command: &Command,
     document: &Value,

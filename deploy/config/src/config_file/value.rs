@@ -1,5 +1,5 @@
-//! Converts a value of a configuration file to flags. The flag's type determines whether an ambiguous YAML scalar such
-//! as `no` or `1e3` is read as a string, a boolean or a number.
+//! Converts a value of a configuration file to flags. The flag's type determines whether an ambiguous YAML
+//! scalar such as `no` or `1e3` is read as a string, a boolean or a number.
 
 use anyhow::anyhow;
 use clap::{Arg, ArgAction, Command};
@@ -41,7 +41,8 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
     flags.collect()
 }
 
-/// As in Go, an empty string is an absent value, unless the flag gives it a meaning, has a default or is a boolean.
+/// As in Go, an empty string is an absent value, unless the flag gives it a meaning, has a
+/// default or is a boolean.
 fn is_unset(flag: &Arg, node: &Node) -> bool {
     node.as_scalar().and_then(Scalar::as_str) == Some("")
         && flag.get_default_values().is_empty()
@@ -49,8 +50,8 @@ fn is_unset(flag: &Arg, node: &Node) -> bool {
         && checked(flag, String::new()).is_err()
 }
 
-/// Converts a scalar to a flag value. If the flag's parser accepts the text, it is used as on the command line, so
-/// `010` is ten and not octal. Otherwise the text is interpreted as a YAML 1.1 boolean or number.
+/// Converts a scalar to a flag value. If the flag's parser accepts the text, it is used as on the command
+/// line, so `010` is ten and not octal. Otherwise the text is interpreted as a YAML 1.1 boolean or number.
 fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, ValueError> {
     if let Some(value) = scalar.as_bool()
         && flag.get_value_parser().type_id() == TypeId::of::<bool>()
@@ -61,7 +62,8 @@ fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, ValueError> {
         .or_else(|why| checked(flag, scalar.as_number().ok_or(why)?.to_string()))
 }
 
-/// Validates `text` with the flag's own parser. An error from parsing the whole command line wouldn't name the file.
+/// Validates `text` with the flag's own parser. An error from parsing the whole command line
+/// wouldn't name the file.
 pub(super) fn checked(flag: &Arg, text: String) -> Result<String, ValueError> {
     let alone = Arg::new("value")
         .long("value")

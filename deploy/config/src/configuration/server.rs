@@ -11,7 +11,8 @@ use anyhow::{Context as _, bail};
 use std::net::{IpAddr, SocketAddr};
 
 impl Server {
-    /// Builds the flags for this server's store member. `known` is the member list that this machine saved last.
+    /// Builds the flags for this server's store member.
+    /// `known` is the member list that this machine saved last.
     pub(super) fn store_flags(&self, known: &[KnownMember]) -> anyhow::Result<Vec<String>> {
         let client = self.client_url();
         let peer = self.peer_url();
@@ -66,8 +67,8 @@ impl Server {
         Ok(members.join(","))
     }
 
-    /// Returns `host:port` of each store member. The in-process member comes first, so that losing another machine
-    /// doesn't affect this server.
+    /// Returns `host:port` of each store member. The in-process member comes first, so that losing another
+    /// machine doesn't affect this server.
     pub fn store_endpoints(&self, known: &[KnownMember]) -> Vec<String> {
         let mut stores = self.external.endpoints();
         if stores.is_empty() {
@@ -87,8 +88,8 @@ impl Server {
         stores
     }
 
-    /// Returns the store endpoints to publish for joining machines. The list is empty if the cluster doesn't manage its
-    /// store.
+    /// Returns the store endpoints to publish for joining machines.
+    /// The list is empty if the cluster doesn't manage its store.
     pub fn own_store(&self) -> anyhow::Result<Vec<String>> {
         if !self.external.is_ours() {
             return Ok(Vec::new());
@@ -116,7 +117,8 @@ impl Server {
         })
     }
 
-    /// Returns the client flags that connect the scheduler and the controllers to the API server in this process.
+    /// Returns the client flags that connect the scheduler and the controllers to the API server
+    /// in this process.
     pub fn api_client(&self) -> ApiClient {
         ApiClient {
             file: ConfigFile::default(),
@@ -225,7 +227,8 @@ impl ExternalStore {
         self.urls.iter().map(host).collect()
     }
 
-    /// Whether this external store uses certificates from the cluster's own store CA, and not from a third party's.
+    /// Whether this external store uses certificates from the cluster's own store CA, and not
+    /// from a third party's.
     pub fn is_ours(&self) -> bool {
         !self.is_plain() && self.store_ca.is_none()
     }

@@ -1,4 +1,5 @@
-//! Flags of the API server for tokens, node ports, admission, kubelets, the history and budgets. Most have upstream's names.
+//! Flags of the API server for tokens, node ports, admission, kubelets, the history and budgets.
+//! Most have upstream's names.
 
 mod budgets;
 mod history;
@@ -23,7 +24,8 @@ const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ApiSettings {
-    /// Issuer of service account tokens; repeatable: the first one issues, and all are accepted [default: `https://kubernetes.default.svc.CLUSTER-DOMAIN`]
+    /// Issuer of service account tokens; repeatable: the first one issues, and all are accepted [default:
+    /// `https://kubernetes.default.svc.CLUSTER-DOMAIN`]
     #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub service_account_issuer: Vec<String>,
@@ -47,12 +49,13 @@ pub struct ApiSettings {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
     pub disable_admission_plugins: Vec<Plugin>,
-    /// Built-in parts that a new cluster starts without: load-balancer, network-policy, service-proxy, dns, default-storage-class,
-    /// metrics. `trireme addons` changes the list later
+    /// Built-in parts that a new cluster starts without: load-balancer, network-policy, service-proxy, dns,
+    /// default-storage-class, metrics. `trireme addons` changes the list later
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
     pub disable: Vec<Part>,
-    /// Accept any serving certificate of a node, such as the self-signed one of a kubelet with default settings
+    /// Accept any serving certificate of a node, such as the self-signed one of a kubelet with
+    /// default settings
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kubelet_insecure_tls: bool,

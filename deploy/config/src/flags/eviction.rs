@@ -12,8 +12,8 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Evictions {
-    /// Thresholds below which pods are evicted, such as `memory.available<500Mi,nodefs.available<10%`; they replace all
-    /// default ones
+    /// Thresholds below which pods are evicted, such as `memory.available<500Mi,nodefs.available<10%`; they
+    /// replace all default ones
     #[arg(long, value_name = "THRESHOLD", value_delimiter = ',', value_parser = entry(Thresholds::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub eviction_hard: Vec<String>,

@@ -1,4 +1,5 @@
-//! Flags of the API server for authentication, admission, TLS, encryption, the audit log and traces, with upstream's names.
+//! Flags of the API server for authentication, admission, TLS, encryption, the audit log and traces, with
+//! upstream's names.
 
 mod admission;
 mod audit;
@@ -26,7 +27,8 @@ const AUTHORITIES: [&str; 3] = [
     group = ArgGroup::new("audit_log").args(["audit_log_path", "hardened"]).multiple(true)
 )]
 pub struct Protection {
-    /// Stricter defaults: the Pod Security level baseline, an audit log, TLS 1.3, and a sandbox for the server's unit
+    /// Stricter defaults: the Pod Security level baseline, an audit log, TLS 1.3, and a sandbox
+    /// for the server's unit
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hardened: bool,

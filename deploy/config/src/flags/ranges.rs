@@ -6,11 +6,11 @@ use std::fmt::{self, Display, Formatter};
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// The pod range of new clusters, with room for 8,192 nodes. The flag's own default is smaller, because clusters that
-/// were started without the flag must keep their range.
+/// The pod range of new clusters, with room for 8,192 nodes. The flag's own default is smaller, because
+/// clusters that were started without the flag must keep their range.
 ///
-/// It avoids the defaults of Services (10.96), local clusters (10.200), Podman (10.88), k3s (10.42), Azure (10.224)
-/// and the name server of WSL (10.255).
+/// It avoids the defaults of Services (10.96), local clusters (10.200), Podman (10.88), k3s (10.42), Azure
+/// (10.224) and the name server of WSL (10.255).
 pub const LARGE_POD_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 160, 0, 0), 11);
 
 /// An IPv4 CIDR and, in a dual-stack cluster, an IPv6 CIDR after a comma.

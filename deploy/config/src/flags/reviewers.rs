@@ -22,7 +22,8 @@ pub struct Reviewers {
     #[arg(long, value_name = "BOOL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous_auth: Option<bool>,
-    /// File with an AuthenticationConfiguration of apiserver.config.k8s.io: token issuers and anonymous access
+    /// File with an AuthenticationConfiguration of apiserver.config.k8s.io: token issuers and
+    /// anonymous access
     #[arg(long, value_name = "FILE", conflicts_with_all = ["oidc_issuer_url", "anonymous_auth"])]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authentication_config: Option<PathBuf>,

@@ -72,8 +72,8 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = entry(unsafe_sysctls))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// CRI socket of the machine's own runtime, such as `unix:///run/containerd/containerd.sock` [default: a private
-    /// containerd]
+    /// CRI socket of the machine's own runtime, such as `unix:///run/containerd/containerd.sock` [default: a
+    /// private containerd]
     #[arg(long, value_name = "URL", value_parser = endpoint)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_runtime_endpoint: Option<String>,

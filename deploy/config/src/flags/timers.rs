@@ -12,11 +12,13 @@ pub struct StoreTimers {
     #[arg(long, value_name = "MILLISECONDS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat_interval: Option<u64>,
-    /// Time without a leader after which a store member starts an election, as in etcd [default: chosen by the store]
+    /// Time without a leader after which a store member starts an election, as in etcd [default:
+    /// chosen by the store]
     #[arg(long, value_name = "MILLISECONDS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_timeout: Option<u64>,
-    /// Let the store's leader serve reads without asking a quorum. They can be stale after its machine was suspended
+    /// Let the store's leader serve reads without asking a quorum.
+    /// They can be stale after its machine was suspended
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lease_reads: bool,
@@ -27,7 +29,8 @@ impl StoreTimers {
         self != Self::default()
     }
 
-    /// Takes what isn't set from `other`. The two timers must fit each other, so they come from the same side.
+    /// Takes what isn't set from `other`. The two timers must fit each other, so they come from
+    /// the same side.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let has_timers = self.heartbeat_interval.or(self.election_timeout).is_some();

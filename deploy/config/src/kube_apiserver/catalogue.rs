@@ -6,8 +6,8 @@ use Support::{Fixed, NoEffect, Only, Refused};
 pub enum Support {
     /// Any value is accepted and logged as having no effect.
     NoEffect,
-    /// The server always behaves as with this value. Another one is accepted like [`NoEffect`], but an operator may rely
-    /// on it, so an import counts it as a loss.
+    /// The server always behaves as with this value. Another one is accepted like [`NoEffect`], but an
+    /// operator may rely on it, so an import counts it as a loss.
     Fixed(&'static str),
     /// Only this value is accepted, because the server always behaves like that.
     Only(&'static str),

@@ -27,8 +27,8 @@ impl Selection {
     }
 }
 
-/// Reads `context`, or else the current one, from `file`, or else from the user's kubeconfigs. Returns `None` if
-/// neither is given and the user has no current context.
+/// Reads `context`, or else the current one, from `file`, or else from the user's kubeconfigs.
+/// Returns `None` if neither is given and the user has no current context.
 pub fn select(file: Option<&Path>, context: Option<&str>) -> anyhow::Result<Option<Selection>> {
     let mut config = merged(&file.map_or_else(of_user, |file| vec![file.to_owned()]))?;
     match context {

@@ -29,8 +29,8 @@ pub fn is_key_of(key_pem: &str, certificate_pem: &str) -> anyhow::Result<bool> {
     Ok(private_key(key_pem)?.public_key_raw() == Certificate::parse(certificate_pem)?.public_key)
 }
 
-/// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not
-/// signatures.
+/// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`.
+/// Compares names only, not signatures.
 pub fn is_issued_by(certificate_pem: &str, authority_pem: &str) -> anyhow::Result<bool> {
     let authority = Certificate::parse(authority_pem)?;
     Ok(Certificate::parse(certificate_pem)?.issuer == authority.subject)

@@ -53,7 +53,8 @@ impl Pki {
         Ok(keyless)
     }
 
-    /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by their form and age.
+    /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by
+    /// their form and age.
     pub fn of_other_tools(&self) -> Vec<PathBuf> {
         let birth = |name: &str| {
             let chain = certificates(&files::read(&self.path(name))?)?;

@@ -14,8 +14,8 @@ const MOST_LINKS: usize = 40;
 /// Maximum size of an extended attribute's value, and of the list of names (xattr(7)).
 const ATTRIBUTE_BYTES: usize = 64 << 10;
 
-/// Replaces the content of `path`, atomically unless hard links or ownership prevent that. A new file is private and
-/// belongs to the owner of its directory.
+/// Replaces the content of `path`, atomically unless hard links or ownership prevent that.
+/// A new file is private and belongs to the owner of its directory.
 pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let attempt = || {
         let target = behind_links(path)?;
@@ -55,8 +55,8 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Err(rustix::io::Errno::LOOP.into())
 }
 
-/// Creates the missing parent directories of a new file. Returns the user who should own the file, or `None` if this
-/// process's user should.
+/// Creates the missing parent directories of a new file.
+/// Returns the user who should own the file, or `None` if this process's user should.
 fn make_directories(file: &Path) -> io::Result<Option<Owner>> {
     let missing: Vec<&Path> = file
         .ancestors()
@@ -115,8 +115,8 @@ fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Ow
     })
 }
 
-/// Copies extended attributes, which include ACLs and security labels. Errors are ignored, because many file systems
-/// lack them.
+/// Copies extended attributes, which include ACLs and security labels.
+/// Errors are ignored, because many file systems lack them.
 fn copy_attributes(from: &Path, to: &File) {
     let mut names = vec![0; ATTRIBUTE_BYTES];
     let mut value = vec![0; ATTRIBUTE_BYTES];

@@ -1,6 +1,7 @@
 //! Writes a changed YAML map, keeping the original lines and comments of all unchanged keys and list items.
 //!
-//! The edit is purely line-based. The caller parses the result, and discards it unless it has the intended meaning.
+//! The edit is purely line-based. The caller parses the result, and discards it unless it has the
+//! intended meaning.
 
 use serde_json::{Map, Value};
 
@@ -13,8 +14,8 @@ struct Block<'a> {
     after: Vec<&'a str>,
 }
 
-/// Rewrites `text`, which parses to `before`, so that it should parse to `after`. Returns `None` for an unsupported
-/// layout.
+/// Rewrites `text`, which parses to `before`, so that it should parse to `after`.
+/// Returns `None` for an unsupported layout.
 pub fn splice(text: &str, before: &Mapping, after: &Mapping) -> Option<String> {
     let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().collect();
     let (mut out, blocks) = split(&lines, |line| key_of(line).is_some());

@@ -18,7 +18,8 @@ pub struct ClusterDns {
 }
 
 impl ClusterDns {
-    /// No object has the domain, so one of the `nodes` is asked. It needn't be ready: its network plugin may be missing.
+    /// No object has the domain, so one of the `nodes` is asked.
+    /// It needn't be ready: its network plugin may be missing.
     pub async fn find(client: &kube::Client, nodes: &[Node]) -> anyhow::Result<Self> {
         let services = Api::<Service>::namespaced(client.clone(), "default");
         let spec = api::with_retries(|| services.get("kubernetes")).await?.spec;

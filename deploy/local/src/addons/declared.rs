@@ -21,8 +21,8 @@ pub fn parse(names: &[String]) -> anyhow::Result<Wanted> {
     Ok(wanted)
 }
 
-/// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their images.
-/// Returns whether the cluster had others. Fails if a wanted one doesn't work.
+/// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their
+/// images. Returns whether the cluster had others. Fails if a wanted one doesn't work.
 pub async fn apply(
     client: &kube::Client,
     wanted: &Wanted,

@@ -1,7 +1,7 @@
 //! Writes, observes and deletes the objects of one add-on in a cluster.
 //!
-//! An object belongs to the add-on if the manifest names it and it has the add-on's label. No other is written,
-//! except for the Service of the built-in DNS, which an add-on may take over.
+//! An object belongs to the add-on if the manifest names it and it has the add-on's label.
+//! No other is written, except for the Service of the built-in DNS, which an add-on may take over.
 
 use super::catalog::Addon;
 use super::cluster_dns::ClusterDns;
@@ -88,7 +88,8 @@ impl Installation {
         Ok(())
     }
 
-    /// Whether all objects exist, apart from policies. An add-on that an earlier release installed has fewer of those.
+    /// Whether all objects exist, apart from policies.
+    /// An add-on that an earlier release installed has fewer of those.
     pub async fn is_complete(&self) -> anyhow::Result<bool> {
         for object in self.manifest.objects.iter().filter(|object| !object.is_policy()) {
             let found = self.find(object).await?;

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use trireme_config::simulated_nodes::SIMULATED_LABEL;
 
-/// This namespace always exists. One of an add-on's own would have to be deleted with whatever users put there.
+/// This namespace always exists. One of an add-on's own would have to be deleted with whatever
+/// users put there.
 pub const NAMESPACE: &str = "kube-system";
 /// The label that marks an object as part of an add-on. Its value is the add-on's name.
 pub const ADDON_LABEL: &str = "trireme.io/addon";
@@ -141,7 +142,8 @@ impl Manifest {
         }
     }
 
-    /// Makes the Ingress controller serve only Ingresses that name its class, because another class is the default.
+    /// Makes the Ingress controller serve only Ingresses that name its class, because another
+    /// class is the default.
     pub fn give_up_default_class(&mut self) {
         let Some(class) = self.objects.iter_mut().find(|object| object.is(INGRESS_CLASS)) else {
             return;

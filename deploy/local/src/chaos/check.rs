@@ -1,4 +1,5 @@
-//! Runs a user's commands: `--check` and `--invariant` again and again, but never twice at once, and others once.
+//! Runs a user's commands: `--check` and `--invariant` again and again, but never twice at once,
+//! and others once.
 
 use crate::profile::Profile;
 use anyhow::bail;
@@ -131,8 +132,8 @@ pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), Command
     let mut group = Group(spawned.map_err(CommandError::Spawn)?);
     let errors = group.0.stderr.take();
     let mut said = Vec::new();
-    // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
-    // open.
+    // Wait for the command to exit, not for EOF on its stderr pipe: the command's background
+    // processes may keep it open.
     let ended = tokio::select! {
         biased;
         never = keep_end(errors, &mut said) => never,
@@ -178,8 +179,8 @@ impl Group {
         }
     }
 
-    /// Waits until all processes of the shell have exited. The shell isn't reaped before them, so that they can still be
-    /// signalled as its group.
+    /// Waits until all processes of the shell have exited.
+    /// The shell isn't reaped before them, so that they can still be signalled as its group.
     pub async fn ended(&mut self) {
         let Some(leader) = self.0.id() else { return };
         while is_group_alive(leader) {

@@ -111,7 +111,8 @@ impl<'a> Machines<'a> {
         })
     }
 
-    /// Returns a future that polls every store member and API server for the current leaders until it is dropped.
+    /// Returns a future that polls every store member and API server for the current leaders
+    /// until it is dropped.
     pub fn watch_leaders(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
         let members = Arc::new(
             self.access
@@ -174,8 +175,8 @@ impl<'a> Machines<'a> {
     fn links(&self, effects: &BTreeSet<Effect>) -> Links {
         let ends = |end: End| match end {
             End::Machine(machine) => vec![self.name(machine)],
-            // In a cluster created with `--topology`, `CONTROL_PLANE` names the load balancer, which counts as a
-            // client.
+            // In a cluster created with `--topology`, `CONTROL_PLANE` names the load balancer,
+            // which counts as a client.
             End::Clients if self.cluster.profile.has_balancer() => vec![HOST, CONTROL_PLANE],
             End::Clients => vec![HOST],
         };
@@ -270,8 +271,8 @@ impl<'a> Machines<'a> {
 
     async fn heal_once(&self) -> anyhow::Result<()> {
         let mut healed = fault::end_all(self.cluster).await;
-        // Finish interrupted shutdowns first. A machine that is still stopping looks as if it were running, and
-        // wouldn't be restarted.
+        // Finish interrupted shutdowns first. A machine that is still stopping looks as if it were running,
+        // and wouldn't be restarted.
         for machine in self.stopping.take() {
             healed = healed.and(self.cluster.stop_machine(self.name(machine)).await);
         }
@@ -342,8 +343,8 @@ impl chaos_engine::Machines for Machines<'_> {
         before
             .difference(after)
             .try_for_each(|effect| self.end(*effect))?;
-        // Reapply all active disk limits, the lowest one last. If two slow-disk faults overlap, the lower limit then
-        // wins, and the remaining limit is restored when one fault ends.
+        // Reapply all active disk limits, the lowest one last. If two slow-disk faults overlap, the lower
+        // limit then wins, and the remaining limit is restored when one fault ends.
         let is_slow_disk = |effect: &&Effect| matches!(effect, Effect::SlowDisk(..));
         let due = after
             .iter()
@@ -413,14 +414,15 @@ struct LeaderObservations(Arc<Mutex<Vec<LeaderObservation>>>);
 struct LeaderObservation {
     duty: Duty,
     witness: usize,
-    /// The Raft term, or the lease's resource version. If machines disagree about the leader, the highest value wins.
+    /// The Raft term, or the lease's resource version.
+    /// If machines disagree about the leader, the highest value wins.
     recency: u64,
     leader: Option<usize>,
 }
 
 impl LeaderObservations {
-    /// Records which leader the machine `witness` reports, replacing its previous report. If `said` is `None`, the
-    /// previous report is removed.
+    /// Records which leader the machine `witness` reports, replacing its previous report.
+    /// If `said` is `None`, the previous report is removed.
     fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
         let mut all = self.0.lock();
         all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
@@ -471,8 +473,8 @@ async fn watch_leases(client: kube::Client, index: usize, names: Vec<String>, si
                 .and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
-                // A holder identity is a server's name with a suffix. Earlier releases run `control-plane` under the
-                // host's name. It is the only candidate, so it matches any holder.
+                // A holder identity is a server's name with a suffix. Earlier releases run `control-plane`
+                // under the host's name. It is the only candidate, so it matches any holder.
                 let leader = holder.and_then(|holder| {
                     let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
                     names

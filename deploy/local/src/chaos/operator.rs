@@ -1,6 +1,8 @@
-//! `trireme chaos operator`: a test of an operator under faults of the API. [`chaos_engine::operator`] has its design.
+//! `trireme chaos operator`: a test of an operator under faults of the API.
+//! [`chaos_engine::operator`] has its design.
 //!
-//! It needs only the API. The operator and the steps each have a user, by which the API servers tell their requests apart.
+//! It needs only the API. The operator and the steps each have a user, by which the API servers
+//! tell their requests apart.
 
 mod accounts;
 mod objects;
@@ -147,7 +149,8 @@ fn kinds(
 
 /// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
 async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<(Vec<Expectation>, Trace)> {
-    // The second trial waits longer, so that a slow operator shows as a difference now, and not under a fault.
+    // The second trial waits longer, so that a slow operator shows as a difference now, and not
+    // under a fault.
     let (first, _) = bench.reference(1).await?;
     let (second, trace) = bench.reference(2).await?;
     let mut expectations = Vec::new();
@@ -226,7 +229,8 @@ impl Search<'_> {
     /// Repeats the trial with fewer faults. The report gets the last failure, which has the fewest.
     async fn reduce(&self, failure: &Failure, report: &mut OperatorReport) -> anyhow::Result<()> {
         let chosen = |kept: &[usize]| Vec::from_iter(kept.iter().map(|index| failure.faults[*index].clone()));
-        // A trial that passes is quick, and one that fails waits for `--max-recovery`. So each fault is tried alone first.
+        // A trial that passes is quick, and one that fails waits for `--max-recovery`.
+        // So each fault is tried alone first.
         let mut singles = Vec::from_iter(0..failure.faults.len());
         singles.sort_by_key(|index| std::cmp::Reverse(failure.faults[*index].step));
         let singles = singles.into_iter().map(|index| vec![index]).collect();

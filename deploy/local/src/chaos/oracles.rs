@@ -1,7 +1,7 @@
 //! Checks promises 2 to 4 of `ARCHITECTURE.md` during a run, with the oracles of the simulations.
 //!
-//! The history comes from the store's members, and not from the API that is judged by it. An editor and a watcher use
-//! each API server. Which pods run is read from the machine's processes.
+//! The history comes from the store's members, and not from the API that is judged by it.
+//! An editor and a watcher use each API server. Which pods run is read from the machine's processes.
 
 mod history;
 mod observations;

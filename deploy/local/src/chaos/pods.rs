@@ -69,7 +69,8 @@ impl<'a> Workloads<'a> {
         Ok(found)
     }
 
-    /// A holder's identity is its host name, which is the name of its pod. client-go's users append `_` and a UUID.
+    /// A holder's identity is its host name, which is the name of its pod.
+    /// client-go's users append `_` and a UUID.
     async fn holder(&self, namespace: &str, lease: &str) -> anyhow::Result<Vec<Pod>> {
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
         let holder = api::bounded(leases.get_opt(lease))

@@ -1,7 +1,7 @@
 //! `--probe`: requests to the user's application.
 //!
-//! As with kubelet probes, each request has its own connection, a status from 200 to 399 is a success, and certificates
-//! aren't verified. Requests run concurrently, so one that hangs doesn't delay the others.
+//! As with kubelet probes, each request has its own connection, a status from 200 to 399 is a success, and
+//! certificates aren't verified. Requests run concurrently, so one that hangs doesn't delay the others.
 
 use crate::cli::url::Url;
 use crate::cluster::Cluster;
@@ -27,8 +27,8 @@ const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 
 pub struct Probe {
     url: Uri,
-    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks. That of a
-    /// node comes with its index in the layout.
+    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks.
+    /// That of a node comes with its index in the layout.
     addresses: Vec<(String, Option<usize>)>,
     turn: AtomicUsize,
     tls: Option<ClientTls>,

@@ -11,8 +11,8 @@ pub const SHRUNK_SCENARIO: &str = "shrunk-scenario.yaml";
 /// The first line of a scenario, by which a later test knows that it may replace the file.
 const HEADER: &str = "# The faults of a failed chaos test. The next failure replaces this file, unless you remove this line.\n";
 
-/// Removes the reports of an earlier test, so that they can't be mistaken for this one's. Also checks that the files can
-/// be written. Scenarios stay, because the user may be repeating one.
+/// Removes the reports of an earlier test, so that they can't be mistaken for this one's.
+/// Also checks that the files can be written. Scenarios stay, because the user may be repeating one.
 pub fn remove(directory: &Path, reports: &[&str]) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)
         .with_context(|| format!("failed to create {}", directory.display()))?;
@@ -27,7 +27,8 @@ pub fn write(directory: &Path, file: &str, text: &str) -> anyhow::Result<()> {
     files::write(&directory.join(file), text.as_bytes(), files::PUBLIC)
 }
 
-/// Saves a scenario, or prints it if that would replace a user's file or `input`, the scenario that has just run.
+/// Saves a scenario, or prints it if that would replace a user's file or `input`, the scenario
+/// that has just run.
 pub fn save_scenario(directory: &Path, file: &str, scenario: &str, input: Option<&Path>) {
     let path = directory.join(file);
     let save = || {

@@ -1,7 +1,7 @@
 //! `trireme chaos run`: a chaos test of a local cluster and of the application in it.
 //!
-//! - All preconditions are checked before the first fault: the plan is valid, the report directory is writable, the
-//!   cluster is healthy and does its work, and the probes succeed.
+//! - All preconditions are checked before the first fault: the plan is valid, the report directory is
+//!   writable, the cluster is healthy and does its work, and the probes succeed.
 //! - A run holds the cluster's lock, so no other command changes the cluster meanwhile.
 
 use super::check::{self, Check};
@@ -33,7 +33,8 @@ use trireme_host::output::explain;
 use trireme_host::{files, sudo};
 
 const DURATION: Duration = Duration::from_secs(10 * 60);
-/// How long to wait for the cluster and the application before the first fault. They may have just been deployed.
+/// How long to wait for the cluster and the application before the first fault.
+/// They may have just been deployed.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// After a run that ended early, the writes are checked only if the cluster responds within this time.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -260,8 +261,8 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     let mut kinds = options.faults.clone();
     let targets = &options.targets;
     if kinds.is_empty() {
-        // By default, leave out the kinds of faults that stop the whole control plane, lose synced data, depend on the
-        // number of machines, or invalidate tokens.
+        // By default, leave out the kinds of faults that stop the whole control plane, lose synced data,
+        // depend on the number of machines, or invalidate tokens.
         let usual = Kind::ALL
             .into_iter()
             .filter(|kind| !matches!(kind, Kind::KillAll | Kind::Wipe | Kind::Roll | Kind::Clock));
@@ -343,7 +344,8 @@ async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration)
     Ok(())
 }
 
-/// Looks the plan's pods up again and again, so that a fault can hit them while another one keeps the API away.
+/// Looks the plan's pods up again and again, so that a fault can hit them while another one keeps
+/// the API away.
 async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
     let targets = BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods));
     loop {

@@ -1,5 +1,6 @@
-//! Checks that a healthy cluster also does its work. A DaemonSet rolls out a new version, which takes the controllers,
-//! the scheduler and each node's agent. Each node must then lead a Service's requests to the new pods.
+//! Checks that a healthy cluster also does its work. A DaemonSet rolls out a new version, which
+//! takes the controllers, the scheduler and each node's agent. Each node must then lead a
+//! Service's requests to the new pods.
 
 use super::probe::Probe;
 use crate::cli::url::Url;

@@ -1,6 +1,7 @@
 //! Writes through the API during a run, and checks afterwards that every acknowledged write is there.
 //!
-//! Each write adds a key to a ConfigMap, and no key is written twice. So a later write can't hide the loss of an earlier one.
+//! Each write adds a key to a ConfigMap, and no key is written twice.
+//! So a later write can't hide the loss of an earlier one.
 
 use super::namespaces;
 use crate::cluster::Cluster;
@@ -36,8 +37,8 @@ type Key = (String, String);
 pub struct Writes {
     access: Arc<Access>,
     namespace: String,
-    /// The address that each writer uses. The first is the cluster's API endpoint. If there are several servers, their
-    /// addresses follow.
+    /// The address that each writer uses. The first is the cluster's API endpoint.
+    /// If there are several servers, their addresses follow.
     addresses: Vec<String>,
     /// The acknowledged writes, each with the time of its response.
     acknowledged: Arc<Mutex<BTreeMap<Key, Duration>>>,
@@ -60,8 +61,8 @@ impl Writes {
         })
     }
 
-    /// Starts the writers. Writes to the cluster's API endpoint are also evaluated separately, because `kubectl` uses
-    /// only that address.
+    /// Starts the writers. Writes to the cluster's API endpoint are also evaluated separately, because
+    /// `kubectl` uses only that address.
     pub fn start(&self, journal: &Journal, observers: &mut JoinSet<()>) {
         let all = journal.add_series("writes", Source::Writes);
         for writer in 0..self.addresses.len() {
@@ -86,8 +87,8 @@ impl Writes {
                     .take()
                     .map_or_else(|| self.maps(&self.addresses[writer]), Ok)?;
                 api::bounded(put(&maps, &key.0, &key.1)).await?;
-                // Reuse the connection only after a success. After a failure, reconnect, as a new `kubectl` process
-                // would.
+                // Reuse the connection only after a success.
+                // After a failure, reconnect, as a new `kubectl` process would.
                 connection = Some(maps);
                 anyhow::Ok(())
             };
@@ -103,8 +104,8 @@ impl Writes {
         }
     }
 
-    /// Checks that every acknowledged write can be read at the API endpoint, and from each server if `everywhere` is
-    /// set.
+    /// Checks that every acknowledged write can be read at the API endpoint, and from each server if
+    /// `everywhere` is set.
     pub async fn verify(&self, everywhere: bool, time_limit: Duration) -> Durability {
         let acknowledged = self.acknowledged.lock().clone();
         let mut lost = Vec::new();
@@ -128,7 +129,8 @@ impl Writes {
         }
     }
 
-    /// Deletes the namespace. If writes were lost or not checked, keeps it for inspection and returns an error.
+    /// Deletes the namespace. If writes were lost or not checked, keeps it for inspection and
+    /// returns an error.
     pub async fn clean_up(&self, durability: &Durability) -> anyhow::Result<()> {
         let namespace = &self.namespace;
         if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {

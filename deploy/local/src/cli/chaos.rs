@@ -15,7 +15,8 @@ pub const NO_VERDICT: u8 = 2;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Inject a series of faults and judge the outcome; exits with 0 if passed, 1 if failed, 2 without a verdict
+    /// Inject a series of faults and judge the outcome; exits with 0 if passed, 1 if failed, 2
+    /// without a verdict
     Run(Run),
     /// Test an operator under API faults, in a cluster created with `--api-faults`; exits like `run`
     Operator(Operator),
@@ -46,7 +47,8 @@ pub struct Run {
     /// Take the faults from this YAML file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "targets", "no_overlap"])]
     pub scenario: Option<PathBuf>,
-    /// Request this URL five times a second; the host NAME.NAMESPACE.svc means that Service on all nodes; repeatable
+    /// Request this URL five times a second; the host NAME.NAMESPACE.svc means that Service on
+    /// all nodes; repeatable
     #[arg(long = "probe", value_name = "URL")]
     pub probes: Vec<Url>,
     /// Run this shell command every second; it must exit with 0; repeatable
@@ -90,7 +92,8 @@ pub struct Operator {
     /// Shell command that runs the operator on this machine; it gets its own KUBECONFIG
     #[arg(long, value_name = "COMMAND", group = "operator", value_parser = NonEmptyStringValueParser::new())]
     pub command: Option<String>,
-    /// The operator's ServiceAccount; without --command, the operator runs in its pods [default: one with all permissions]
+    /// The operator's ServiceAccount; without --command, the operator runs in its pods [default:
+    /// one with all permissions]
     #[arg(long, value_name = "NAMESPACE/NAME", group = "operator", value_parser = account)]
     pub service_account: Option<(String, String)>,
     /// The user of an operator that runs elsewhere, and so can't be killed
@@ -170,7 +173,8 @@ enum LimitError {
     TooShort,
 }
 
-/// Parses a time limit of at least one second. A shorter limit could be exceeded just by the pauses between attempts.
+/// Parses a time limit of at least one second. A shorter limit could be exceeded just by the
+/// pauses between attempts.
 fn limit(text: &str) -> Result<Duration, LimitError> {
     let limit = Some(parse_duration(text)?).filter(|limit| limit.as_secs() > 0);
     limit.ok_or(LimitError::TooShort)

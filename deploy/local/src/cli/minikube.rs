@@ -26,8 +26,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the size of a cluster's nodes, and prints a warning for each flag that has no effect. `known` is the size
-    /// in an existing cluster.
+    /// Returns the size of a cluster's nodes, and prints a warning for each flag that has no effect.
+    /// `known` is the size in an existing cluster.
     pub fn size(&self, known: Option<Size>) -> Size {
         if self.disk_size.is_some() {
             eprintln!("--disk-size has no effect: nodes share this machine's disk");

@@ -1,8 +1,8 @@
 //! The arguments of each process of a local cluster.
 //!
-//! With a topology, machines run `trireme init` and `trireme join`, which set them up and supervise their server and
-//! agent. Without one, they run `trireme server` and `trireme agent` directly, which saves the supervisors and the
-//! balancer. `trireme upgrade --binary` passes these arguments to other releases too.
+//! With a topology, machines run `trireme init` and `trireme join`, which set them up and supervise their
+//! server and agent. Without one, they run `trireme server` and `trireme agent` directly, which saves the
+//! supervisors and the balancer. `trireme upgrade --binary` passes these arguments to other releases too.
 
 use crate::profile::{Machine, Profile, Role};
 use std::fmt::Display;

@@ -1,5 +1,5 @@
-//! Dedicated disks for store members and for the volumes of pods. They can be filled, slowed down, frozen and cut off
-//! without affecting the host.
+//! Dedicated disks for store members and for the volumes of pods.
+//! They can be filled, slowed down, frozen and cut off without affecting the host.
 //!
 //! - A disk is an ext4 file system in a sparse file. It stays mounted until its machine is deleted.
 //! - A filler file allocates the free blocks without writing to them, so it takes no space on the host.
@@ -94,7 +94,8 @@ impl<'a> Disk<'a> {
                 &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
             )?;
             files::remove(&self.frozen())?;
-            // Remove the file that fills the disk, if any. A reboot then ends a full-disk fault, like all other faults.
+            // Remove the file that fills the disk, if any.
+            // A reboot then ends a full-disk fault, like all other faults.
             self.clear()?;
         }
         if !is_mount_point(&data)? {
@@ -160,8 +161,8 @@ impl<'a> Disk<'a> {
         ioctls::ext4::shut_down(&File::open(&self.top)?).context("failed to shut the disk down")
     }
 
-    /// Mounts the disk again after [`Disk::lose_power`], which replays its journal. Its machine's mount namespace must
-    /// be gone. It can be repeated after an interruption.
+    /// Mounts the disk again after [`Disk::lose_power`], which replays its journal.
+    /// Its machine's mount namespace must be gone. It can be repeated after an interruption.
     pub async fn recover(&self) -> anyhow::Result<()> {
         for point in [&self.data, &self.top] {
             if point
@@ -171,7 +172,8 @@ impl<'a> Disk<'a> {
                 continue;
             }
             disk::mounts::unmount_below(point)?;
-            // The namespaces of other machines have copies of the mount. Only removing its directory detaches those.
+            // The namespaces of other machines have copies of the mount.
+            // Only removing its directory detaches those.
             fs::remove_dir(point).with_context(|| format!("failed to remove {}", point.display()))?;
         }
         // While the old loop device exists, `mount` would reuse it with its dead file system.
@@ -264,8 +266,8 @@ impl<'a> Disk<'a> {
     }
 }
 
-/// Returns the name of the cgroup that throttles a machine's disk. It can't collide with a machine's cgroup, because
-/// machine names contain no `_`.
+/// Returns the name of the cgroup that throttles a machine's disk.
+/// It can't collide with a machine's cgroup, because machine names contain no `_`.
 pub fn control_group(machine: &Machine) -> String {
     format!("trireme-{}_disk", machine.name)
 }

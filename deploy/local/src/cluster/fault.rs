@@ -1,11 +1,13 @@
 //! Injects faults into a local cluster, for both `trireme fault` and `trireme chaos`.
 //!
-//! - Network faults are kept in a list. After each change, the kernel's rules are generated again from the whole list.
-//!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
+//! - Network faults are kept in a list. After each change, the kernel's rules are generated again
+//!   from the whole list. Frames are dropped and delayed at the switch and at the machines'
+//!   interfaces, so pods are affected too.
 //! - The delay between regions isn't a fault. It stays when everything is healed.
-//! - The faults of [`pods`] have a list too. All other faults are detected from the state of processes, disks and
-//!   clocks, so healing needs no record of them.
-//! - Network faults also apply to the host: a machine that is cut off from all others can't be reached from the host.
+//! - The faults of [`pods`] have a list too. All other faults are detected from the state of processes, disks
+//!   and clocks, so healing needs no record of them.
+//! - Network faults also apply to the host: a machine that is cut off from all others can't be
+//!   reached from the host.
 //! - Nothing here prints, because healing must also work when the terminal is gone.
 
 pub mod command;
@@ -40,7 +42,8 @@ pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Like [`kill`], but the machine's own disks lose what wasn't synced, and its mounts are gone as after a boot.
+/// Like [`kill`], but the machine's own disks lose what wasn't synced, and its mounts are gone as
+/// after a boot.
 pub async fn cut_power(profile: &Profile, name: &str) -> anyhow::Result<()> {
     let disks = disks(profile, name)?;
     restore_power(profile, name).await?;
@@ -105,8 +108,8 @@ pub fn pause(profile: &Profile, machine: &str) {
     set_forwarding(profile, machine, false);
 }
 
-/// Turns IP forwarding on or off for a node. If it stayed on, the kernel would keep forwarding the node ports of a
-/// killed or paused node to pods on other nodes.
+/// Turns IP forwarding on or off for a node. If it stayed on, the kernel would keep forwarding the node ports
+/// of a killed or paused node to pods on other nodes.
 fn set_forwarding(profile: &Profile, machine: &str, is_on: bool) {
     if let Some(node) = profile.with_runtime().find(|node| node.name == machine) {
         let namespace = format!("--net=/run/netns/{}", profile.namespace_of(node));
@@ -254,8 +257,8 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Applies the packet delays between regions and those from faults. Call this after creating the network or adding
-/// machines.
+/// Applies the packet delays between regions and those from faults.
+/// Call this after creating the network or adding machines.
 pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
     let profile = &cluster.profile;
     if profile.regions.is_none() && !forwarder::file(profile).exists() {

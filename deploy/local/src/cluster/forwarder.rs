@@ -33,8 +33,8 @@ pub const FORWARDER: &str = "forwarder";
 /// The name of the forwarder's TAP device, which is a port of the switch.
 pub const PORT: &str = "delay";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of queued frames: 75 MB at 1500 bytes each. Further frames are dropped, as by a router with a
-/// full queue.
+/// The maximum number of queued frames: 75 MB at 1500 bytes each.
+/// Further frames are dropped, as by a router with a full queue.
 const MOST_FRAMES: usize = 50_000;
 /// How often the delay file is checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(10);
@@ -71,8 +71,8 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
     })
     .await
     .context("failed to start the process that delays packets")?;
-    // Give the TAP port a high MAC address, because a bridge adopts the lowest address among its ports. Turn MAC
-    // learning off, or the bridge would conclude that the senders of delayed frames are behind this port.
+    // Give the TAP port a high MAC address, because a bridge adopts the lowest address among its ports. Turn
+    // MAC learning off, or the bridge would conclude that the senders of delayed frames are behind this port.
     let commands = format!(
         "link set dev {PORT} address fe:ff:ff:ff:ff:ff txqueuelen 10000\n\
          link set dev {PORT} master br0\n\
@@ -100,8 +100,8 @@ pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
     })
 }
 
-/// Creates the device [`PORT`] in the network namespace at this path, and sends each of its frames back after `delay`.
-/// A thread does that until the device is deleted.
+/// Creates the device [`PORT`] in the network namespace at this path, and sends each of its frames back after
+/// `delay`. A thread does that until the device is deleted.
 pub fn echo(namespace: &Path, delay: Duration) -> anyhow::Result<()> {
     let device = open(namespace)?;
     std::thread::spawn(move || forward(device, |_, _| Ok(Some(delay))));
@@ -170,7 +170,8 @@ fn release(held: &Receiver<Held>, mut device: File) {
     }
 }
 
-/// The delays from the file, keyed by the first 12 bytes of a frame: its destination and source MAC addresses.
+/// The delays from the file, keyed by the first 12 bytes of a frame: its destination and source
+/// MAC addresses.
 struct Table {
     file: PathBuf,
     /// The inode and modification time of the file when it was last read.
@@ -208,12 +209,12 @@ impl Table {
         Ok(())
     }
 
-    /// Returns the frame's delay, or `None` for broadcast and multicast frames: the bridge has already sent those to
-    /// all other ports.
+    /// Returns the frame's delay, or `None` for broadcast and multicast frames: the bridge has already sent
+    /// those to all other ports.
     fn delay_of(&self, frame: &[u8]) -> Option<Duration> {
         let addresses = frame.get(..12).filter(|addresses| addresses[0] & 1 == 0)?;
-        // A pair of MAC addresses that isn't in the delay file gets no delay. Such frames can arrive briefly, because
-        // the nftables rules are updated after the file.
+        // A pair of MAC addresses that isn't in the delay file gets no delay.
+        // Such frames can arrive briefly, because the nftables rules are updated after the file.
         Some(self.delays.get(addresses).copied().unwrap_or_default())
     }
 }

@@ -18,8 +18,8 @@ pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine. `most_seconds`
-    /// limits the pods' grace periods.
+    /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine.
+    /// `most_seconds` limits the pods' grace periods.
     pub(super) async fn shut_down(&self, most_seconds: Option<u32>) -> anyhow::Result<()> {
         let notices = self
             .profile
@@ -53,8 +53,8 @@ impl Cluster {
         // Stop the nodes first, because they report to the control plane while they shut down.
         for roles in [[Role::Simulator, Role::Node], [Role::Server, Role::Store]] {
             let machines = Vec::from_iter(roles.into_iter().flat_map(|role| self.profile.all_of(role)));
-            // Signal them all at once. Otherwise the grace periods of the nodes would add up, and the last servers
-            // would wait for a quorum that is gone.
+            // Signal them all at once. Otherwise the grace periods of the nodes would add up, and the last
+            // servers would wait for a quorum that is gone.
             for machine in &machines {
                 self.processes.ask_to_stop(&machine.name);
             }

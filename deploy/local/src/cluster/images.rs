@@ -14,7 +14,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use trireme_host::{files, process, sudo};
 
-/// Opens the started cluster whose images are listed or removed. Unlike loading, that needs the runtimes' sockets.
+/// Opens the started cluster whose images are listed or removed.
+/// Unlike loading, that needs the runtimes' sockets.
 pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
     let cluster = Cluster::open(name)?;
     cluster.ensure_started()?;
@@ -24,7 +25,8 @@ pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
 /// Removes images from all nodes, and from the archives that agents import when they start.
 ///
 /// # Errors
-/// When `choose` fails, which picks from the nodes' images, or a node's runtime doesn't answer. Nothing is removed then.
+/// When `choose` fails, which picks from the nodes' images, or a node's runtime doesn't answer.
+/// Nothing is removed then.
 pub fn remove_images(
     profile: &str,
     choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
@@ -43,7 +45,8 @@ pub fn remove_images(
 }
 
 impl Cluster {
-    /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
+    /// Imports an image archive into every node, and keeps it for future nodes.
+    /// Returns the names of its images.
     pub fn load_image(&self, archive: &Bytes) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         let contents = Archive::from_bytes(archive.clone())?;
@@ -60,7 +63,8 @@ impl Cluster {
         Ok(names)
     }
 
-    /// Returns the nodes that aren't stopped, and warns of the `consequence` for each other. If all are, returns all.
+    /// Returns the nodes that aren't stopped, and warns of the `consequence` for each other.
+    /// If all are, returns all.
     pub fn running_nodes(&self, consequence: &str) -> Vec<&Machine> {
         let is_stopped =
             |node: &&Machine| process::namespace_processes(&self.profile.namespace_of(node)).is_empty();
@@ -86,8 +90,8 @@ impl Cluster {
         Ok(runtimes)
     }
 
-    /// Removes the archives that contain one of `names`, except for the file `staying`. The other images of such an
-    /// archive get an archive each.
+    /// Removes the archives that contain one of `names`, except for the file `staying`.
+    /// The other images of such an archive get an archive each.
     fn forget_archives(
         &self,
         names: &BTreeSet<String>,
@@ -159,7 +163,8 @@ impl Cluster {
     }
 }
 
-/// Finds the archives other than `staying` that contain one of `names`. Returns all their images by file name.
+/// Finds the archives other than `staying` that contain one of `names`.
+/// Returns all their images by file name.
 fn archives_with(
     directories: &[PathBuf],
     names: &BTreeSet<String>,

@@ -1,10 +1,11 @@
 //! Starts the machines of a local cluster, and waits until they are ready.
 //!
-//! - Each machine runs its command in the foreground. The same command restarts a machine that was killed or stopped.
-//! - Existing machines are started together, because the store needs a quorum. New ones join afterwards, one role at a
-//!   time.
-//! - With a topology, the API endpoint is a load balancer in the switch's network namespace. Its address is in every
-//!   server's certificate.
+//! - Each machine runs its command in the foreground.
+//!   The same command restarts a machine that was killed or stopped.
+//! - Existing machines are started together, because the store needs a quorum.
+//!   New ones join afterwards, one role at a time.
+//! - With a topology, the API endpoint is a load balancer in the switch's network namespace.
+//!   Its address is in every server's certificate.
 
 use super::command_line::{self, Start};
 use super::outage::Outage;
@@ -69,8 +70,8 @@ impl Cluster {
                 .step(&format!("bootstrapping the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
-                // Print the notices from the restore's log: skipped settings, warnings, and where scheduled backups
-                // will go.
+                // Print the notices from the restore's log: skipped settings, warnings, and where scheduled
+                // backups will go.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
                 let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
@@ -116,11 +117,12 @@ impl Cluster {
             new.filter(|machine| machine.role == role && Some(*machine) != founder)
                 .collect()
         };
-        // First migrate the store to its dedicated machines, so that servers that join later don't get a store member.
+        // First migrate the store to its dedicated machines, so that servers that join later
+        // don't get a store member.
         if let Some((&one, others)) = joining(Role::Store).split_first() {
             let moving = async {
-                // Join one store machine first. The server's own member then leaves, and the other machines join the
-                // new member.
+                // Join one store machine first. The server's own member then leaves, and the other machines
+                // join the new member.
                 self.join(&[one])?;
                 self.wait_for_store(&[one], 1).await?;
                 // The server's API is unavailable while it switches to the new members.
@@ -147,8 +149,8 @@ impl Cluster {
         }
         self.join(&joining(Role::Node))?;
         self.wait_for_nodes(steps, &client, outage).await?;
-        // Wait until the servers have the control-plane taint. Otherwise the user's first pods could be scheduled to
-        // them.
+        // Wait until the servers have the control-plane taint.
+        // Otherwise the user's first pods could be scheduled to them.
         if first.has_runtime()
             && !new.is_empty()
             && self.profile.nodes.iter().any(|node| self.has_network(node))
@@ -168,7 +170,8 @@ impl Cluster {
             .context("the cluster has no server")
     }
 
-    /// Creates or renews the keys of a server that `trireme init` doesn't set up. Replaces nothing that was lost.
+    /// Creates or renews the keys of a server that `trireme init` doesn't set up.
+    /// Replaces nothing that was lost.
     fn ensure_keys(&self) -> anyhow::Result<()> {
         let profile = &self.profile;
         let store = profile.store();
@@ -195,8 +198,8 @@ impl Cluster {
         integrity::prepare(&server)
     }
 
-    /// Waits for servers that were down. The balancer hides that they are still starting, and so do their Nodes, which
-    /// stay ready for a while after a crash.
+    /// Waits for servers that were down. The balancer hides that they are still starting, and so do their
+    /// Nodes, which stay ready for a while after a crash.
     async fn wait_for_restarted(&self, steps: &Steps, servers: &[&Machine]) -> anyhow::Result<()> {
         for server in servers {
             let what = format!("waiting for server {} to be ready", server.name);
@@ -205,8 +208,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the control-plane taint has been applied to each server. This checks that the pending annotation is
-    /// gone, because an administrator may have removed the taint and the label since.
+    /// Waits until the control-plane taint has been applied to each server. This checks that the pending
+    /// annotation is gone, because an administrator may have removed the taint and the label since.
     async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
         let nodes: kube::Api<Node> = kube::Api::all(client.clone());
         for server in &self.profile.servers {
@@ -226,7 +229,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts new machines of one kind (server, store member or node), with a join token from `trireme token create`.
+    /// Starts new machines of one kind (server, store member or node), with a join token from
+    /// `trireme token create`.
     fn join(&self, machines: &[&Machine]) -> anyhow::Result<()> {
         let Some(first) = machines.first() else {
             return Ok(());
@@ -309,8 +313,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a machine's process gracefully, and starts it again from the cluster's current binary. Its pods keep
-    /// running.
+    /// Stops a machine's process gracefully, and starts it again from the cluster's current binary.
+    /// Its pods keep running.
     pub async fn restart(&self, name: &str) -> anyhow::Result<()> {
         self.stop_machine(name).await?;
         self.start_again(name)
@@ -350,8 +354,8 @@ impl Cluster {
         .with_context(|| format!("{}{}", server.name, self.processes.log_tail(&server.name)))
     }
 
-    /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses them.
-    /// `machines` are those that have just joined.
+    /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses
+    /// them. `machines` are those that have just joined.
     async fn wait_for_store(&self, machines: &[&Machine], wanted: usize) -> anyhow::Result<()> {
         api::wait_for(START_TIMEOUT * 2, || async {
             for machine in machines {

@@ -48,7 +48,8 @@ impl Outage {
         }
     }
 
-    /// Whether the condition is from before the outage. A Node stays Ready for a while after its agent has ended.
+    /// Whether the condition is from before the outage.
+    /// A Node stays Ready for a while after its agent has ended.
     pub(super) fn is_outdated(&self, node: &Machine, ready: &NodeCondition) -> bool {
         self.agents.contains(&node.name) && !api::is_reported(ready, self.seen, Timestamp::now())
     }
@@ -114,7 +115,8 @@ fn is_interrupted(pod: &Pod, outage: Timestamp) -> bool {
             }))
 }
 
-/// Whether the pod's status shows that all its containers had ended before the outage, as after `trireme stop`.
+/// Whether the pod's status shows that all its containers had ended before the outage, as after
+/// `trireme stop`.
 fn was_shut_down(pod: &Pod, outage: Timestamp) -> bool {
     let has_ended = |container: &ContainerStatus| {
         let ended = container

@@ -1,7 +1,7 @@
 //! Suspends a local cluster: its components use no CPU time, and its pods keep running.
 //!
-//! The container runtime isn't suspended, because it reads the containers' output. A file marks the cluster as paused. It
-//! disappears with a reboot, like the processes.
+//! The container runtime isn't suspended, because it reads the containers' output.
+//! A file marks the cluster as paused. It disappears with a reboot, like the processes.
 
 use crate::cluster::Cluster;
 use crate::network;
@@ -46,8 +46,8 @@ pub fn is_paused(profile: &Profile) -> bool {
 pub fn resume(cluster: &Cluster) {
     if is_paused(&cluster.profile) {
         signal(cluster, Signal::CONT);
-        // Ignore the error. A leftover marker file is harmless: the next command sends SIGCONT to processes that are
-        // already running.
+        // Ignore the error. A leftover marker file is harmless: the next command sends SIGCONT to processes
+        // that are already running.
         let _left = std::fs::remove_file(marker(&cluster.profile));
     }
 }

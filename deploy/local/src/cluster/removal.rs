@@ -47,8 +47,8 @@ pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
 }
 
 impl Cluster {
-    /// Cordons the node, deletes its pods and waits until they have ended. As in minikube, disruption budgets don't
-    /// hold this up.
+    /// Cordons the node, deletes its pods and waits until they have ended.
+    /// As in minikube, disruption budgets don't hold this up.
     async fn drain(&self, client: &kube::Client, node: &Machine) -> anyhow::Result<()> {
         let nodes = Api::<Node>::all(client.clone());
         let pods = Api::<Pod>::all(client.clone());
@@ -138,8 +138,8 @@ fn is_drained(pod: &Pod) -> bool {
     !owners.any(|owner| matches!(&*owner.kind, "DaemonSet" | "Node"))
 }
 
-/// Whether the store has a quorum both with and without the member that leaves. Each voter is given by whether it
-/// leaves, and whether it is healthy.
+/// Whether the store has a quorum both with and without the member that leaves.
+/// Each voter is given by whether it leaves, and whether it is healthy.
 fn keeps_quorum(voters: &[(bool, bool)]) -> bool {
     let has_majority = |voters: &[(bool, bool)]| {
         2 * voters.iter().filter(|(_, is_healthy)| *is_healthy).count() > voters.len()

@@ -27,7 +27,8 @@ const SCALE_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_DELETIONS: usize = 16;
 const LOG: &str = "TRIREME_LOG";
 
-/// The names of the nodes that should exist. A node whose process was just started has the time of that start.
+/// The names of the nodes that should exist. A node whose process was just started has the time
+/// of that start.
 type Wanted = BTreeMap<String, Option<Timestamp>>;
 
 /// How many nodes aren't ready at most, and why.
@@ -75,8 +76,8 @@ impl Cluster {
         steps.step(&what, self.wait_for_simulated(&nodes, &wanted)).await
     }
 
-    /// Asks a running simulator for the nodes that it lacks, because a restart would start all its pods again. Returns
-    /// whether its size is now `count`.
+    /// Asks a running simulator for the nodes that it lacks, because a restart would start all its pods
+    /// again. Returns whether its size is now `count`.
     async fn grow_simulator(&self, simulator: &Machine, count: u16) -> anyhow::Result<bool> {
         let file = self.count_file(simulator);
         let size = || files::read(&file).ok().and_then(|text| text.parse::<u16>().ok());
@@ -211,8 +212,8 @@ where
     Ok(())
 }
 
-/// Deletes the pods of a removed node without a grace period, because no agent is left to end them. The pod garbage
-/// collector does the same, but only after a delay.
+/// Deletes the pods of a removed node without a grace period, because no agent is left to end them.
+/// The pod garbage collector does the same, but only after a delay.
 async fn delete_pods(client: &kube::Client, node: String) -> anyhow::Result<()> {
     let all = Api::<Pod>::all(client.clone());
     let here = ListParams::default().fields(&format!("spec.nodeName={node}"));

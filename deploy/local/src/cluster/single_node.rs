@@ -1,6 +1,7 @@
 //! `trireme node stop` and `node start`.
 //!
-//! A stopped node keeps its namespaces, like one that a fault has killed. So whatever starts killed machines starts it too.
+//! A stopped node keeps its namespaces, like one that a fault has killed.
+//! So whatever starts killed machines starts it too.
 
 use super::outage::Outage;
 use super::{Cluster, fault};

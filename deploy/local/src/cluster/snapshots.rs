@@ -9,7 +9,8 @@ use anyhow::{Context as _, ensure};
 use std::fs::File;
 use std::path::Path;
 
-/// The grace period of pods before a snapshot. What a killed container has written is in the snapshot all the same.
+/// The grace period of pods before a snapshot. What a killed container has written is in the
+/// snapshot all the same.
 const GRACE_SECONDS: u32 = 2;
 
 impl Subject for Cluster {
@@ -65,7 +66,8 @@ impl Cluster {
         for machine in self.profile.machines() {
             let directory = self.profile.directory_of(machine);
             let unmount = || {
-                // Another mount namespace may keep a file system mounted, so unmounting alone may not write it out.
+                // Another mount namespace may keep a file system mounted, so unmounting alone may
+                // not write it out.
                 for point in disk::mounts::below(&directory)? {
                     rustix::fs::syncfs(File::open(point)?)?;
                 }

@@ -1,4 +1,5 @@
-//! An enclosure that is a container of Docker or Podman. Each start has a new container; the state is in a volume.
+//! An enclosure that is a container of Docker or Podman.
+//! Each start has a new container; the state is in a volume.
 
 use super::holder;
 use super::invocation::Invocation;

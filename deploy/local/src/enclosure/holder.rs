@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{files, process};
 
-/// The arguments for `sh` that make it the first process, followed by the holder's program. As it waits for the holder,
-/// the shell also reaps orphans.
+/// The arguments for `sh` that make it the first process, followed by the holder's program.
+/// As it waits for the holder, the shell also reaps orphans.
 pub const INIT: [&str; 2] = ["-c", "\"$0\" enclosure hold; exit"];
 /// A fault may drop the packets of a connection that its client has long given up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,7 +94,8 @@ async fn run(job: Job, streams: Vec<OwnedFd>, caller: &mut UnixStream) -> anyhow
             status = child.wait() => break status.context("failed to wait for the command")?,
             number = caller.read_u8(), if is_attended => {
                 is_attended = number.is_ok();
-                // The child isn't reaped yet, so the pid is still its own. A terminal signals the whole group.
+                // The child isn't reaped yet, so the pid is still its own.
+                // A terminal signals the whole group.
                 let _ended = match number.ok().and_then(|number| Signal::from_named_raw(number.into())) {
                     Some(Signal::TERM) | None => kill_process(pid, Signal::TERM),
                     Some(signal) => kill_process_group(pid, signal),

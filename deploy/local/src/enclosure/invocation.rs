@@ -1,6 +1,7 @@
 //! What a command line says about the cluster that it works on.
 //!
-//! Flags are found by their names, so a new command for local clusters works in enclosures without an entry here.
+//! Flags are found by their names, so a new command for local clusters works in enclosures
+//! without an entry here.
 
 use crate::cli::minikube::Driver;
 use clap::parser::ValueSource;
@@ -70,7 +71,8 @@ impl Invocation {
         }
     }
 
-    /// Returns the absolute paths of the command's files: as given, and with the links and `..` of their directories resolved.
+    /// Returns the absolute paths of the command's files: as given, and with the links and `..` of their
+    /// directories resolved.
     pub(super) fn files(&self) -> std::io::Result<Vec<PathBuf>> {
         let named = self.paths.iter().filter(|path| *path != Path::new("-"));
         let resolve = |path: &PathBuf| {

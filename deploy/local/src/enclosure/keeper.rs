@@ -1,6 +1,7 @@
 //! The process outside an enclosure, which starts it and relays ports of 127.0.0.1 into it.
 //!
-//! Each port is open on both sides, so the user's kubeconfig and URLs also work in the commands of a chaos run.
+//! Each port is open on both sides, so the user's kubeconfig and URLs also work in the commands
+//! of a chaos run.
 
 use super::record::{Enclosure, HOLDER, KEEPER, Kind, SOCKETS};
 use super::wire::{self, Greeting, ToHolder, ToKeeper};

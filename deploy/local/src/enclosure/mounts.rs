@@ -18,8 +18,8 @@ const COVERED: [&str; 4] = ["/etc", "/opt", "/var/lib", "/var/log"];
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The name server of slirp4netns, which asks the machine's.
 const NAME_SERVER: &str = "nameserver 10.0.2.3\n";
-/// The entries of `/run` that the user's programs may need. The others are of the machine's services, which the cluster
-/// must not take for its own.
+/// The entries of `/run` that the user's programs may need.
+/// The others are of the machine's services, which the cluster must not take for its own.
 const OF_RUN: [&str; 5] = ["user", "media", "current-system", "wrappers", "WSL"];
 /// Where the machine's version of a covered directory is, inside of it.
 const ORIGINAL: &str = ".machine";
@@ -69,8 +69,8 @@ pub fn make_cgroups() -> io::Result<()> {
     fs::write(root.join("init/cgroup.procs"), "0")
 }
 
-/// Replaces a directory by a writable one that has the entries which `keeps` accepts. An overlay wouldn't do, because it
-/// can't copy up what belongs to the machine's root.
+/// Replaces a directory by a writable one that has the entries which `keeps` accepts.
+/// An overlay wouldn't do, because it can't copy up what belongs to the machine's root.
 fn cover(directory: &Path, keeps: impl Fn(&Path) -> bool) -> anyhow::Result<()> {
     let machines = tree(directory)?;
     let attempt = || {

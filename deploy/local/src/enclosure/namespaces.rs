@@ -29,7 +29,8 @@ const SLIRP: &str = "exec slirp4netns --configure --disable-host-loopback --read
 const REFUSED: &str = "this system may forbid user namespaces: see the sysctls user.max_user_namespaces and \
                        kernel.apparmor_restrict_unprivileged_userns, or use sudo";
 
-/// Starts the namespaces. Returns their first process, and the one that connects them to this machine's network.
+/// Starts the namespaces. Returns their first process, and the one that connects them to this
+/// machine's network.
 pub fn start(enclosure: &Enclosure, warnings: &mut Vec<String>) -> anyhow::Result<(Child, Option<Child>)> {
     let ids = SubordinateIds::find()?;
     files::private_directory(&enclosure.directory.join(STATE))?;

@@ -113,7 +113,8 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
     }
 }
 
-/// Whether a cluster that isn't enclosed has this name. A user knows root's clusters only by their kubeconfig entries.
+/// Whether a cluster that isn't enclosed has this name.
+/// A user knows root's clusters only by their kubeconfig entries.
 fn is_taken(name: &str) -> bool {
     let entry = || kubeconfig::read_context(&kubeconfig::path()?, &profile::context(name));
     let is_of_root =

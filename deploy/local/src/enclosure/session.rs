@@ -1,7 +1,7 @@
 //! A command's stay in an enclosure: opens it, runs the command there, and closes it if nothing needs it.
 //!
-//! Enclosures are created, opened and closed under an exclusive lock on their parent directory. Each session has a
-//! shared lock on its enclosure's directory.
+//! Enclosures are created, opened and closed under an exclusive lock on their parent directory.
+//! Each session has a shared lock on its enclosure's directory.
 
 use super::invocation::Invocation;
 use super::record::{self, Enclosure, HOLDER, KEEPER, Kind};

@@ -1,7 +1,8 @@
-//! `trireme cp`: copies a file between this machine and nodes. The arguments follow minikube's cmd/minikube/cmd/cp.go.
+//! `trireme cp`: copies a file between this machine and nodes.
+//! The arguments follow minikube's cmd/minikube/cmd/cp.go.
 //!
-//! A node shares most directories with this machine. A file there that is meant for a node would replace one of this
-//! machine, so that needs `--force`.
+//! A node shares most directories with this machine.
+//! A file there that is meant for a node would replace one of this machine, so that needs `--force`.
 
 use super::CopyFile;
 use crate::cluster::Cluster;
@@ -13,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use trireme_host::{files, sudo};
 
-/// Writes standard input to the file `$0`. A new file gets the mode `$1`. It and new directories get the owner `$2`,
-/// unless that is empty.
+/// Writes standard input to the file `$0`. A new file gets the mode `$1`.
+/// It and new directories get the owner `$2`, unless that is empty.
 const WRITE: &str = "\
     if [ -e \"$0\" ]; then exec cat > \"$0\"; fi\n\
     create() {\n\

@@ -53,7 +53,8 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Appends the user's defaults to `arguments` if the command is an `up` or a `start` that creates a new cluster.
+/// Appends the user's defaults to `arguments` if the command is an `up` or a `start` that creates
+/// a new cluster.
 pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     if arguments
         .get(1)

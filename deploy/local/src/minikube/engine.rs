@@ -1,5 +1,5 @@
-//! Builds images with this machine's Docker or Podman, and takes images from them. The nodes run containerd, so the
-//! images are loaded into them afterwards.
+//! Builds images with this machine's Docker or Podman, and takes images from them.
+//! The nodes run containerd, so the images are loaded into them afterwards.
 
 use crate::cli::minikube::Build;
 use crate::image::full_name;
@@ -54,8 +54,8 @@ fn save(engine: &str, name: &str) -> anyhow::Result<Vec<u8>> {
     command::filter(engine, &["push", "--quiet", "--", name, &target], &[])
 }
 
-/// Always fails. In minikube, `docker-env` points the Docker client at an engine inside the cluster, but Trireme has no
-/// such engine. Failing keeps a script from building an image that no pod can use.
+/// Always fails. In minikube, `docker-env` points the Docker client at an engine inside the cluster, but
+/// Trireme has no such engine. Failing keeps a script from building an image that no pod can use.
 pub fn docker_env() -> anyhow::Result<()> {
     let Some(engine) = running_engine() else {
         bail!(

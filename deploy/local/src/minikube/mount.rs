@@ -1,4 +1,5 @@
-//! `trireme mount SOURCE:TARGET`: shows a directory of this machine at another path on all nodes, while it runs.
+//! `trireme mount SOURCE:TARGET`: shows a directory of this machine at another path on all nodes,
+//! while it runs.
 //!
 //! - The bind mounts exist only in the nodes' mount namespaces, and don't propagate to this machine. So
 //!   `trireme delete` never sees the directory's files, and the mounts end with the nodes.

@@ -1,8 +1,8 @@
 //! Where the control plane runs.
 //!
-//! A cluster without a topology has one server, which isn't stored in its profile. That server has the number 0, and so
-//! the address of the API endpoint. It runs in the switch's namespace and isn't a node, so it survives the fault or the
-//! removal of any node.
+//! A cluster without a topology has one server, which isn't stored in its profile. That server has the number
+//! 0, and so the address of the API endpoint. It runs in the switch's namespace and isn't a node, so it
+//! survives the fault or the removal of any node.
 
 use super::{Machine, Profile, Role};
 use std::path::PathBuf;
@@ -47,7 +47,8 @@ impl Profile {
         self.topology.is_some()
     }
 
-    /// Whether the machine's process is `trireme init` or `join`, which restarts the server and the agent when they exit.
+    /// Whether the machine's process is `trireme init` or `join`, which restarts the server and
+    /// the agent when they exit.
     pub fn is_supervised(&self, machine: &Machine) -> bool {
         self.topology.is_some() && machine.role != Role::Simulator
     }

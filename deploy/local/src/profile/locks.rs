@@ -11,7 +11,8 @@ use trireme_host::files;
 /// The exclusive lock on a profile. Dropping it releases the lock.
 pub struct Guard(#[expect(dead_code, reason = "holds the lock while open")] File);
 
-/// Locks the profile, and waits if another command holds the lock. Completes an interrupted restore of a snapshot.
+/// Locks the profile, and waits if another command holds the lock.
+/// Completes an interrupted restore of a snapshot.
 ///
 /// # Errors
 /// When the name is invalid, or the lock file can't be created or locked.

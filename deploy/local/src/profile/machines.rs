@@ -4,8 +4,8 @@ use super::{Profile, Topology};
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
-/// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated machines. The API
-/// endpoint has .1, and the host has .254.
+/// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated
+/// machines. The API endpoint has .1, and the host has .254.
 pub const MAX_NODES: u8 = 240;
 /// Servers have the addresses .2 to .10, and dedicated store machines .241 to .249.
 const MAX_SERVERS: u8 = 9;
@@ -121,7 +121,8 @@ impl Profile {
         }
     }
 
-    /// Iterates over the machines with namespaces of their own: servers, then store machines, nodes and simulators.
+    /// Iterates over the machines with namespaces of their own: servers, then store machines,
+    /// nodes and simulators.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> {
         [&self.servers, &self.stores, &self.nodes, &self.simulators]
             .into_iter()
@@ -179,8 +180,8 @@ impl Profile {
         }
     }
 
-    /// Iterates over the machines that have a container runtime: the servers, which are nodes too, and the worker
-    /// nodes.
+    /// Iterates over the machines that have a container runtime: the servers, which are nodes
+    /// too, and the worker nodes.
     pub fn with_runtime(&self) -> impl Iterator<Item = &Machine> {
         self.machines().filter(|machine| machine.has_runtime())
     }

@@ -4,8 +4,8 @@ use super::{Machine, Profile};
 use std::net::Ipv4Addr;
 
 impl Profile {
-    /// The IP address of the API endpoint: the single-process control plane, or the load balancer in front of the
-    /// servers.
+    /// The IP address of the API endpoint: the single-process control plane, or the load balancer
+    /// in front of the servers.
     pub fn control_address(&self) -> Ipv4Addr {
         self.address(1)
     }
@@ -36,8 +36,8 @@ impl Profile {
         flags.iter().map(|flag| (*flag).to_owned()).collect()
     }
 
-    /// Returns the `--cni` flag, or nothing for the default pod network. A single-process control plane doesn't need
-    /// this flag.
+    /// Returns the `--cni` flag, or nothing for the default pod network.
+    /// A single-process control plane doesn't need this flag.
     pub fn cni_flags(&self) -> Vec<String> {
         if self.cni.is_default() {
             return Vec::new();

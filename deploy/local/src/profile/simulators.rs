@@ -1,4 +1,5 @@
-//! How simulated nodes are distributed. Each zone has one machine, called a simulator, that runs all its nodes.
+//! How simulated nodes are distributed. Each zone has one machine, called a simulator, that runs
+//! all its nodes.
 
 use super::{Machine, Profile, Role};
 use anyhow::{Context as _, ensure};
@@ -59,7 +60,8 @@ impl Profile {
         range
     }
 
-    /// Returns the pod range that `trireme init` or `trireme restore` has saved on the first server, if there is one.
+    /// Returns the pod range that `trireme init` or `trireme restore` has saved on the first
+    /// server, if there is one.
     fn saved_pod_range(&self) -> anyhow::Result<Option<Ranges>> {
         let file = self.topology.map(|_| self.pki().join("server.yaml"));
         let Some(file) = file.filter(|file| file.exists()) else {

@@ -51,7 +51,8 @@ pub(super) fn refuse_orphaned_data(name: &str) -> anyhow::Result<()> {
 }
 
 impl Profile {
-    /// Removes the cluster's files, and the profile last. Returns the other files in its directory, which are kept.
+    /// Removes the cluster's files, and the profile last.
+    /// Returns the other files in its directory, which are kept.
     pub fn remove(&self) -> anyhow::Result<Vec<PathBuf>> {
         let own = ENTRIES.map(|entry| self.directory().join(entry));
         for path in [self.run_directory()].iter().chain(&own) {

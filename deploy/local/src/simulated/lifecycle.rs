@@ -200,8 +200,8 @@ impl Cluster {
         Ok(port)
     }
 
-    /// Gives the Service `kubernetes` an endpoint, or `trireme why` would report it. An EndpointSlice can't have a
-    /// loopback address, but it can have a name that stands for one (RFC 6761).
+    /// Gives the Service `kubernetes` an endpoint, or `trireme why` would report it.
+    /// An EndpointSlice can't have a loopback address, but it can have a name that stands for one (RFC 6761).
     async fn publish_endpoint(&self, client: &kube::Client) -> anyhow::Result<()> {
         const NAME: &str = "kubernetes-loopback";
         let slice = Patch::Apply(json!({

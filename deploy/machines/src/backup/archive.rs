@@ -120,7 +120,8 @@ impl Contents {
         let sealer = Sealer::new(BufWriter::new(out), passphrase, random)?;
         let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
         let mut add = |name: &str, content: &[u8]| append(&mut archive, name, content.len() as u64, content);
-        // The metadata goes first, so that an earlier release reports the newer format instead of an unknown entry.
+        // The metadata goes first, so that an earlier release reports the newer format instead of
+        // an unknown entry.
         add(ABOUT, &serde_json::to_vec(&self.about)?)?;
         for (name, text) in &self.keys {
             add(&format!("{KEYS}{name}"), text.as_bytes())?;
@@ -208,7 +209,8 @@ impl Contents {
 
     fn take(&mut self, name: &str, text: String) -> anyhow::Result<()> {
         match (name, name.strip_prefix(KEYS)) {
-            // Accept only known key names, so that even an authenticated archive can't name an arbitrary path.
+            // Accept only known key names, so that even an authenticated archive can't name an
+            // arbitrary path.
             (_, Some(key)) if key_names().any(|known| known == key) => {
                 self.keys.insert(key.to_owned(), text);
             }
@@ -250,8 +252,8 @@ pub(super) fn is_local_machine(keys: &Path, own: &Path) -> bool {
     root_of(keys, own) != Path::new("/")
 }
 
-/// Returns the path at which this process sees a machine's root directory. `keys` and `own` are the same PKI directory,
-/// as this process sees it and as that machine sees it.
+/// Returns the path at which this process sees a machine's root directory.
+/// `keys` and `own` are the same PKI directory, as this process sees it and as that machine sees it.
 fn root_of<'a>(keys: &'a Path, own: &Path) -> &'a Path {
     let below = own.strip_prefix("/").ok().filter(|below| keys.ends_with(below));
     let root = below.and_then(|below| keys.ancestors().nth(below.components().count()));

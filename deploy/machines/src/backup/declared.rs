@@ -24,7 +24,8 @@ pub fn for_bootstrap(file: &ClusterFile) -> anyhow::Result<Option<Request>> {
     policy.map(Request::new).transpose().context("backups")
 }
 
-/// Gives a new cluster the section. A bucket that doesn't work is a problem in `status`, and doesn't stop `init`.
+/// Gives a new cluster the section. A bucket that doesn't work is a problem in `status`, and
+/// doesn't stop `init`.
 pub async fn initialize(server: &Server, file: &ClusterFile) -> anyhow::Result<()> {
     if let Some(request) = for_bootstrap(file)? {
         request.submit(&Stored::new(&Env::production(), server)?).await?;

@@ -1,9 +1,9 @@
 //! Scheduled backups in a folder. Each server saves its own, so they go on while any server has a quorum.
 //!
-//! The newest file determines the time of the last backup, so a restart neither skips nor repeats one. Without a
-//! quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it is ignored and kept.
-//! A server deletes only its own backups, because servers and clusters may share a folder. It records those that it
-//! writes, and knows those of earlier releases by their contents.
+//! The newest file determines the time of the last backup, so a restart neither skips nor repeats one.
+//! Without a quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it
+//! is ignored and kept. A server deletes only its own backups, because servers and clusters may share a
+//! folder. It records those that it writes, and knows those of earlier releases by their contents.
 
 use super::archive::Contents;
 use super::progress::{self, Progress, Work};
@@ -76,8 +76,8 @@ async fn report(client: &kube::Client, time: Timestamp, file: &Path) -> anyhow::
     Ok(())
 }
 
-/// Saves a backup if one is due, and returns the newest. The files in `examined` aren't opened again, because deriving a
-/// key is slow.
+/// Saves a backup if one is due, and returns the newest.
+/// The files in `examined` aren't opened again, because deriving a key is slow.
 async fn save_if_due(
     server: &Server,
     settings: &Settings,

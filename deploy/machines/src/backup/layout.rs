@@ -1,12 +1,13 @@
-//! The objects in a bucket. Their names say all that is needed to continue, prune and restore, so there is no index.
+//! The objects in a bucket. Their names say all that is needed to continue, prune and restore, so
+//! there is no index.
 //!
 //! ```text
 //! full/CLUSTER-REVISION-TIME-KEYS.backup     a backup, as `trireme backup save` writes it
 //! changes/CLUSTER-KEYS/TO-FROM-TIME.changes  the revisions after FROM up to TO, the first of them seen at TIME
 //! ```
 //!
-//! `CLUSTER` is the store's id, which each recovery replaces. `KEYS` is a fingerprint of the cluster's keys, its settings
-//! and the passphrase, so changes are never applied to a backup that couldn't read them.
+//! `CLUSTER` is the store's id, which each recovery replaces. `KEYS` is a fingerprint of the cluster's keys,
+//! its settings and the passphrase, so changes are never applied to a backup that couldn't read them.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -120,7 +121,8 @@ impl Segment {
     }
 }
 
-/// Returns the segments that continue `revision` without a gap. They may overlap, as after a change of servers.
+/// Returns the segments that continue `revision` without a gap.
+/// They may overlap, as after a change of servers.
 pub fn chain(mut revision: i64, segments: &[Segment]) -> Vec<Segment> {
     let mut sorted = segments.to_vec();
     sorted.sort_by_key(|segment| (segment.from, segment.time));
@@ -134,8 +136,8 @@ pub fn chain(mut revision: i64, segments: &[Segment]) -> Vec<Segment> {
     sorted
 }
 
-/// Returns the backups of `cluster` beyond the newest `keep`, each with the revision up to which no kept backup needs
-/// its changes.
+/// Returns the backups of `cluster` beyond the newest `keep`, each with the revision up to which no kept
+/// backup needs its changes.
 pub fn expired(all: &[Backup], cluster: u64, keep: usize) -> Vec<(Backup, i64)> {
     let mut own = Vec::from_iter(all.iter().copied().filter(|backup| backup.cluster == cluster));
     own.sort();

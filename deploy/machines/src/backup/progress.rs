@@ -240,7 +240,8 @@ pub fn describe(policy: &Policy) -> String {
     )
 }
 
-/// Returns the schedule and its problems for `trireme status`, or `None` if there is none that the user may see.
+/// Returns the schedule and its problems for `trireme status`, or `None` if there is none that
+/// the user may see.
 pub async fn examine(client: &kube::Client) -> anyhow::Result<Option<(String, Vec<Problem>)>> {
     let progress = match Progress::read(client).await {
         Err(error) if api::is_status(&error, 403) => return Ok(None),

@@ -48,7 +48,8 @@ impl Candidate {
     }
 }
 
-/// Returns the cluster that wrote last. If another one wrote during its life, one is a copy, and only the user knows which.
+/// Returns the cluster that wrote last. If another one wrote during its life, one is a copy, and only the
+/// user knows which.
 fn choose(mut candidates: Vec<Candidate>) -> anyhow::Result<Candidate> {
     candidates.sort_by_key(Candidate::last);
     let lines = candidates.iter().map(|candidate| {
@@ -101,7 +102,8 @@ async fn find(bucket: &Bucket, wanted: Wanted) -> anyhow::Result<Candidate> {
     choose(candidates)
 }
 
-/// Returns the time of the cluster's first backup after `backup` that has another passphrase, other keys or other settings.
+/// Returns the time of the cluster's first backup after `backup` that has another passphrase,
+/// other keys or other settings.
 fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
     let later = all
         .iter()
@@ -112,7 +114,8 @@ fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
         .min()
 }
 
-/// Downloads the wanted state, and writes its store to `snapshot`. `spool` is a free name for temporary files.
+/// Downloads the wanted state, and writes its store to `snapshot`.
+/// `spool` is a free name for temporary files.
 ///
 /// # Errors
 /// Fails if the bucket can't be read, or an object that is needed is missing or damaged.

@@ -61,7 +61,8 @@ impl Request {
             .filter(|next| Some(next) != present)
     }
 
-    /// Like [`Request::after`], for a request that has waited. It yields to a choice that was made in the meantime.
+    /// Like [`Request::after`], for a request that has waited.
+    /// It yields to a choice that was made in the meantime.
     fn after_waiting(&self, present: Option<&Settings>) -> Option<Settings> {
         let is_outdated =
             present.is_some_and(|present| present.origin == Origin::Chosen && present.changed > self.made);

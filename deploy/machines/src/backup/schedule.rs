@@ -1,4 +1,5 @@
-//! A server's part in scheduled backups: it follows the settings in the store, and creates them if there are none.
+//! A server's part in scheduled backups: it follows the settings in the store, and creates them
+//! if there are none.
 
 use super::progress::{self, Progress};
 use super::released::{FILE, Plan};
@@ -87,7 +88,8 @@ async fn connect_and_reconcile(
     Ok(neglected)
 }
 
-/// Takes the cluster's settings over. Returns why a schedule in one of this server's files isn't followed, if it isn't.
+/// Takes the cluster's settings over. Returns why a schedule in one of this server's files isn't
+/// followed, if it isn't.
 async fn reconcile(
     client: &kube::Client,
     server: &Server,
@@ -108,7 +110,8 @@ async fn reconcile(
     let progress = Progress::read(client).await?;
     let now = Timestamp::now();
     progress.publish(Some(&settings.policy), now);
-    // Servers of earlier releases may have had different schedules. They keep them until one is chosen for the cluster.
+    // Servers of earlier releases may have had different schedules.
+    // They keep them until one is chosen for the cluster.
     let own = released.filter(|_| settings.origin == Origin::Adopted);
     let own = own.map_or_else(|| settings.clone(), |own| own.within(&settings));
     wanted.send_if_modified(|wanted| wanted.replace(own.clone()).as_ref() != Some(&own));
@@ -133,7 +136,8 @@ pub(super) fn adopted(keys: &Path) -> anyhow::Result<Option<Settings>> {
     Plan::read(keys)?.map(|plan| plan.adopted()).transpose()
 }
 
-/// Returns the cluster's settings. If nobody has chosen any, it first stores the `released` ones, or the default.
+/// Returns the cluster's settings. If nobody has chosen any, it first stores the `released` ones,
+/// or the default.
 pub(super) async fn settle(
     server: &Server,
     stored: &Stored,

@@ -4,9 +4,9 @@
 //! "trireme-backup\n" · version · salt (16) · memory (KiB, 4) · passes (4) · nonce prefix (7) · chunks
 //! ```
 //!
-//! The key is derived from the passphrase with Argon2id. Chunks of 64 KiB are encrypted with AES-256-GCM. Each nonce
-//! holds the chunk's index and marks the last chunk (the STREAM construction), so dropped, repeated or reordered chunks
-//! and truncation are detected. The header is authenticated with every chunk.
+//! The key is derived from the passphrase with Argon2id. Chunks of 64 KiB are encrypted with AES-256-GCM.
+//! Each nonce holds the chunk's index and marks the last chunk (the STREAM construction), so dropped,
+//! repeated or reordered chunks and truncation are detected. The header is authenticated with every chunk.
 
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
@@ -22,8 +22,8 @@ const PREFIX: usize = 7;
 const HEADER: usize = MAGIC.len() + 1 + SALT + 4 + 4 + PREFIX;
 const CHUNK: usize = 64 << 10;
 const TAG: usize = 16;
-/// RFC 9106's recommendation for memory-constrained systems: 64 MiB and three passes. This takes about 0.2 s on a
-/// server.
+/// RFC 9106's recommendation for memory-constrained systems: 64 MiB and three passes.
+/// This takes about 0.2 s on a server.
 const MEMORY_KIB: u32 = 64 << 10;
 const PASSES: u32 = 3;
 /// Limits the Argon2 parameters that a file can request, because the file may come from an attacker.
@@ -274,7 +274,8 @@ impl<R: Read> Opener<R> {
     }
 }
 
-/// Returns a hint for the user if an editor may have added invisible characters to the passphrase or re-encoded it.
+/// Returns a hint for the user if an editor may have added invisible characters to the passphrase
+/// or re-encoded it.
 fn invisible(passphrase: &[u8]) -> &'static str {
     match passphrase {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => " (it begins with a byte order mark)",
@@ -346,7 +347,8 @@ mod tests {
         }
         assert!(opened(b"PK", b"open").is_err());
         let chunk = CHUNK + TAG;
-        // Truncated between two chunks, without the last chunk, with two chunks swapped, and with one flipped bit.
+        // Truncated between two chunks, without the last chunk, with two chunks swapped, and with
+        // one flipped bit.
         assert!(opened(&whole[..HEADER + chunk], b"open").is_err());
         assert!(opened(&whole[..whole.len() - 5 - TAG], b"open").is_err());
         let first = &whole[HEADER..][..chunk];

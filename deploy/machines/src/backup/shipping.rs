@@ -1,4 +1,5 @@
-//! Backups in a bucket. One server at a time uploads full backups, while [`changes`] ships what happens between them.
+//! Backups in a bucket. One server at a time uploads full backups, while [`changes`] ships what
+//! happens between them.
 //!
 //! It has a thread of its own, and reads the store like any client. So no request waits for the bucket.
 

@@ -1,7 +1,8 @@
 //! Reads and writes the settings of backups in the store.
 //!
-//! They aren't an API object. Whoever reads the passphrase or chooses the bucket gets the cluster's keys, which no
-//! permission in the API should give. They are encrypted like a Secret, and `trireme keys rotate` encrypts them anew.
+//! They aren't an API object. Whoever reads the passphrase or chooses the bucket gets the cluster's keys,
+//! which no permission in the API should give. They are encrypted like a Secret, and `trireme keys rotate`
+//! encrypts them anew.
 
 use super::archive::seen_from_here;
 use super::settings::Settings;
@@ -88,7 +89,8 @@ impl Stored {
         Ok(self.fetch().await?.0?)
     }
 
-    /// Stores what `change` makes of the present settings. Returns the settings after that, and whether they differ.
+    /// Stores what `change` makes of the present settings.
+    /// Returns the settings after that, and whether they differ.
     pub async fn update(
         &self,
         if_damaged: IfDamaged,

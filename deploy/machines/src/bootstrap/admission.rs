@@ -12,8 +12,8 @@ use trireme_host::files;
 
 const NODE_HOURS: u32 = 24;
 const SERVER_HOURS: u32 = 1;
-/// The prefix of the ids of the prepared tokens that the cluster has had. A repeated `init` must not bring one back
-/// that has expired or was revoked.
+/// The prefix of the ids of the prepared tokens that the cluster has had.
+/// A repeated `init` must not bring one back that has expired or was revoked.
 const PREPARED: &str = "/registry/trireme/prepared-tokens/";
 
 /// Returns the names that the first server's certificate needs for the prepared tokens.

@@ -1,5 +1,5 @@
-//! Asks a server to connect to the node that has just joined. A node that only reaches the servers still runs pods, so a
-//! failure is a warning.
+//! Asks a server to connect to the node that has just joined.
+//! A node that only reaches the servers still runs pods, so a failure is a warning.
 
 use crate::setup::as_node_at;
 use anyhow::Context as _;

@@ -1,9 +1,9 @@
 //! `trireme init`: sets up the first server of a cluster.
 //!
-//! - This command bootstraps the store before anything else runs. The saved configuration only lets the server join an
-//!   existing store, so a server that has lost its data can't start an empty cluster.
-//! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again applies
-//!   changed flags ([`reconfigure`]) and starts the server.
+//! - This command bootstraps the store before anything else runs. The saved configuration only lets the
+//!   server join an existing store, so a server that has lost its data can't start an empty cluster.
+//! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again
+//!   applies changed flags ([`reconfigure`]) and starts the server.
 
 use crate::bootstrap::{admission, reconfigure};
 use crate::cli::{Init, Machine};
@@ -117,7 +117,8 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
     start_then(steps, options, async || {}, cancel).await
 }
 
-/// Like [`start`], and runs `then` once they are ready. In the foreground, this returns only when they have stopped.
+/// Like [`start`], and runs `then` once they are ready.
+/// In the foreground, this returns only when they have stopped.
 pub(crate) async fn start_then(
     steps: &Steps,
     options: &Init,
@@ -254,8 +255,8 @@ async fn bootstrap(env: &Env, steps: &Steps, options: &Init, server: &Server) ->
     directories.write(Part::Server, &server)
 }
 
-/// Checks that the external store is empty. A new cluster has new keys, so it couldn't read old Secrets or verify old
-/// tokens.
+/// Checks that the external store is empty. A new cluster has new keys, so it couldn't read old Secrets or
+/// verify old tokens.
 async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     let options = server.apiserver(&[])?;
     let tls = store_tls(&options)?;
@@ -313,8 +314,8 @@ fn keep_files(
     })
 }
 
-/// Compares the TLS files that the flags name with the copies made by [`keep_files`]. Returns the path, new content and
-/// mode of each copy that is outdated.
+/// Compares the TLS files that the flags name with the copies made by [`keep_files`].
+/// Returns the path, new content and mode of each copy that is outdated.
 fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
     let kept = &server.external;
     let mut changed = Vec::new();

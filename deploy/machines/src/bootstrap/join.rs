@@ -1,8 +1,8 @@
 //! `trireme join`: adds a machine to a cluster.
 //!
-//! This never bootstraps a cluster. The machine's configuration is written last, and all earlier steps can be repeated
-//! after a crash. If the configuration exists, running the command again applies changed flags ([`reconfigure`]) and
-//! starts the machine's server or agent. That needs neither a token nor the network.
+//! This never bootstraps a cluster. The machine's configuration is written last, and all earlier steps can be
+//! repeated after a crash. If the configuration exists, running the command again applies changed flags
+//! ([`reconfigure`]) and starts the machine's server or agent. That needs neither a token nor the network.
 
 mod contact;
 
@@ -109,8 +109,8 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
     let mut given = machine.given.clone();
     let is_new_address = (worker.as_ref().zip(first.as_ref()))
         .is_some_and(|(agent, first)| !api_servers(agent).contains(first));
-    // An unknown CA hash doesn't prove that the token is for another cluster: the token may predate a key rotation. So
-    // check the server's certificate against this machine's CA.
+    // An unknown CA hash doesn't prove that the token is for another cluster: the token may predate a key
+    // rotation. So check the server's certificate against this machine's CA.
     if let Some(first) = first
         && (is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)))
     {
@@ -130,7 +130,8 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
         }
     }
     let former = reconfigure::apply(env, machine, &given).await?;
-    // Save the new token. A node that never got a certificate still needs a token, and its first one may have expired.
+    // Save the new token. A node that never got a certificate still needs a token, and its first
+    // one may have expired.
     if let (Some(token), Some(file)) = (&options.token, worker.and_then(|agent| agent.token_file)) {
         files::write(&file, token.bootstrap().as_bytes(), files::SECRET)?;
     }
@@ -190,7 +191,8 @@ impl<'a> Joining<'a> {
         let contact = steps
             .step("checking the cluster's CA and asking for its settings", asking)
             .await;
-        // Run the preflight checks even if contacting the server failed, because they may explain the failure.
+        // Run the preflight checks even if contacting the server failed, because they may explain
+        // the failure.
         let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
         let contact = match (contact, checked) {
             (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
@@ -407,14 +409,14 @@ impl<'a> Joining<'a> {
             store_state: StoreState::Existing,
             store_only: false,
             place: self.machine.place.clone(),
-            // Copy the other server's Raft timers unless flags override them, because all store members should use the
-            // same values.
+            // Copy the other server's Raft timers unless flags override them, because all store members
+            // should use the same values.
             timers: self.machine.timers.or(first.timers),
             protection: (first.protection.clone()).or_hardened(self.machine.runtime.containers.hardened),
             ..first.clone()
         };
-        // The external store's TLS files came with the shared keys, so point the settings to their copies in the PKI
-        // directory.
+        // The external store's TLS files came with the shared keys, so point the settings to their copies in
+        // the PKI directory.
         let here = |file: &mut Option<std::path::PathBuf>| {
             if let Some(name) = file.as_ref().and_then(|file| file.file_name()) {
                 *file = Some(directories.pki.join(name));
@@ -426,8 +428,8 @@ impl<'a> Joining<'a> {
         server
     }
 
-    /// Adds this machine's member to the store and saves the member list. If the store runs on dedicated machines, a
-    /// server gets no member, and this returns the store's client URLs.
+    /// Adds this machine's member to the store and saves the member list. If the store runs on dedicated
+    /// machines, a server gets no member, and this returns the store's client URLs.
     async fn join_store(
         &self,
         pki: &Pki,
@@ -471,8 +473,8 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
     let mut admin = None;
     if parts.contains(&Part::Server) {
         let server = directories.server()?;
-        // The API server can be ready before the local member is, because it uses the other members. Wait until the
-        // local member is a voter, so that the store can tolerate the loss of another member.
+        // The API server can be ready before the local member is, because it uses the other members.
+        // Wait until the local member is a voter, so that the store can tolerate the loss of another member.
         if server.external.urls.is_empty() {
             setup::wait_for_member(env, steps, &server).await?;
         }

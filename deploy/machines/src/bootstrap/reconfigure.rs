@@ -1,7 +1,7 @@
 //! Handles `init` or `join` on a machine that is already set up: applies changed flags, or rejects them.
 //!
-//! Nothing is changed until all flags have been checked. The configuration is written last, so running the command
-//! again after an interruption finds the same changes.
+//! Nothing is changed until all flags have been checked. The configuration is written last, so running the
+//! command again after an interruption finds the same changes.
 
 use crate::cli::Machine;
 use crate::doctor::{self, Subject};
@@ -25,7 +25,8 @@ struct Changed<T> {
     applied: Applied,
 }
 
-/// Applies `given` to the machine's configuration. Returns the server's former configuration, if it can return to that.
+/// Applies `given` to the machine's configuration.
+/// Returns the server's former configuration, if it can return to that.
 ///
 /// # Errors
 /// Fails if a flag can't be applied, or the machine couldn't run with it.

@@ -1,4 +1,5 @@
-//! Starts a machine's server and agent. Of its systemd units, it restarts only those whose configuration or program has changed.
+//! Starts a machine's server and agent. Of its systemd units, it restarts only those whose configuration or
+//! program has changed.
 
 use crate::cli::Machine;
 use crate::desired::local::Local;
@@ -13,14 +14,14 @@ use trireme_config::flags::Server;
 use trireme_config::machine::{Directories, Part};
 use trireme_host::steps::Steps;
 
-/// Starts the machine's server and agent, and waits for `ready`. If a signal interrupts the wait, the error calls the
-/// machine `what`.
+/// Starts the machine's server and agent, and waits for `ready`.
+/// If a signal interrupts the wait, the error calls the machine `what`.
 ///
-/// With systemd, this returns once the processes are ready, and leaves them running even after a failure. In the
-/// foreground, it supervises them until a signal arrives.
+/// With systemd, this returns once the processes are ready, and leaves them running even after a failure.
+/// In the foreground, it supervises them until a signal arrives.
 ///
-/// `former` is the server's configuration before this command changed it. `ready` gets the time since which the agent
-/// must have reported.
+/// `former` is the server's configuration before this command changed it.
+/// `ready` gets the time since which the agent must have reported.
 pub async fn run(
     steps: &Steps,
     machine: &Machine,
@@ -53,8 +54,8 @@ pub async fn run(
     supervise_children(None, what, starting, cancel).await
 }
 
-/// Returns the parts that were started or restarted. A server that works waits for its turn, and returns to the
-/// `former` text of its configuration if it doesn't start.
+/// Returns the parts that were started or restarted. A server that works waits for its turn, and returns to
+/// the `former` text of its configuration if it doesn't start.
 async fn start_units(
     steps: &Steps,
     directories: &Directories,

@@ -218,7 +218,8 @@ pub struct Restore {
 
 #[derive(Debug, Args)]
 pub struct Import {
-    /// File from `etcdctl snapshot save`, or member/snap/db of a stopped etcd [default: stop the control plane, and take its data]
+    /// File from `etcdctl snapshot save`, or member/snap/db of a stopped etcd [default: stop the control
+    /// plane, and take its data]
     pub snapshot: Option<PathBuf>,
     /// Stop this control plane and remove its etcd member, before another one imports the cluster
     #[arg(long, conflicts_with_all = ["snapshot", "dry_run", "join"])]

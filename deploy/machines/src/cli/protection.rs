@@ -6,7 +6,8 @@ use trireme_config::flags::Protection;
 /// These flags come last in the help.
 const DISPLAY_ORDER: usize = 900;
 
-/// [`Protection`] without a `--hardened` of its own. `init` has that flag among those of the node, and it is for both.
+/// [`Protection`] without a `--hardened` of its own.
+/// `init` has that flag among those of the node, and it is for both.
 #[derive(Debug, Clone)]
 pub struct InitProtection(pub Protection);
 

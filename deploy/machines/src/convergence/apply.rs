@@ -1,4 +1,5 @@
-//! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and waits for the machines.
+//! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and
+//! waits for the machines.
 
 use super::encryption;
 use crate::access::Access;
@@ -130,8 +131,8 @@ pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
     })
 }
 
-/// Gives a cluster the settings and then the release of a file, and waits until its machines run with them. Returns whether
-/// the file differs from the cluster.
+/// Gives a cluster the settings and then the release of a file, and waits until its machines run with them.
+/// Returns whether the file differs from the cluster.
 pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<bool> {
     let (server, record) = rollout::open(access)?
         .context("run the command on a server, or on the host of a local cluster with a topology")?;
@@ -234,8 +235,8 @@ fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {
     wanted.servers.values.get("virtual-ip") != state.servers.values.get("virtual-ip")
 }
 
-/// Gives a new cluster the settings of the file with which `init` founds it. Returns whether the cluster has them,
-/// which it may not if the file has changed since.
+/// Gives a new cluster the settings of the file with which `init` founds it.
+/// Returns whether the cluster has them, which it may not if the file has changed since.
 pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) -> anyhow::Result<bool> {
     loop {
         let stored = record.read_or_create(server).await?;
@@ -296,7 +297,8 @@ async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<
         .collect()
 }
 
-/// Waits until the machines have taken `state` over, or have returned from it. Returns how many are still behind.
+/// Waits until the machines have taken `state` over, or have returned from it.
+/// Returns how many are still behind.
 async fn wait(
     access: &Access,
     record: &Record,

@@ -15,8 +15,8 @@ use trireme_config::store::ORDER;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
-/// Orders a release unless the cluster has it, and waits for the machines. After a failure, it orders the release anew.
-/// Returns whether a machine lacked it.
+/// Orders a release unless the cluster has it, and waits for the machines.
+/// After a failure, it orders the release anew. Returns whether a machine lacked it.
 pub(super) async fn apply(
     access: &Access,
     record: &Record,
@@ -79,8 +79,8 @@ pub(super) async fn apply(
     Ok(true)
 }
 
-/// Returns the first machine on which the release itself has failed, and why. The machines that this has stopped may
-/// report sooner, and count only if that machine has nothing more to say.
+/// Returns the first machine on which the release itself has failed, and why. The machines that this has
+/// stopped may report sooner, and count only if that machine has nothing more to say.
 fn failure(machines: &[UpgradeStatus]) -> Option<(&str, &str)> {
     let is_awaited = |name: &String| {
         machines
@@ -98,8 +98,8 @@ fn failure(machines: &[UpgradeStatus]) -> Option<(&str, &str)> {
     Some((name, outcome.failure.as_deref()?))
 }
 
-/// Lists the control plane and the workers. A worker that is down is left out, and upgrades itself when it returns. So is
-/// one that follows no orders, such as a kubelet.
+/// Lists the control plane and the workers. A worker that is down is left out, and upgrades itself when it
+/// returns. So is one that follows no orders, such as a kubelet.
 async fn upgrade_statuses(
     access: &Access,
     record: &Record,

@@ -45,7 +45,8 @@ fn codec(pki: &Path, content: Option<&[u8]>) -> anyhow::Result<Codec> {
     Ok(Codec::new(&Pki::new(pki).encryption_keys()?, Random::from_os()).with_providers(providers))
 }
 
-/// Puts the cluster's version of a refused file back, because this server would start with the edited one. That is kept.
+/// Puts the cluster's version of a refused file back, because this server would start with the edited one.
+/// That is kept.
 pub(super) async fn take_back(record: &Record, present: &Settings) -> anyhow::Result<()> {
     let Some((path, digest)) = file(present).zip(digest(present)) else {
         return Ok(());
@@ -65,7 +66,8 @@ pub(super) async fn take_back(record: &Record, present: &Settings) -> anyhow::Re
     Ok(())
 }
 
-/// Checks `wanted`, whose files have `contents`, against the store. Reads it only if the encryption changes on some server.
+/// Checks `wanted`, whose files have `contents`, against the store.
+/// Reads it only if the encryption changes on some server.
 pub(super) async fn check(
     record: &Record,
     pki: &Path,
@@ -84,7 +86,8 @@ pub(super) async fn check(
     }
     let new = codec(pki, digest(wanted).and_then(|digest| contents.get(digest)))?;
     let former = Contents::fetch(&record.admin).await?;
-    // The cluster lacks a file that was edited on one server. One that no server could start with has written nothing.
+    // The cluster lacks a file that was edited on one server.
+    // One that no server could start with has written nothing.
     let old = Vec::from_iter(others.into_iter().filter_map(|digest| match digest {
         Some(digest) => codec(pki, Some(former.get(digest)?)).ok(),
         None => codec(pki, None).ok(),

@@ -1,7 +1,7 @@
 //! Keeps an agent at the cluster's desired state.
 //!
-//! Nodes have no access to the store. Servers copy the nodes' settings to a ConfigMap, and each agent reports in an
-//! annotation of its Node. One node tries new settings, and then all others follow. Pods keep running.
+//! Nodes have no access to the store. Servers copy the nodes' settings to a ConfigMap, and each agent reports
+//! in an annotation of its Node. One node tries new settings, and then all others follow. Pods keep running.
 
 use super::release::{self, Order};
 use crate::desired::local::{Applied, Edit, Local, Memory};
@@ -36,7 +36,8 @@ const NAME: &str = "trireme-nodes";
 const KEY: &str = "settings";
 const ORDER: &str = "release";
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The interval between checks while the cluster has no settings for nodes, so that there is nothing to watch.
+/// The interval between checks while the cluster has no settings for nodes, so that there is
+/// nothing to watch.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -76,8 +77,8 @@ enum Next {
     Wait(Option<String>),
 }
 
-/// Follows the desired state. Returns [`Restart`] once the agent that started at `since` must restart, or [`Namesake`]
-/// if another machine runs as its node.
+/// Follows the desired state. Returns [`Restart`] once the agent that started at `since` must restart, or
+/// [`Namesake`] if another machine runs as its node.
 pub async fn follow(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Error {
     let Some(local) = local(agent) else {
         return std::future::pending().await;

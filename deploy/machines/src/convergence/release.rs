@@ -1,9 +1,11 @@
 //! Brings the machines to the release that the cluster file names.
 //!
-//! `trireme apply` writes an [`Order`]. Each machine then runs `trireme upgrade` by itself, which waits for its turn and
-//! goes back after a failure. Store machines begin, servers follow, and nodes hear of the order last.
+//! `trireme apply` writes an [`Order`]. Each machine then runs `trireme upgrade` by itself, which
+//! waits for its turn and goes back after a failure. Store machines begin, servers follow, and
+//! nodes hear of the order last.
 //!
-//! A machine carries out each order once. So it neither repeats a failure, nor undoes a later upgrade by hand.
+//! A machine carries out each order once. So it neither repeats a failure, nor undoes a later
+//! upgrade by hand.
 
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::state::Outcome;
@@ -59,7 +61,8 @@ impl UpgradeStatus {
 }
 
 impl Order {
-    /// Returns the outcome if it is one of this order. A machine that knows a later order has done more than this one asks.
+    /// Returns the outcome if it is one of this order.
+    /// A machine that knows a later order has done more than this one asks.
     pub(super) fn answered_by(&self, outcome: Option<Outcome>) -> Option<Outcome> {
         outcome.filter(|outcome| outcome.order >= self.number)
     }

@@ -24,8 +24,8 @@ use trireme_config::saved::server_of;
 use trireme_host::output::explain;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A server must stay ready for this long before its settings count as working. Meanwhile, clients find it again, so
-/// the next server can stop.
+/// A server must stay ready for this long before its settings count as working.
+/// Meanwhile, clients find it again, so the next server can stop.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
 /// A trial has failed once the server has refused a component for this long.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,7 +39,8 @@ struct Follower<'a> {
     /// The settings and the files with which this process has started.
     running: (Settings, Contents),
     published: Option<((NodeSettings, Option<Order>), Instant)>,
-    /// It is dropped after an error, because the store's members or this server's certificates may have changed.
+    /// It is dropped after an error, because the store's members or this server's certificates
+    /// may have changed.
     record: Option<Record>,
     /// Whether this server may still have the turn.
     has_turn: bool,
@@ -112,7 +113,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Checks that the scheduler and the controllers may use this server. Its readiness doesn't depend on that.
+    /// Checks that the scheduler and the controllers may use this server.
+    /// Its readiness doesn't depend on that.
     async fn admits_components(&self) -> anyhow::Result<()> {
         let pki = Pki::new(&self.server.keys.pki);
         for (holder, name) in [
@@ -317,8 +319,8 @@ impl Plan {
     }
 }
 
-/// Gives a joining server the cluster's present settings and their files. Returns `None` if the cluster has no desired
-/// state yet.
+/// Gives a joining server the cluster's present settings and their files.
+/// Returns `None` if the cluster has no desired state yet.
 pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Option<Server>> {
     let Some(Stored { state, .. }) = record.read().await? else {
         return Ok(None);

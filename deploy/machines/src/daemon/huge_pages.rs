@@ -1,7 +1,7 @@
 //! Gives a server transparent huge pages (THP) only once its heap is large.
 //!
-//! The kernel fills the gaps of a sparse heap, which nearly doubles that of an idle server. A large heap has few gaps,
-//! and is faster with huge pages.
+//! The kernel fills the gaps of a sparse heap, which nearly doubles that of an idle server.
+//! A large heap has few gaps, and is faster with huge pages.
 
 use super::SmallPages;
 use std::time::Duration;

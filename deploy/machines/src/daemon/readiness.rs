@@ -1,7 +1,7 @@
 //! Tells systemd when the server or the agent has started (`Type=notify`), and how long it takes to stop.
 //!
-//! The service is reported as started once it is ready, or after a short timeout, because booting must not wait for the
-//! cluster.
+//! The service is reported as started once it is ready, or after a short timeout, because booting must not
+//! wait for the cluster.
 
 use crate::setup::node_reports;
 use crate::systemd;

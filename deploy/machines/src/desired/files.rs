@@ -1,7 +1,7 @@
 //! The contents of the files that the servers' settings name.
 //!
-//! They may hold credentials, so they are in a Secret, which is encrypted in the store. The state has their digests. So
-//! permission to write that Secret isn't permission to change a server's files.
+//! They may hold credentials, so they are in a Secret, which is encrypted in the store. The state has their
+//! digests. So permission to write that Secret isn't permission to change a server's files.
 
 use super::settings::{self, Settings};
 use crate::named_files::NamedFiles;
@@ -72,7 +72,8 @@ impl Contents {
         })
     }
 
-    /// Gives the cluster the copies that it lacks for `new`, and removes those that neither `new` nor `kept` needs.
+    /// Gives the cluster the copies that it lacks for `new`, and removes those that neither `new`
+    /// nor `kept` needs.
     pub async fn publish(
         &self,
         admin: &kube::Client,

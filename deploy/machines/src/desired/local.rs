@@ -1,7 +1,7 @@
 //! What a server or an agent remembers of the desired state, and the trial of new settings.
 //!
-//! The way back is saved before the configuration changes. So a start that fails, crashes or loses power can always
-//! return to the settings that worked.
+//! The way back is saved before the configuration changes.
+//! So a start that fails, crashes or loses power can always return to the settings that worked.
 
 use super::files::{digest, settings_of};
 use super::settings::Settings;
@@ -23,7 +23,8 @@ use trireme_host::files;
 use trireme_host::output::explain;
 
 const ID: &str = "machine-id";
-/// A trial has failed once this many starts have ended without a word. A single one may have been a power cut.
+/// A trial has failed once this many starts have ended without a word.
+/// A single one may have been a power cut.
 const CRASHES: u32 = 2;
 /// A server's trial has also failed if the server isn't ready this long after its start.
 pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(180);
@@ -84,8 +85,8 @@ impl Local {
         Self { pki, part }
     }
 
-    /// Returns `None` for a process that doesn't run from its configuration file in `pki`. Whoever starts it decides
-    /// on its settings.
+    /// Returns `None` for a process that doesn't run from its configuration file in `pki`.
+    /// Whoever starts it decides on its settings.
     pub fn of_process(pki: &Path, part: Part, file: &ConfigFile) -> Option<Self> {
         (file.config.as_deref() == Some(&config(pki, part))).then(|| Self::new(pki, part))
     }
@@ -102,7 +103,8 @@ impl Local {
         )
     }
 
-    /// Without its memory, a machine takes each difference from the cluster's settings for an edit of its own.
+    /// Without its memory, a machine takes each difference from the cluster's settings for an
+    /// edit of its own.
     pub(crate) fn load(&self) -> anyhow::Result<Memory> {
         match self.checkpoint().load() {
             Err(error @ disk::CheckpointError::Damaged { .. }) => {
@@ -253,7 +255,8 @@ impl Local {
 }
 
 impl Trial {
-    /// Whether the configuration may have been changed. It hasn't if each file is known to lack its new content.
+    /// Whether the configuration may have been changed.
+    /// It hasn't if each file is known to lack its new content.
     fn is_written(&self) -> bool {
         let mut written = self
             .files
@@ -280,8 +283,8 @@ impl Edit {
     }
 }
 
-/// Returns the machine's id, and chooses one if it has none. `/etc/machine-id` wouldn't do, because machines from one
-/// image often share it.
+/// Returns the machine's id, and chooses one if it has none.
+/// `/etc/machine-id` wouldn't do, because machines from one image often share it.
 pub fn machine_id(pki: &Path) -> anyhow::Result<String> {
     // The server and the agent may both be choosing.
     let lock = std::fs::File::open(pki).and_then(|directory| directory.lock().map(|()| directory));

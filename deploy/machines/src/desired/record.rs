@@ -1,6 +1,7 @@
 //! Reads and writes the desired state and the servers' reports in the store.
 //!
-//! They aren't API objects. A server's settings give root on its machine, which no permission in the API should.
+//! They aren't API objects. A server's settings give root on its machine, which no permission in
+//! the API should.
 
 use super::files::{self, Contents};
 use super::settings::is_shared;
@@ -59,7 +60,8 @@ impl Record {
         }
     }
 
-    /// Writes the next revision, with the `contents` of its new files. Returns false if another one was written first.
+    /// Writes the next revision, with the `contents` of its new files.
+    /// Returns false if another one was written first.
     pub(crate) async fn replace(
         &self,
         former: &Stored,
@@ -100,8 +102,8 @@ impl Record {
         self.store.write(&key, report).await
     }
 
-    /// Gives all servers the values that `server` runs with, for the flags that were given to `init`. Returns the new
-    /// revision, if there is one.
+    /// Gives all servers the values that `server` runs with, for the flags that were given to `init`.
+    /// Returns the new revision, if there is one.
     pub async fn share(&self, server: &Server, given: &GivenFlags) -> anyhow::Result<Option<u64>> {
         let (own, contents) = files::settings_of(server)?;
         loop {

@@ -106,7 +106,8 @@ pub fn of_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
     Ok(values)
 }
 
-/// Returns the values of the keys in `flags` that a running node can get. `inherited` has flags that they may need.
+/// Returns the values of the keys in `flags` that a running node can get.
+/// `inherited` has flags that they may need.
 pub fn of_nodes(flags: &Flags, inherited: &Flags) -> anyhow::Result<Values> {
     let mut all = inherited.clone();
     all.extend(flags.clone());
@@ -144,8 +145,8 @@ pub fn changes(before: &Values, after: &Values) -> Vec<Change> {
     all.filter(|change| change.before != change.after).collect()
 }
 
-/// Returns the values that a machine must take over, given the cluster's `former` and `wanted` ones. A key that the
-/// cluster hasn't changed keeps the machine's edit, unless it is `enforced`.
+/// Returns the values that a machine must take over, given the cluster's `former` and `wanted` ones.
+/// A key that the cluster hasn't changed keeps the machine's edit, unless it is `enforced`.
 pub fn to_take<'a>(
     former: &'a Values,
     wanted: &'a Values,

@@ -6,8 +6,8 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A failure undoes a change only within this many seconds. A server that was off for longer must not take settings away
-/// that the others have long been running with.
+/// A failure undoes a change only within this many seconds.
+/// A server that was off for longer must not take settings away that the others have long been running with.
 const UNDO_SECONDS: i64 = 3600;
 
 /// The annotation of a Node with its machine's report.
@@ -123,7 +123,8 @@ impl State {
         }
     }
 
-    /// Returns the next revision. The present settings become the fallback only if a server has started with them.
+    /// Returns the next revision. The present settings become the fallback only if a server has
+    /// started with them.
     pub fn next(&self, settings: Settings, servers: &[Reporter], now: i64) -> Self {
         let mut next = Self {
             revision: self.revision + 1,

@@ -25,8 +25,8 @@ const SERVERS: Check = Check("servers");
 const NODES: Check = Check("nodes");
 const CLUSTER: Check = Check("cluster");
 
-/// Checks the cluster. Returns the findings and `subject`, which describes this machine. The other machines that this
-/// one must be able to reach are added to `subject`.
+/// Checks the cluster. Returns the findings and `subject`, which describes this machine.
+/// The other machines that this one must be able to reach are added to `subject`.
 pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::by_kubeconfig(kubeconfig)?;
     let overview = Overview::of(&access, &[]).await;

@@ -1,5 +1,5 @@
-//! Checks that the firewall lets other machines reach this machine's ports. The agent opens the firewall for pods
-//! itself.
+//! Checks that the firewall lets other machines reach this machine's ports.
+//! The agent opens the firewall for pods itself.
 
 use super::finding::{Check, Finding};
 use super::ports::Port;
@@ -139,7 +139,8 @@ fn firewalld_allows(zone: &str, port: Port) -> bool {
             .any(|open| covers(open, port))
 }
 
-/// Whether a port specification such as `6443`, `2379,2380/tcp`, `2379:2380/tcp` or `2379-2380/tcp` includes the port.
+/// Whether a port specification such as `6443`, `2379,2380/tcp`, `2379:2380/tcp` or
+/// `2379-2380/tcp` includes the port.
 fn covers(open: &str, (number, protocol): Port) -> bool {
     let (ranges, own) = open.split_once('/').unwrap_or((open, protocol));
     let includes = |range: &str| {

@@ -1,5 +1,5 @@
-//! Checks the parts of a distribution that are known to break pods: AppArmor, SELinux and NetworkManager. A part that
-//! isn't active has no finding.
+//! Checks the parts of a distribution that are known to break pods: AppArmor, SELinux and NetworkManager.
+//! A part that isn't active has no finding.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -7,8 +7,8 @@ use super::programs::{find, output};
 use crate::systemd;
 use std::fs;
 
-/// AppArmor 4 gives runc a profile. Containers then get its signals only if their own profile has this rule. The rule
-/// is sought in containerd's binary, because distributions add it without a new version.
+/// AppArmor 4 gives runc a profile. Containers then get its signals only if their own profile has this rule.
+/// The rule is sought in containerd's binary, because distributions add it without a new version.
 const SIGNAL_RULE: &[u8] = b"signal (receive) peer=runc";
 /// The devices of the built-in pod network.
 const DEVICES: [&str; 2] = ["interface-name:cni0", "interface-name:trireme-*"];

@@ -1,4 +1,5 @@
-//! Checks the machine's address and name servers, and looks for networks that overlap with the cluster's CIDRs.
+//! Checks the machine's address and name servers, and looks for networks that overlap with the
+//! cluster's CIDRs.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -31,8 +32,8 @@ fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }
 
-/// Chooses the pod range of a new cluster for which `--pod-cidr` isn't given. `address` and `data` are those of its first
-/// server. Returns a note for the user if something prevents the large range.
+/// Chooses the pod range of a new cluster for which `--pod-cidr` isn't given. `address` and `data` are those
+/// of its first server. Returns a note for the user if something prevents the large range.
 pub fn choose_pod_range(
     network: &mut ClusterNetwork,
     address: Option<IpAddr>,
@@ -62,7 +63,8 @@ fn prefer_large_pod_range(network: &mut ClusterNetwork, data: &Path, is_free: bo
     ))
 }
 
-/// Whether [`LARGE_POD_CIDR`] is clear of this machine's address, routes and name servers, and of the Service range.
+/// Whether [`LARGE_POD_CIDR`] is clear of this machine's address, routes and name servers, and of
+/// the Service range.
 fn has_room_for_many_nodes(address: Option<IpAddr>, network: &ClusterNetwork) -> bool {
     let resolver = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
     let resolver = resolver.map(|path| std::fs::read_to_string(path).unwrap_or_default());

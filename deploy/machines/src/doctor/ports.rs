@@ -1,5 +1,5 @@
-//! Checks the ports of the server and the agent. If a port is in use, the process that needs it would keep restarting
-//! until the command times out.
+//! Checks the ports of the server and the agent. If a port is in use, the process that needs it would keep
+//! restarting until the command times out.
 
 use super::Subject;
 use super::finding::{Check, Finding};

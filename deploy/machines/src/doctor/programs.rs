@@ -83,8 +83,8 @@ pub fn kubectl() -> Finding {
     if find("kubectl").is_none() {
         return check.warning("kubectl isn't installed", GET_KUBECTL);
     }
-    // Google's kubectl asks the current context's server for its version even with `--client`, and waits for seconds if
-    // that cluster is stopped. A context that doesn't exist has no server.
+    // Google's kubectl asks the current context's server for its version even with `--client`, and waits for
+    // seconds if that cluster is stopped. A context that doesn't exist has no server.
     let args = ["version", "--client", "--context=trireme:none"];
     of_kubectl(version("kubectl", &args))
 }

@@ -1,7 +1,8 @@
-//! Checks connectivity to the cluster's other machines: open ports, the path MTU, and clock skew against the servers.
+//! Checks connectivity to the cluster's other machines: open ports, the path MTU, and clock skew
+//! against the servers.
 //!
-//! Requests are anonymous and skip certificate verification, which a wrong clock would break. The server's time is read
-//! from the `Date` header, which even an error response has.
+//! Requests are anonymous and skip certificate verification, which a wrong clock would break.
+//! The server's time is read from the `Date` header, which even an error response has.
 
 use super::finding::{Check, Finding};
 use super::network::link_of;
@@ -36,8 +37,8 @@ struct Contact {
 }
 
 struct Response {
-    /// The smallest clock skew that is consistent with the response's `Date` header: positive if this machine is ahead
-    /// of the server, negative if it is behind.
+    /// The smallest clock skew that is consistent with the response's `Date` header: positive if this machine
+    /// is ahead of the server, negative if it is behind.
     ahead: Option<SignedDuration>,
     path_mtu: Option<u32>,
 }
@@ -99,8 +100,8 @@ async fn send_probe(server: &str, stream: TcpStream) -> anyhow::Result<Response>
     })
 }
 
-/// Returns the smallest possible clock skew. The server read its clock between `sent` and `received`, and truncated
-/// `date` to whole seconds.
+/// Returns the smallest possible clock skew. The server read its clock between `sent` and `received`, and
+/// truncated `date` to whole seconds.
 fn ahead(sent: Timestamp, received: Timestamp, date: Timestamp) -> SignedDuration {
     let at_least = sent.duration_since(date) - SignedDuration::from_secs(1);
     SignedDuration::ZERO

@@ -86,7 +86,8 @@ impl Subject {
         Vec::from_iter(is_server.then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into()))
     }
 
-    /// Adds the store members with these client addresses to the endpoints that this machine must be able to reach.
+    /// Adds the store members with these client addresses to the endpoints that this machine must
+    /// be able to reach.
     pub fn add_members(&mut self, endpoints: &[String]) {
         for endpoint in endpoints {
             self.peers.push(("store member", endpoint.clone()));

@@ -56,7 +56,8 @@ fn kernel(release: Option<&str>) -> Finding {
     }
 }
 
-/// Checks the cgroup controllers. `unified` lists those of cgroup v2. With v1, each controller has its own hierarchy.
+/// Checks the cgroup controllers. `unified` lists those of cgroup v2.
+/// With v1, each controller has its own hierarchy.
 fn cgroups(unified: Option<&str>, has_hierarchy: impl Fn(&str) -> bool) -> Finding {
     let check = Check("cgroups");
     let has = |name: &str| {

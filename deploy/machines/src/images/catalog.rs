@@ -1,7 +1,9 @@
-//! The cluster's record of loaded images: which archives were loaded, in which order, and which names were removed.
+//! The cluster's record of loaded images: which archives were loaded, in which order, and which
+//! names were removed.
 //!
-//! A name belongs to the last archive that has it. An archive without a name of its own is outdated, and only such an
-//! archive is ever deleted. One that the record doesn't know is adopted, because the record may come from a backup.
+//! A name belongs to the last archive that has it. An archive without a name of its own is
+//! outdated, and only such an archive is ever deleted. One that the record doesn't know is
+//! adopted, because the record may come from a backup.
 
 use crate::permissions::SYSTEM;
 use anyhow::Context as _;
@@ -128,8 +130,9 @@ impl Catalog {
 
     /// Returns the archives to send to a node that has `present`, in their order.
     ///
-    /// A name ends up with the image that a node imports last. So an archive is sent again if an older one with one of
-    /// its names may have come after it: one that is sent now, or an outdated one that the node still has.
+    /// A name ends up with the image that a node imports last. So an archive is sent again if an
+    /// older one with one of its names may have come after it: one that is sent now, or an
+    /// outdated one that the node still has.
     pub fn to_send(&self, present: &[String]) -> Vec<&str> {
         let mut sent = Vec::new();
         let mut doubtful = Vec::<&Load>::new();
@@ -149,8 +152,8 @@ impl Catalog {
         sent
     }
 
-    /// Returns what a node with the archives `present` must drop. A removed name goes only while the node has an archive
-    /// with it, because the node may have got it from elsewhere since.
+    /// Returns what a node with the archives `present` must drop. A removed name goes only while the node has
+    /// an archive with it, because the node may have got it from elsewhere since.
     pub fn surplus(&self, present: &[String]) -> Surplus {
         let held = self.loads.iter().filter(|load| present.contains(&load.archive));
         let names = held.flat_map(|load| load.names.iter().flatten());

@@ -1,7 +1,8 @@
 //! Brings the nodes to the cluster's record of loaded images.
 //!
-//! A server asks each new or changed node which archives it has. It sends the missing ones, from its own machine or from
-//! another node, and has the outdated ones deleted. Several servers may do this at the same time.
+//! A server asks each new or changed node which archives it has. It sends the missing ones, from
+//! its own machine or from another node, and has the outdated ones deleted. Several servers may
+//! do this at the same time.
 
 use super::agent::{Agent, is_rejection};
 use super::catalog::Catalog;
@@ -34,8 +35,8 @@ const JITTER: f64 = 0.5;
 #[derive(Default)]
 struct Settled {
     catalog: Catalog,
-    /// The version of each Node when it was asked. Its UID wouldn't do, because a machine that leaves and joins again
-    /// keeps its Node and loses its images.
+    /// The version of each Node when it was asked. Its UID wouldn't do, because a machine that leaves and
+    /// joins again keeps its Node and loses its images.
     nodes: BTreeMap<String, Option<String>>,
 }
 
@@ -92,8 +93,8 @@ async fn reconcile(
                 "failed to send images to this node"
             );
         }
-        // Uploads are costly, and some failures last: the agent of an earlier release can't delete an archive. So the
-        // next attempt waits until the Node changes, which it does every few minutes.
+        // Uploads are costly, and some failures last: the agent of an earlier release can't delete an
+        // archive. So the next attempt waits until the Node changes, which it does every few minutes.
         if outcome.is_ok() || has_uploaded {
             settled.nodes.insert(name, node.metadata.resource_version);
         }
@@ -101,8 +102,8 @@ async fn reconcile(
     Ok(())
 }
 
-/// Returns the record, with the archives that an earlier release has loaded on this machine. `foreign` collects
-/// the user's files that only look like one, such as those that are named after an image's ID.
+/// Returns the record, with the archives that an earlier release has loaded on this machine. `foreign`
+/// collects the user's files that only look like one, such as those that are named after an image's ID.
 async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<Catalog> {
     // The files are listed first, so that the record has every load that has written one.
     let mut found = archives(server)?;
@@ -134,8 +135,8 @@ async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>
     Catalog::change(&access.client, adopting).await
 }
 
-/// An archive that the node rejects, such as one for another architecture, holds up no other. Nothing is dropped then,
-/// because an outdated image may be the only one that this node can run.
+/// An archive that the node rejects, such as one for another architecture, holds up no other.
+/// Nothing is dropped then, because an outdated image may be the only one that this node can run.
 async fn settle(
     access: &Access,
     server: &Server,

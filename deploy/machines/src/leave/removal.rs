@@ -1,4 +1,5 @@
-//! Removes Trireme's own files from a machine, and no others. What is behind a link or a mount inside a directory stays.
+//! Removes Trireme's own files from a machine, and no others.
+//! What is behind a link or a mount inside a directory stays.
 
 use crate::ownership::{Ownership, Place, names};
 use anyhow::Context as _;
@@ -74,7 +75,8 @@ pub fn kept(ownership: &Ownership, places: &[Place]) -> anyhow::Result<Vec<PathB
     Ok(kept)
 }
 
-/// Unmounts what the agent and the runtime have mounted inside their trees. A mount on such a tree is the user's.
+/// Unmounts what the agent and the runtime have mounted inside their trees.
+/// A mount on such a tree is the user's.
 fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
     for tree in own.iter().filter(|tree| !tree.is_symlink()) {
         files::entries(tree)?
@@ -115,7 +117,8 @@ fn is_elsewhere(top: &Path, path: &Path) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// Whether a volume's mount point has files after it was unmounted. A pod wrote them while the mount was missing.
+/// Whether a volume's mount point has files after it was unmounted.
+/// A pod wrote them while the mount was missing.
 fn has_volume_data(place: Place, tree: &Path) -> anyhow::Result<bool> {
     for pattern in MOUNT_POINTS
         .iter()

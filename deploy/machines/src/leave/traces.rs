@@ -12,7 +12,8 @@ use trireme_host::process::{self, Identity};
 /// Grace period for containers between SIGTERM and SIGKILL.
 const CONTAINER_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Removes the node's pods from the external runtime, systemd and the shared directories. The agent must have stopped.
+/// Removes the node's pods from the external runtime, systemd and the shared directories.
+/// The agent must have stopped.
 pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
     let directories = agent.directories.clone();
     let mut config = NodeAgentConfig::new(&agent.name, agent.address, directories.data, directories.run);

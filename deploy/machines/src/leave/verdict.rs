@@ -1,5 +1,5 @@
-//! Decides whether a machine may leave. The cluster's data counts as safe only if another machine is confirmed to have
-//! a copy.
+//! Decides whether a machine may leave. The cluster's data counts as safe only if another machine is
+//! confirmed to have a copy.
 
 use crate::cli::Leave;
 use anyhow::{bail, ensure};
@@ -51,7 +51,8 @@ pub struct Departure {
 }
 
 impl Copies {
-    /// For a machine that can't query the store, assumes the worst case: any store data here is the only copy.
+    /// For a machine that can't query the store, assumes the worst case: any store data here is
+    /// the only copy.
     pub fn unasked(has_store: bool) -> Self {
         if !has_store {
             return Self::Nothing;
@@ -68,8 +69,8 @@ impl Copies {
 /// Checks that leaving doesn't lose the cluster's data, and returns the changes to make in the cluster.
 ///
 /// # Errors
-/// Fails if the last copy could be lost and `--delete-cluster` isn't set, or the store has no quorum and `--force`
-/// isn't set.
+/// Fails if the last copy could be lost and `--delete-cluster` isn't set, or the store has no quorum and
+/// `--force` isn't set.
 pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
     let departure = |member, tells: bool| Departure {
         member,

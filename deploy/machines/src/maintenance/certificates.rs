@@ -9,9 +9,11 @@ use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
 use trireme_config::pki::Pki;
 
-/// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
+/// Interval between checks of the certificates. It is shorter if certificates are valid for a few
+/// minutes only.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// A warning is logged for a certificate that expires within this time, because it should have been renewed already.
+/// A warning is logged for a certificate that expires within this time, because it should have
+/// been renewed already.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Interval between warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);

@@ -1,9 +1,10 @@
-//! Keeps the list of store members up to date, both in a local file and in the ConfigMap that joining machines read.
+//! Keeps the list of store members up to date, both in a local file and in the ConfigMap that
+//! joining machines read.
 //!
-//! This module also migrates the store to dedicated machines. Once there are as many dedicated members as members on
-//! servers, the members on servers leave one at a time. A server's member leaves only after that server's API server
-//! has learned the dedicated members' addresses. The [`moving`] file records that the member was removed for the
-//! migration, and not because the server was removed from the cluster.
+//! This module also migrates the store to dedicated machines. Once there are as many dedicated members as
+//! members on servers, the members on servers leave one at a time. A server's member leaves only after that
+//! server's API server has learned the dedicated members' addresses. The [`moving`] file records that the
+//! member was removed for the migration, and not because the server was removed from the cluster.
 
 use crate::{overview, permissions};
 use proto::etcdserverpb::Member;
@@ -23,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval before the first success, and while the store migrates.
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Updates the member list periodically, until dropped. Without `client`, the list is saved but not published.
+/// Updates the member list periodically, until dropped.
+/// Without `client`, the list is saved but not published.
 pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
     if !server.external.is_ours() {
         return std::future::pending().await;
@@ -78,7 +80,8 @@ fn clients(known: &[KnownMember]) -> Vec<String> {
     known.iter().filter_map(KnownMember::endpoint).collect()
 }
 
-/// Returns the id of this server's member if it is the next to leave during a migration to dedicated store machines.
+/// Returns the id of this server's member if it is the next to leave during a migration to
+/// dedicated store machines.
 fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
         .iter()
@@ -112,9 +115,9 @@ async fn api_server_uses(client: &kube::Client, known: &[KnownMember]) -> anyhow
     }))
 }
 
-/// Checks whether this server's member was removed because the store has migrated. If so, configures the server to
-/// start without a member. The data directory is kept as a precaution; its files can't be moved, because the database
-/// may still be closing.
+/// Checks whether this server's member was removed because the store has migrated. If so, configures the
+/// server to start without a member. The data directory is kept as a precaution; its files can't be moved,
+/// because the database may still be closing.
 pub fn moved(server: &Server) -> anyhow::Result<bool> {
     let pki = &server.keys.pki;
     let marker = moving(pki);

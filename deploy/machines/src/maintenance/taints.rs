@@ -1,8 +1,9 @@
-//! Taints the servers once the cluster has a worker node. Until then, ordinary pods are scheduled to the servers.
+//! Taints the servers once the cluster has a worker node.
+//! Until then, ordinary pods are scheduled to the servers.
 //!
-//! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one write
-//! replaces the annotation with the taint that kubeadm gives its control planes. Running pods aren't evicted. Each
-//! server is tainted only once, so an administrator can remove the taint for good.
+//! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one
+//! write replaces the annotation with the taint that kubeadm gives its control planes. Running pods aren't
+//! evicted. Each server is tainted only once, so an administrator can remove the taint for good.
 
 use crate::setup::{CONTROL_PLANE, PENDING};
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -35,12 +36,14 @@ pub async fn apply(client: &kube::Client) {
                 POLL_INTERVAL
             }
         };
-        // In a new cluster, this server's node and the first worker appear within seconds, and `trireme up` waits.
+        // In a new cluster, this server's node and the first worker appear within seconds, and
+        // `trireme up` waits.
         sleep((start.elapsed() / 10).clamp(MIN_POLL_INTERVAL, pause)).await;
     }
 }
 
-/// If a worker is ready, taints the servers that are waiting for the taint. Returns how many are still waiting.
+/// If a worker is ready, taints the servers that are waiting for the taint.
+/// Returns how many are still waiting.
 async fn once(client: &kube::Client) -> anyhow::Result<usize> {
     let nodes: Api<Node> = Api::all(client.clone());
     let servers = bounded(nodes.list(&ListParams::default().labels(CONTROL_PLANE))).await?;

@@ -61,7 +61,8 @@ impl Etcd {
         other
     }
 
-    /// Sends a change once. It may have been made despite an error, so callers list the members before they repeat it.
+    /// Sends a change once. It may have been made despite an error, so callers list the members
+    /// before they repeat it.
     async fn send<T>(
         &self,
         what: &str,
@@ -161,7 +162,8 @@ where
     let Err(status) = repeat_while(ELECTION_TIMEOUT, may_pass, read).await else {
         return Ok(true);
     };
-    // A learner answers `FailedPrecondition`. A member that has started without a quorum doesn't answer at all.
+    // A learner answers `FailedPrecondition`. A member that has started without a quorum doesn't
+    // answer at all.
     let is_out = matches!(status.code(), Code::Unavailable | Code::FailedPrecondition);
     // A rejected certificate tells nothing about the quorum.
     if is_out && io_error(&status) != Some(ErrorKind::InvalidData) {

@@ -18,8 +18,8 @@ use trireme_host::steps::Steps;
 /// Exports the cluster. `open` is the function that connects to it.
 ///
 /// # Errors
-/// Fails if the store has no quorum, a stored value is unreadable, or the file can't be written. An existing file is
-/// then left unchanged.
+/// Fails if the store has no quorum, a stored value is unreadable, or the file can't be written.
+/// An existing file is then left unchanged.
 pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     let Some(file) = &options.file else {
         return super::way_back::run(options, open).await;

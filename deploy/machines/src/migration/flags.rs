@@ -1,7 +1,8 @@
 //! Sorts the flags of kubeadm's components by what becomes of them.
 //!
-//! Values are read as Go's pflag reads them. A flag is reported, unless `trireme server` has one with the same meaning, or
-//! a table here or the catalogue of kube-apiserver's flags says that Trireme behaves the same without it.
+//! Values are read as Go's pflag reads them. A flag is reported, unless `trireme server` has one with the
+//! same meaning, or a table here or the catalogue of kube-apiserver's flags says that Trireme behaves the
+//! same without it.
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
 use anyhow::Context as _;
@@ -46,8 +47,8 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 /// Flags without which the cluster's addresses or tokens would be invalid, so they are never left out.
 const ESSENTIAL: &str = "pod-cidr service-cidr service-account-issuer api-audiences";
-/// What applies unless a manifest says otherwise: upstream's defaults where ours differ, and no built-in part that would
-/// add objects to the cluster.
+/// What applies unless a manifest says otherwise: upstream's defaults where ours differ, and no built-in part
+/// that would add objects to the cluster.
 const DEFAULTS: &[(&str, &str)] = &[
     ("cni", "none"),
     ("default-not-ready-toleration-seconds", "300"),
@@ -173,7 +174,8 @@ impl Sorted {
         }
     }
 
-    /// Records a flag that `trireme server` doesn't have. Its value is never reported, because it may be a secret.
+    /// Records a flag that `trireme server` doesn't have.
+    /// Its value is never reported, because it may be a secret.
     fn leave_out(&mut self, component: &Component, name: &str, value: &str) {
         if component.name != API_SERVER && is_among(name, OF_PROCESS) {
             let reason = "the controllers and the scheduler run in the server's process";

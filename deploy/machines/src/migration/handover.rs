@@ -18,7 +18,8 @@ use trireme_host::output::explain;
 /// Allows for a load balancer's health checks, and for an election of the holder of a virtual IP.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Waits until the endpoints in kubeadm's kubeconfigs answer. That of `admin.conf` is the one that workers use.
+/// Waits until the endpoints in kubeadm's kubeconfigs answer.
+/// That of `admin.conf` is the one that workers use.
 pub async fn wait_for_endpoints(
     env: &Env,
     directory: &Path,

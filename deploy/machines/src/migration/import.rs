@@ -35,8 +35,8 @@ use trireme_host::{files, sudo};
 use trireme_roles::components;
 use trireme_roles::member::Nodes;
 
-/// The name of the `EncryptionConfiguration` in the PKI directory. It is copied there, because `kubeadm reset` may
-/// delete the original.
+/// The name of the `EncryptionConfiguration` in the PKI directory.
+/// It is copied there, because `kubeadm reset` may delete the original.
 const ENCRYPTION_FILE: &str = "encryption-config.yaml";
 /// The ConfigMap in which the cluster has published its CA.
 const PUBLISHED_CA: &str = "/registry/configmaps/kube-system/kube-root-ca.crt";
@@ -60,8 +60,8 @@ pub(super) struct Translated {
 /// Imports a cluster and starts its server, or only reports what would happen.
 ///
 /// # Errors
-/// Fails if something can't be carried over and `--allow-partial` isn't given, if this machine belongs to a cluster
-/// already, or if the server doesn't become ready.
+/// Fails if something can't be carried over and `--allow-partial` isn't given, if this machine belongs to a
+/// cluster already, or if the server doesn't become ready.
 pub async fn import(options: &Import) -> anyhow::Result<()> {
     let env = Env::production();
     let directories = &options.directories;
@@ -162,7 +162,8 @@ pub(super) async fn install(env: &Env, steps: &Steps, translated: Translated) ->
     Ok(())
 }
 
-/// Starts the installed server, and checks that kubelets reach it. Sets `has_served` once it may have taken writes.
+/// Starts the installed server, and checks that kubelets reach it.
+/// Sets `has_served` once it may have taken writes.
 pub(super) async fn start(
     env: &Env,
     steps: &Steps,
@@ -193,7 +194,8 @@ pub(super) async fn start(
                  trireme import --join {} --token TOKEN",
                 server.api_address()
             ),
-            // In the foreground, the server keeps running, and the error is returned only after it has stopped.
+            // In the foreground, the server keeps running, and the error is returned only after
+            // it has stopped.
             Err(error) if options.foreground || !systemd::is_running() => eprintln!("WARNING: {error:#}"),
             Err(_) => {}
         }
@@ -371,8 +373,8 @@ fn settings(
     })
 }
 
-/// Builds the components' configuration from the keys in a temporary directory. This finds what would keep the server
-/// from starting, while the old control plane still runs.
+/// Builds the components' configuration from the keys in a temporary directory.
+/// This finds what would keep the server from starting, while the old control plane still runs.
 fn rehearse(env: &Env, settings: &Settings, contents: &Contents) -> anyhow::Result<()> {
     let directory = tempfile::tempdir().context("failed to create a temporary directory")?;
     files::private_directory(directory.path())?;

@@ -29,8 +29,8 @@ pub struct Component {
 }
 
 impl Component {
-    /// Reads `NAME.yaml` from `directory/manifests`, or from `directory` itself, to which a manifest is moved to stop
-    /// its pod.
+    /// Reads `NAME.yaml` from `directory/manifests`, or from `directory` itself, to which a manifest is moved
+    /// to stop its pod.
     pub fn read(directory: &Path, name: &'static str) -> anyhow::Result<Self> {
         let places = [directory.join("manifests"), directory.to_owned()];
         let places = places.map(|place| place.join(format!("{name}.yaml")));
@@ -88,7 +88,8 @@ impl Component {
         given.map(|(_, value)| value.as_str())
     }
 
-    /// Returns the last value of a flag, which is the one that counts. As in Go, an empty value is the same as none.
+    /// Returns the last value of a flag, which is the one that counts.
+    /// As in Go, an empty value is the same as none.
     pub fn value(&self, flag: &str) -> Option<&str> {
         self.values(flag).last().filter(|value| !value.is_empty())
     }

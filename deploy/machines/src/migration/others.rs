@@ -1,4 +1,5 @@
-//! What `trireme import` does on the control planes other than the first: they step down before it, and join after it.
+//! What `trireme import` does on the control planes other than the first: they step down before
+//! it, and join after it.
 
 use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD, endpoint_in};
@@ -16,8 +17,8 @@ use trireme_config::api;
 use trireme_config::machine::Part;
 use trireme_host::steps::{self, Steps};
 
-/// Stops this control plane, and removes its member from etcd. The last member then has every write, and the former
-/// ones can never form a quorum.
+/// Stops this control plane, and removes its member from etcd.
+/// The last member then has every write, and the former ones can never form a quorum.
 pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     let directory = &options.from;
     let pods = StaticPods(&options.from);

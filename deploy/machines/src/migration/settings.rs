@@ -14,7 +14,8 @@ use trireme_config::pki;
 const KNOWN_MINOR: u32 = 36;
 pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
 
-/// What a server takes over from kubeadm's control plane. It holds private keys, so it doesn't implement `Debug`.
+/// What a server takes over from kubeadm's control plane.
+/// It holds private keys, so it doesn't implement `Debug`.
 pub struct Carried {
     /// The contents of key files, by their names in our PKI directory.
     pub keys: BTreeMap<String, String>,
@@ -124,8 +125,8 @@ fn listen(api: &Component) -> anyhow::Result<SocketAddr> {
     ))
 }
 
-/// Returns the flags that keep the names of the API server's certificate, by which clients know it. `shared` is
-/// the host of kubeadm's `controlPlaneEndpoint`.
+/// Returns the flags that keep the names of the API server's certificate, by which clients know it.
+/// `shared` is the host of kubeadm's `controlPlaneEndpoint`.
 fn endpoints(api: &Component, shared: Option<&str>) -> anyhow::Result<Vec<String>> {
     let mut names =
         pki::names_in(&api.file("tls-cert-file")?).context("failed to read kube-apiserver's certificate")?;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::File;
 
-/// How far the store's revision is raised. Clients may have seen revisions that are newer than the snapshot, and the
-/// other side must never reuse them. etcd's recovery guide recommends the same number.
+/// How far the store's revision is raised. Clients may have seen revisions that are newer than the snapshot,
+/// and the other side must never reuse them. etcd's recovery guide recommends the same number.
 const REVISION_BUMP: u64 = 1_000_000_000;
 /// How many keys are named for each problem.
 const EXAMPLES: usize = 3;

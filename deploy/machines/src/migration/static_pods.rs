@@ -1,4 +1,5 @@
-//! Stops and starts the static pods of kubeadm's control plane, by moving their manifests. No other manifest is touched.
+//! Stops and starts the static pods of kubeadm's control plane, by moving their manifests.
+//! No other manifest is touched.
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, ETCD, SCHEDULER};
 use anyhow::{Context as _, ensure};

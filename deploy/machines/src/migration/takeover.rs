@@ -1,4 +1,5 @@
-//! `trireme import` without a snapshot: stops kubeadm's control plane, and starts it again if the import fails.
+//! `trireme import` without a snapshot: stops kubeadm's control plane, and starts it again if the
+//! import fails.
 
 use super::etcd::{self, Etcd};
 use super::handover;
@@ -179,7 +180,8 @@ fn check_ports(server: &Server, is_stacked: bool) -> anyhow::Result<()> {
     doctor::require_ports(&subject).context("nothing was changed")
 }
 
-/// Names the control planes that could still write: a stacked etcd's other members, or an external one's API servers.
+/// Names the control planes that could still write: a stacked etcd's other members, or an
+/// external one's API servers.
 async fn others(
     etcd: &Etcd,
     manifest: Option<&Component>,

@@ -1,4 +1,5 @@
-//! Imports a cluster that kubeadm and kube-apiserver have written. `deploy/tests/machines/kubeadm/README.md` describes it.
+//! Imports a cluster that kubeadm and kube-apiserver have written.
+//! `deploy/tests/machines/kubeadm/README.md` describes it.
 
 use super::import::{Translated, open, translate};
 use crate::cli::operations::Command;

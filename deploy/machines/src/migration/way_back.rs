@@ -1,6 +1,7 @@
 //! `trireme export --to-kubeadm`: hands the cluster back to kubeadm's control plane.
 //!
-//! Only the last server restores etcd. The others join that etcd without their old data, so there is one cluster.
+//! Only the last server restores etcd. The others join that etcd without their old data, so there
+//! is one cluster.
 
 use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD};
@@ -175,7 +176,8 @@ impl WayBack<'_> {
         })
     }
 
-    /// Fails if kube-apiserver would reject the cluster's certificates or tokens, or couldn't decrypt its objects.
+    /// Fails if kube-apiserver would reject the cluster's certificates or tokens, or couldn't
+    /// decrypt its objects.
     fn compare_keys(&self, directories: &Directories) -> anyhow::Result<()> {
         let api = Component::read(self.pods.0, API_SERVER)?;
         for (flag, ours) in [

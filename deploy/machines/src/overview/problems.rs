@@ -1,7 +1,7 @@
 //! Combines the API server's diagnosis with what this command has seen for itself.
 //!
-//! The command reaches the store and the servers by other paths than an API server does. And it is the only witness
-//! if no API server responds, or if they run an earlier release.
+//! The command reaches the store and the servers by other paths than an API server does.
+//! And it is the only witness if no API server responds, or if they run an earlier release.
 
 use super::{Depth, Overview, Part, Section};
 use crate::diagnosis::{self, Error, fails_cluster, failure};
@@ -19,7 +19,8 @@ const MOST_NODES: usize = 10;
 /// The workloads of a large cluster must not hold up its verdict.
 const WORKLOADS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cluster has a report of its own, so that its verdict doesn't depend on the number or state of the workloads.
+/// The cluster has a report of its own, so that its verdict doesn't depend on the number or state
+/// of the workloads.
 pub(super) struct Reports {
     pub cluster: Result<Report, Error>,
     pub everything: Option<Result<Report, Error>>,
@@ -48,7 +49,8 @@ pub(super) async fn request(client: &kube::Client, depth: Depth) -> Reports {
 }
 
 impl Reports {
-    /// Whether these reports alone would fail a cluster whose parts worked afterwards, as after a change of leaders.
+    /// Whether these reports alone would fail a cluster whose parts worked afterwards, as after a
+    /// change of leaders.
     pub fn may_be_outdated(&self, later: &Overview) -> bool {
         let is_missing = self
             .cluster

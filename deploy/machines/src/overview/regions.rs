@@ -10,8 +10,8 @@ use trireme_config::flags::Location;
 pub struct Region {
     pub name: String,
     pub zones: BTreeSet<String>,
-    /// Whether the cluster survives the loss of this region. `None` if that depends on components whose state or region
-    /// is unknown.
+    /// Whether the cluster survives the loss of this region.
+    /// `None` if that depends on components whose state or region is unknown.
     pub survives_loss: Option<bool>,
     /// Healthy voting members outside this region.
     pub members_left: Left,
@@ -25,14 +25,15 @@ pub struct Region {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Left {
     pub at_least: usize,
-    /// The count if components with an unknown region are included, or `None` if the components couldn't be listed.
+    /// The count if components with an unknown region are included, or `None` if the components
+    /// couldn't be listed.
     pub at_most: Option<usize>,
     pub needed: usize,
 }
 
 impl Left {
-    /// Counts the components outside `region`. `working` has the locations of the healthy ones, or is `None` if they
-    /// are unknown.
+    /// Counts the components outside `region`. `working` has the locations of the healthy ones, or is `None`
+    /// if they are unknown.
     fn outside<'a>(region: &str, working: Option<impl Iterator<Item = &'a Location>>, needed: usize) -> Self {
         let outside: Option<Vec<&Location>> = working.map(|places| {
             places

@@ -12,10 +12,11 @@ use trireme_config::pki::{Holder, Pki};
 use trireme_host::files;
 
 const METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
-/// Time between two scrapes. The metric is cumulative, so only the difference between scrapes shows the current
-/// latency.
+/// Time between two scrapes. The metric is cumulative, so only the difference between scrapes shows the
+/// current latency.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(400);
-/// How many scrape intervals to wait until each pair of members has a new sample. Members take one every second.
+/// How many scrape intervals to wait until each pair of members has a new sample.
+/// Members take one every second.
 const WINDOWS: usize = 6;
 
 #[derive(Debug, Serialize)]

@@ -10,7 +10,8 @@ use trireme_config::api;
 use trireme_config::flags::Location;
 use trireme_host::output::explain;
 
-/// The timeout for a server that isn't among the endpoints, and whose store member has just failed to respond.
+/// The timeout for a server that isn't among the endpoints, and whose store member has just
+/// failed to respond.
 const UNLISTED_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries the endpoints of the `kubernetes` Service concurrently.
@@ -72,7 +73,8 @@ pub async fn answers(client: &kube::Client) -> Result<(), String> {
     )
 }
 
-/// Summarizes the failed checks in a `/readyz` response. Text in any other format is returned on a single line.
+/// Summarizes the failed checks in a `/readyz` response.
+/// Text in any other format is returned on a single line.
 pub(super) fn failed_checks(response: &str) -> String {
     let failed = response
         .lines()

@@ -1,4 +1,5 @@
-//! Queries the store members: directly if the store's keys are on this machine, and otherwise through an API server.
+//! Queries the store members: directly if the store's keys are on this machine, and otherwise
+//! through an API server.
 
 use crate::access::Access;
 use anyhow::Context as _;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use trireme_config::flags::Location;
 use trireme_config::members::{self, KnownMember, Members};
 
-/// Timeout for a query through an API server. The API server may itself run into up to three timeouts for each
-/// unresponsive member.
+/// Timeout for a query through an API server. The API server may itself run into up to three timeouts for
+/// each unresponsive member.
 const API_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default, Serialize)]
@@ -35,8 +36,8 @@ pub struct StoreMember {
     pub place: Location,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Whether the member wasn't queried. With an external store, the API server queries only the members that are
-    /// among its configured endpoints.
+    /// Whether the member wasn't queried. With an external store, the API server queries only the members
+    /// that are among its configured endpoints.
     #[serde(skip)]
     pub was_skipped: bool,
 }

@@ -180,7 +180,8 @@ fn the_only_member_has_no_others_to_ask() {
     assert!(!overview.lines().join("\n").contains("reset-quorum"));
 }
 
-/// Builds one machine per entry, each with a member, an API server and a node in that region. `-` means no region.
+/// Builds one machine per entry, each with a member, an API server and a node in that region.
+/// `-` means no region.
 fn spread(regions: &[&str]) -> Overview {
     let mut overview = cluster(&vec![true; regions.len()], &vec![true; regions.len()]);
     for (number, region) in regions.iter().enumerate() {

@@ -135,7 +135,8 @@ impl Overview {
         [head].into_iter().chain(self.servers.iter().map(line)).collect()
     }
 
-    /// Formats the node section. Only nodes with a problem are listed by name, because there may be many nodes.
+    /// Formats the node section. Only nodes with a problem are listed by name, because there may
+    /// be many nodes.
     fn node_lines(&self) -> Vec<String> {
         let failing = self.nodes.iter().filter_map(|node| {
             let reason = node.message.as_ref()?;

@@ -27,8 +27,8 @@ pub enum MachineUnhealthy {
 impl Overview {
     /// Whether all components are known to be healthy, and the diagnosis finds no failure of the cluster.
     ///
-    /// Store members that can't be queried from here are ignored, because the API servers are only ready if the store
-    /// works.
+    /// Store members that can't be queried from here are ignored, because the API servers are only ready if
+    /// the store works.
     pub fn is_healthy(&self) -> bool {
         let mut parts = self.servers.iter().chain(&self.nodes);
         let needed = [
@@ -58,14 +58,14 @@ impl Overview {
             && members.chain(servers).all(|endpoint| host(endpoint) != address)
     }
 
-    /// Records that the overview was taken on the server with this IP address. A removed server can still query the
-    /// others, whose health says nothing about its own.
+    /// Records that the overview was taken on the server with this IP address.
+    /// A removed server can still query the others, whose health says nothing about its own.
     pub fn seen_from(&mut self, address: &str) {
         self.unlisted_server = self.lacks(address).then(|| address.to_owned());
     }
 
-    /// Checks that the store and the API stay available without the machine at this IP address. Also succeeds if the
-    /// cluster is too small to tolerate any failure.
+    /// Checks that the store and the API stay available without the machine at this IP address.
+    /// Also succeeds if the cluster is too small to tolerate any failure.
     ///
     /// # Errors
     /// Returns the reason why the machine is needed.
@@ -77,7 +77,8 @@ impl Overview {
         Ok(())
     }
 
-    /// Like [`Self::can_spare`], but also succeeds if no API server is ready. The restart may be what repairs them.
+    /// Like [`Self::can_spare`], but also succeeds if no API server is ready.
+    /// The restart may be what repairs them.
     pub fn can_restart(&self, address: &str) -> Result<(), MachineNeeded> {
         if let Some(reason) = self.unknown.get(&Section::Servers) {
             return Err(MachineNeeded::ServersUnknown(reason.clone()));
@@ -110,7 +111,8 @@ impl Overview {
         Ok(())
     }
 
-    /// Checks that the store member and the API server at this IP address are healthy. At least one of them must exist.
+    /// Checks that the store member and the API server at this IP address are healthy.
+    /// At least one of them must exist.
     ///
     /// # Errors
     /// Returns the reason why the machine isn't healthy.
@@ -135,8 +137,8 @@ impl Overview {
         }
     }
 
-    /// Whether the members that didn't respond could form a quorum on their own. A single member has no others to
-    /// be cut off from.
+    /// Whether the members that didn't respond could form a quorum on their own.
+    /// A single member has no others to be cut off from.
     pub(super) fn has_silent_majority(&self) -> bool {
         let silent = self.voters().filter(|member| member.version.is_empty());
         let voters = self.voters().count();

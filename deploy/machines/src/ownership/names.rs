@@ -36,7 +36,8 @@ pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     having_name(directory, |name| kvstore_server::is_store_entry(name.as_ref()))
 }
 
-/// Directories with common names, such as `images`, are never ours as a whole. Only some of their entries are.
+/// Directories with common names, such as `images`, are never ours as a whole.
+/// Only some of their entries are.
 fn patterns(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys => &[

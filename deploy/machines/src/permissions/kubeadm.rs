@@ -1,5 +1,5 @@
-//! What `kubeadm join` reads to add a node with a stock kubelet: three ConfigMaps, and the permissions for them.
-//! Follows `cmd/kubeadm/app/phases/{bootstraptoken,uploadconfig,kubelet}` (1.36).
+//! What `kubeadm join` reads to add a node with a stock kubelet: three ConfigMaps, and the permissions for
+//! them. Follows `cmd/kubeadm/app/phases/{bootstraptoken,uploadconfig,kubelet}` (1.36).
 //!
 //! Only ConfigMaps with our label are updated. Those of a cluster that kubeadm created stay as they are.
 
@@ -61,8 +61,8 @@ pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<(
     create::<ClusterRoleBinding>(&Api::all(client.clone()), binding).await
 }
 
-/// Sets one key of a ConfigMap, unless someone else has created it. Other keys, such as the signatures of the bootstrap
-/// signer, are kept.
+/// Sets one key of a ConfigMap, unless someone else has created it.
+/// Other keys, such as the signatures of the bootstrap signer, are kept.
 async fn put(
     client: &kube::Client,
     namespace: &str,

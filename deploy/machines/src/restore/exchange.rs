@@ -1,9 +1,10 @@
 //! Replaces a machine's keys and store with restored ones. Every step can be repeated after a crash.
 //!
-//! 1. The new files are staged in a subdirectory of each target directory, because each may be on its own disk.
+//! 1. The new files are staged in a subdirectory of each target directory, because each may be on
+//!    its own disk.
 //! 2. The marker file is written. From here on, the server refuses to start.
-//! 3. The former files are moved into `replaced-TIME.partial`, which is then renamed. If `replaced-TIME` already
-//!    exists, they are moved into a subdirectory of it.
+//! 3. The former files are moved into `replaced-TIME.partial`, which is then renamed.
+//!    If `replaced-TIME` already exists, they are moved into a subdirectory of it.
 //! 4. The new files are moved into place, and the marker is removed.
 
 use crate::ownership::{Ownership, names};
@@ -22,8 +23,8 @@ const STAGE: &str = ".trireme-restore";
 /// It has another name, because the keys and the store may share a directory.
 const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
-/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did `trireme restore` in
-/// earlier releases.
+/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did
+/// `trireme restore` in earlier releases.
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
@@ -36,7 +37,8 @@ const OF_CLUSTER: [&str; 6] = [
     "agent-revision.json",
 ];
 
-/// Whether the directory may contain a store, even a damaged one. What an interrupted restore has left doesn't count.
+/// Whether the directory may contain a store, even a damaged one.
+/// What an interrupted restore has left doesn't count.
 pub fn has_store(data: &Path) -> bool {
     holds_store(data) && !data.join(INCOMPLETE).exists()
 }
@@ -91,7 +93,8 @@ impl Exchange {
         self.directories.server_data.join(STORE_STAGE)
     }
 
-    /// Moves the new files into place. Returns a notice for each directory in which former files were set aside.
+    /// Moves the new files into place. Returns a notice for each directory in which former files
+    /// were set aside.
     pub fn swap(&self, ownership: &mut Ownership) -> anyhow::Result<Vec<String>> {
         let Directories {
             pki,
@@ -143,8 +146,8 @@ impl Exchange {
         let name = files::read(&self.marker())?;
         files::remove(&self.marker())?;
         for directory in [&self.directories.pki, &self.directories.server_data] {
-            // Remove the directory for replaced files if it is empty. Otherwise this call fails, and the directory is
-            // kept.
+            // Remove the directory for replaced files if it is empty.
+            // Otherwise this call fails, and the directory is kept.
             let _used = std::fs::remove_dir(directory.join(&name));
         }
         Ok(())
@@ -159,7 +162,8 @@ impl Exchange {
         files::remove_tree(&self.store())
     }
 
-    /// Lists the former cluster's files in the PKI directory. The user's own files, such as a passphrase, are excluded.
+    /// Lists the former cluster's files in the PKI directory.
+    /// The user's own files, such as a passphrase, are excluded.
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.directories.pki;
         file_names()
@@ -185,14 +189,14 @@ impl Drop for Exchange {
     }
 }
 
-/// Moves the `moved` paths and copies the `copied` paths into the directory `aside`. Returns that directory unless it
-/// is empty.
+/// Moves the `moved` paths and copies the `copied` paths into the directory `aside`.
+/// Returns that directory unless it is empty.
 fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Result<Option<PathBuf>> {
     let partial = files::with_suffix(aside, "partial");
     let is_done = aside.exists();
     if is_done {
-        // An earlier attempt has already set files aside. The files that are now in place usually come from that
-        // attempt, but keep them too, because the user may have moved the originals back.
+        // An earlier attempt has already set files aside. The files that are now in place usually come from
+        // that attempt, but keep them too, because the user may have moved the originals back.
         if !moved.is_empty() {
             let later = aside.join(format!("attempt-{}", entries(aside)?.len()));
             files::private_directory(&later)?;

@@ -1,5 +1,5 @@
-//! Computes a restored server's settings: everything in the backup except machine-specific settings. The user is told
-//! about each setting that isn't restored.
+//! Computes a restored server's settings: everything in the backup except machine-specific settings.
+//! The user is told about each setting that isn't restored.
 
 use crate::backup::archive::{Contents, SCHEDULE};
 use crate::backup::released::Plan;
@@ -52,7 +52,8 @@ impl PreviousConfig {
         read().context("this machine's configuration can't be read; correct or remove the file")
     }
 
-    /// Returns the machine options in `flags`, taking omitted values from the configuration before the restore.
+    /// Returns the machine options in `flags`, taking omitted values from the configuration
+    /// before the restore.
     pub fn machine(&self, flags: &Machine) -> Machine {
         let mut machine = flags.clone();
         if let Some(agent) = &self.agent {
@@ -193,8 +194,8 @@ pub fn default_init() -> anyhow::Result<Init> {
     }
 }
 
-/// Merges the `saved` server settings with the machine-specific ones of `new`. The restored server runs the store's
-/// only member.
+/// Merges the `saved` server settings with the machine-specific ones of `new`.
+/// The restored server runs the store's only member.
 fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Server {
     if !saved.external.urls.is_empty() {
         remarks.push(
@@ -251,8 +252,8 @@ fn agent(
     })
 }
 
-/// Removes each setting whose file is missing. Settings whose names start with the same word, such as `audit-`, are
-/// removed too, because they depend on each other.
+/// Removes each setting whose file is missing. Settings whose names start with the same word, such as
+/// `audit-`, are removed too, because they depend on each other.
 fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> anyhow::Result<Server> {
     if missing.is_empty() {
         return Ok(server);

@@ -1,5 +1,5 @@
-//! Keeps revocations from locking a server out. Those of its components are refused. If one is revoked all the same, or that of
-//! the administrator, the server issues a new one.
+//! Keeps revocations from locking a server out. Those of its components are refused.
+//! If one is revoked all the same, or that of the administrator, the server issues a new one.
 
 use crate::setup::write_kubeconfig;
 use anyhow::{Context as _, bail, ensure};
@@ -38,7 +38,8 @@ fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate
     parse(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
 }
 
-/// Refuses a revocation that the servers couldn't work with. `user` is the owner of the certificates, if it is known.
+/// Refuses a revocation that the servers couldn't work with.
+/// `user` is the owner of the certificates, if it is known.
 pub(super) fn check(pki: &Pki, revoked: &Revoked, user: Option<&str>) -> anyhow::Result<()> {
     let is_meant = |own: &ClientCertificate| {
         user == Some(own.user.as_str()) || matches!(revoked, Revoked::Serial(serial) if *serial == own.serial)
@@ -59,7 +60,8 @@ pub(super) fn check(pki: &Pki, revoked: &Revoked, user: Option<&str>) -> anyhow:
     Ok(())
 }
 
-/// Issues new certificates for those of this server that are revoked. Returns whether the administrator's was among them.
+/// Issues new certificates for those of this server that are revoked.
+/// Returns whether the administrator's was among them.
 pub(super) fn replace_revoked(server: &Server, list: &RevocationList) -> anyhow::Result<bool> {
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
     let mut revoked = Vec::new();
@@ -95,11 +97,13 @@ async fn show_to_nodes(env: &Env, server: &Server, list: &RevocationList) -> any
         .map(drop)
 }
 
-/// Replaces this server's certificates when they are revoked, and tells the nodes of revocations, until dropped.
+/// Replaces this server's certificates when they are revoked, and tells the nodes of revocations,
+/// until dropped.
 pub async fn keep_valid(env: &Env, server: &Server) {
     let mut client = None;
     loop {
-        // A failed read only means that the store is away, which others report. The next client knows its new members.
+        // A failed read only means that the store is away, which others report.
+        // The next client knows its new members.
         let store = client.take().or_else(|| StoreClient::new(env, server).ok());
         if let Some(store) = store
             && let Ok(note) = store.read::<RevocationList>(RevocationList::KEY).await

@@ -39,7 +39,8 @@ pub struct Key {
 }
 
 impl Key {
-    /// Generates a CA with a unique name, so that its certificates can be distinguished from those of the old CA.
+    /// Generates a CA with a unique name, so that its certificates can be distinguished from
+    /// those of the old CA.
     fn authority(name: &str, random: &Random, now: Timestamp) -> anyhow::Result<Self> {
         let name = format!("{name}-{}", random.characters(b"0123456789abcdef", 8));
         let authority = CertificateAuthority::generate(&name, now)?;
@@ -77,8 +78,8 @@ impl Pair {
         &self.old.public
     }
 
-    /// Returns the trust bundle and the active private key after `step`. The bundle starts with the active key's
-    /// certificate or public key.
+    /// Returns the trust bundle and the active private key after `step`.
+    /// The bundle starts with the active key's certificate or public key.
     pub fn after(&self, step: Step) -> Key {
         let both = |first: &Key, second: &Key| lines(&first.public, &second.public);
         match step {
@@ -127,7 +128,8 @@ pub struct Keys {
     pub store: Pair,
     /// The key that signs service account tokens.
     accounts: Pair,
-    /// The front-proxy CA, if the cluster has one. It signs the client certificate for calls to aggregated API servers.
+    /// The front-proxy CA, if the cluster has one.
+    /// It signs the client certificate for calls to aggregated API servers.
     pub front_proxy: Option<Pair>,
     /// The keys that encrypt Secrets. `None` if an earlier release began the rotation, which then leaves them
     /// unchanged.
@@ -198,11 +200,12 @@ impl Keys {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Sealed {
     servers: Vec<u8>,
-    /// The rotation's keys again, encrypted with the new encryption key. Servers need this copy after they have deleted
-    /// the old encryption key.
+    /// The rotation's keys again, encrypted with the new encryption key.
+    /// Servers need this copy after they have deleted the old encryption key.
     #[serde(default)]
     servers_anew: Vec<u8>,
-    /// The store CA pair for dedicated store members, encrypted once with the old and once with the new store CA key.
+    /// The store CA pair for dedicated store members, encrypted once with the old and once with
+    /// the new store CA key.
     stores: [Vec<u8>; 2],
 }
 

@@ -1,7 +1,7 @@
 //! `trireme keys rotate`: takes a cluster through the steps of a rotation and reports what it waits for.
 //!
-//! Each machine replaces its own files. This command updates what is kept in the store: the front-proxy CA, the CAs
-//! that aggregated API servers trust, and service account tokens in Secrets.
+//! Each machine replaces its own files. This command updates what is kept in the store: the front-proxy CA,
+//! the CAs that aggregated API servers trust, and service account tokens in Secrets.
 
 use super::authorities::{Keys, Sealed, Step};
 use super::board::{Board, Record};
@@ -36,10 +36,11 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::steps::{Steps, until};
 use trireme_host::{files, sudo};
 
-/// How long to wait for a slow or unreachable machine. After that, the command fails; running it again resumes the
-/// rotation. Every request is retried, because servers restart during the rotation.
+/// How long to wait for a slow or unreachable machine. After that, the command fails; running it again
+/// resumes the rotation. Every request is retried, because servers restart during the rotation.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
-/// A restarted API server that still isn't in the list of servers this long after its turn began is considered gone.
+/// A restarted API server that still isn't in the list of servers this long after its turn began is
+/// considered gone.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The ConfigMap that tells aggregated API servers which CAs to trust.
@@ -124,7 +125,8 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
     })
 }
 
-/// Fails if a node has no agent of ours. A kubelet doesn't follow a change of the CA, so the rotation would never finish.
+/// Fails if a node has no agent of ours. A kubelet doesn't follow a change of the CA, so the
+/// rotation would never finish.
 fn refuse_kubelets(nodes: &[Node]) -> anyhow::Result<()> {
     let has_agent = |node: &&Node| {
         node.annotations()
@@ -172,8 +174,8 @@ impl Rotation {
             if step == Step::Trust {
                 let revoking = until(STEP_TIMEOUT, || self.revoke_tokens());
                 steps.step("revoking join tokens", revoking).await?;
-                // Idle nodes poll rarely. This lets them notice the rotation while the servers restart. After an
-                // interruption, they may have the new CAs already, and must keep them.
+                // Idle nodes poll rarely. This lets them notice the rotation while the servers restart.
+                // After an interruption, they may have the new CAs already, and must keep them.
                 if !self.is_resumed {
                     until(STEP_TIMEOUT, || self.publish(self.keys.api.before(), true)).await?;
                 }
@@ -222,8 +224,8 @@ impl Rotation {
         for server in access(&self.pki)?.api_servers().await? {
             machines.insert(host(&server).to_owned(), true);
         }
-        // Use the machine records to include servers that are down. If skipped, those servers would come back with keys
-        // that nobody trusts.
+        // Use the machine records to include servers that are down.
+        // If skipped, those servers would come back with keys that nobody trusts.
         for machine in records::all(self.board.store()).await? {
             if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
                 machines.insert(machine.address, true);
@@ -232,14 +234,14 @@ impl Rotation {
         Ok(machines)
     }
 
-    /// Succeeds once the machine has finished the current rotation step and is ready again. Otherwise tells the machine
-    /// to perform the step, if the cluster can tolerate its restart, and returns the reason to keep waiting as an
-    /// error. `began` is when the wait for this machine started.
+    /// Succeeds once the machine has finished the current rotation step and is ready again. Otherwise tells
+    /// the machine to perform the step, if the cluster can tolerate its restart, and returns the reason to
+    /// keep waiting as an error. `began` is when the wait for this machine started.
     async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
         let mut record = self.record.lock().await;
         if !self.machines().await?.contains_key(address) {
-            // A server of an earlier release writes no machine record, so it is missing from the list while it
-            // restarts.
+            // A server of an earlier release writes no machine record, so it is missing from the
+            // list while it restarts.
             ensure!(
                 began.elapsed() >= RESTART_TIMEOUT,
                 "the server isn't ready again yet"
@@ -271,7 +273,8 @@ impl Rotation {
         anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme server remove` removes it")
     }
 
-    /// Revokes all join tokens, because a token for servers gives access to an encrypted copy of the old keys.
+    /// Revokes all join tokens, because a token for servers gives access to an encrypted copy of
+    /// the old keys.
     async fn revoke_tokens(&self) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         for token in tokens::list(&client).await? {

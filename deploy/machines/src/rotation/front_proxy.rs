@@ -1,5 +1,5 @@
-//! The front-proxy CA, for calls to aggregated API servers. It is kept in the store, from which the API servers reload
-//! and publish it.
+//! The front-proxy CA, for calls to aggregated API servers.
+//! It is kept in the store, from which the API servers reload and publish it.
 
 use super::authorities::Key;
 use anyhow::ensure;
@@ -9,8 +9,8 @@ use support::Env;
 use trireme_config::pki::Pki;
 use trireme_config::store::StoreClient;
 
-/// Reads the current front-proxy CA, if there is one. If the stored CA can't be decrypted, returns a newly generated
-/// one, so that a rotation replaces the unreadable CA.
+/// Reads the current front-proxy CA, if there is one. If the stored CA can't be decrypted, returns a newly
+/// generated one, so that a rotation replaces the unreadable CA.
 pub async fn read(env: &Env, store: &StoreClient, pki: &Path) -> anyhow::Result<Option<Key>> {
     let Some(stored) = store.bytes(FrontProxyCa::KEY).await? else {
         return Ok(None);

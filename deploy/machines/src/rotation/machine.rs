@@ -1,8 +1,8 @@
-//! Performs a rotation on a server or store member: when it is the machine's turn, it writes its new files and
-//! restarts.
+//! Performs a rotation on a server or store member: when it is the machine's turn, it writes its
+//! new files and restarts.
 //!
-//! All new files are written to a staging directory before the first old one is replaced. If the process exits in
-//! between, the next start finishes the replacement before it reads any key.
+//! All new files are written to a staging directory before the first old one is replaced.
+//! If the process exits in between, the next start finishes the replacement before it reads any key.
 
 use super::Found;
 use super::authorities::{Files, Step};
@@ -83,8 +83,8 @@ async fn reconcile(
         step: record.step,
         encryption: files.contains_key(ENCRYPTION_KEY),
     };
-    // If the new key files are in place, this process already uses them, because it restarts right after installing
-    // them.
+    // If the new key files are in place, this process already uses them, because it restarts right after
+    // installing them.
     if are_in(pki, &files) {
         board.report(&address, &done).await?;
         *confirmed = Some(done);
@@ -118,7 +118,8 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
     if step == Step::Use {
         let holders = server.holders();
         for holder in holders {
-            // Copy the old certificates first, so that the reissued ones keep their subject alternative names.
+            // Copy the old certificates first, so that the reissued ones keep their subject
+            // alternative names.
             let from = Pki::new(pki).identity_files(*holder);
             let to = Pki::new(&next).identity_files(*holder);
             for (from, to) in [(from.cert, to.cert), (from.key, to.key)] {

@@ -1,8 +1,9 @@
 //! Performs a rotation on a node, by polling a ConfigMap that nodes may read.
 //!
-//! An agent that finds different CAs there writes them to its CA file and restarts, which also gives its pods new
-//! tokens. It then requests certificates from the current CA, and confirms that with an annotation on its Node. On a
-//! machine that also runs a server, the server process writes the CA file, and the agent only restarts.
+//! An agent that finds different CAs there writes them to its CA file and restarts, which also
+//! gives its pods new tokens. It then requests certificates from the current CA, and confirms
+//! that with an annotation on its Node. On a machine that also runs a server, the server process
+//! writes the CA file, and the agent only restarts.
 
 use super::Found;
 use crate::restart::Restart;
@@ -26,7 +27,8 @@ use trireme_host::files;
 /// Name of the ConfigMap in `kube-system`. `BUNDLE` is its key for the CA certificates.
 pub const AUTHORITIES: &str = "trireme-authorities";
 pub const BUNDLE: &str = "ca.crt";
-/// ConfigMap key that is only present during a rotation. Agents restart at a random time within this many seconds.
+/// ConfigMap key that is only present during a rotation.
+/// Agents restart at a random time within this many seconds.
 pub const SPREAD: &str = "spread-seconds";
 /// Node annotation with the fingerprint of the CAs that the node trusts and uses.
 pub const TRUSTS: &str = "trireme.io/trusts";

@@ -3,9 +3,9 @@
 use apiserver_server::{Codec, SEALED_PREFIXES};
 use trireme_config::store::StoreClient;
 
-/// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history needs no
-/// old key either. It is safe to interrupt and run again. Returns the store keys of values that no key decrypts; these
-/// were already unreadable.
+/// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history
+/// needs no old key either. It is safe to interrupt and run again. Returns the store keys of values that no
+/// key decrypts; these were already unreadable.
 pub async fn encrypt_anew(store: &StoreClient, codec: &Codec) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     for directory in SEALED_PREFIXES {

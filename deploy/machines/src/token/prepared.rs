@@ -1,8 +1,8 @@
 //! Tokens that are made before their cluster exists, so that its machines can boot together.
 //!
-//! Such a token can't contain the hash of the CA. It has a random key in that place. `init` uses the key to compute an
-//! HMAC of the CA's hash, and puts it into the API server's certificate as a DNS name. So a joining machine still
-//! verifies the CA before it sends a secret, and needs no anonymous request for that.
+//! Such a token can't contain the hash of the CA. It has a random key in that place. `init` uses the key to
+//! compute an HMAC of the CA's hash, and puts it into the API server's certificate as a DNS name. So a
+//! joining machine still verifies the CA before it sends a secret, and needs no anonymous request for that.
 
 use super::{ALPHABET, AUTHORITY, Token};
 use hmac::{Hmac, Mac as _};
@@ -19,7 +19,8 @@ impl Token {
         Self::new(random, random.characters(ALPHABET, AUTHORITY), is_for_servers)
     }
 
-    /// Returns the DNS name that proves to this token's holders that the CA with this hash is their cluster's.
+    /// Returns the DNS name that proves to this token's holders that the CA with this hash is
+    /// their cluster's.
     pub fn proof(&self, authority_hash: &str) -> String {
         let key = format!("{}.{}", self.secret, self.authority);
         let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("HMAC takes a key of any length");

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_host::process::Identity;
 
-/// The server or agent is restarted 2 s after it exits. So if no process is seen for this long, either the process
-/// exits too quickly to be seen, or nothing restarts it.
+/// The server or agent is restarted 2 s after it exits. So if no process is seen for this long, either the
+/// process exits too quickly to be seen, or nothing restarts it.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of exits that count as a crash loop. A single exit may have a transient cause.
 const ENDS: u32 = 2;
@@ -35,7 +35,8 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
     }
 }
 
-/// Checks that a running process stays alive. A broken release may only crash once its control loops have work to do.
+/// Checks that a running process stays alive. A broken release may only crash once its control
+/// loops have work to do.
 ///
 /// # Errors
 /// Fails if the process isn't running, or exits within [`STABLE_PERIOD`].

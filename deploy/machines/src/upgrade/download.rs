@@ -12,8 +12,8 @@ use trireme_host::files;
 const LARGEST: usize = 512 << 20;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Returns the file that a path or an HTTPS URL names. A download lasts as long as its directory. The caller checks the
-/// digest.
+/// Returns the file that a path or an HTTPS URL names. A download lasts as long as its directory.
+/// The caller checks the digest.
 pub async fn provide(from: &str) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
     if from.starts_with('/') {
         return Ok((from.into(), None));

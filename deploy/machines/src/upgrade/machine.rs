@@ -1,12 +1,12 @@
 //! `trireme upgrade` on a machine that was set up by `init` or `join`.
 //!
-//! The binary is replaced on disk, and the server and the agent are each stopped gracefully. Then systemd or the
-//! foreground command restarts them with the new binary.
+//! The binary is replaced on disk, and the server and the agent are each stopped gracefully.
+//! Then systemd or the foreground command restarts them with the new binary.
 //!
-//! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its loss. A
-//!   machine that is down doesn't wait, because the upgrade may be what repairs it.
-//! - If the server or the agent doesn't start, the whole machine rolls back to the previous binary, and the other
-//!   machines abort their upgrades.
+//! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its
+//!   loss. A machine that is down doesn't wait, because the upgrade may be what repairs it.
+//! - If the server or the agent doesn't start, the whole machine rolls back to the previous binary, and the
+//!   other machines abort their upgrades.
 
 use super::TURN_TIMEOUT;
 use super::release::{Installed, Release};
@@ -47,8 +47,8 @@ struct Machine {
 /// Installs the release on this machine and restarts everything with it.
 ///
 /// # Errors
-/// Fails if the machine isn't set up, the release has failed on another machine, or the server or agent doesn't become
-/// ready.
+/// Fails if the machine isn't set up, the release has failed on another machine, or the server or agent
+/// doesn't become ready.
 pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
     let env = Env::production();
     let mut services = Vec::new();
@@ -89,7 +89,8 @@ pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Resu
 }
 
 impl Machine {
-    /// Whether the machine's server, or on a worker its agent, is running and listening, and isn't crash-looping.
+    /// Whether the machine's server, or on a worker its agent, is running and listening, and
+    /// isn't crash-looping.
     async fn is_up(&self) -> bool {
         self.services[0].running().is_some() && self.services[0].serves().await
     }
@@ -161,8 +162,8 @@ impl Machine {
         Ok(installed)
     }
 
-    /// Restores the previous binary and restarts the services in `restarted` with it. Returns a message that says what
-    /// the machine runs now.
+    /// Restores the previous binary and restarts the services in `restarted` with it.
+    /// Returns a message that says what the machine runs now.
     async fn roll_back(
         &self,
         installed: &[Installed],
@@ -209,7 +210,8 @@ impl Machine {
         Ok(permission)
     }
 
-    /// Returns the shared upgrade records that this machine can access. The first one is used to wait for its turn.
+    /// Returns the shared upgrade records that this machine can access.
+    /// The first one is used to wait for its turn.
     fn boards(&self) -> anyhow::Result<Vec<Board>> {
         Ok(match &self.services[0].config {
             Config::Agent(agent) => {

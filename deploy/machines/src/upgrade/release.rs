@@ -29,8 +29,8 @@ pub struct Installed {
 
 impl Release {
     /// # Errors
-    /// Fails if the file isn't a Trireme binary that runs on this machine, or doesn't have the digest `sha256`.
-    /// The digest is checked before the file is run.
+    /// Fails if the file isn't a Trireme binary that runs on this machine, or doesn't have the digest
+    /// `sha256`. The digest is checked before the file is run.
     pub fn at(path: PathBuf, sha256: Option<&str>) -> anyhow::Result<Self> {
         let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
         ensure!(
@@ -50,8 +50,9 @@ impl Release {
         })
     }
 
-    /// Replaces the file at `path` by renaming, so that running processes keep the old binary. `working` is the binary
-    /// of a running process; it differs from `path` if a package manager has already replaced that file.
+    /// Replaces the file at `path` by renaming, so that running processes keep the old binary.
+    /// `working` is the binary of a running process; it differs from `path` if a package manager
+    /// has already replaced that file.
     ///
     /// # Errors
     /// Fails if the directory can't be written. The file at `path` is then unchanged.
@@ -62,7 +63,8 @@ impl Release {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
             let previous = previous.or((!is_there && path.exists()).then_some(path));
-            // Copy the new binary first. Its source may be the `.previous` file, which is about to be overwritten.
+            // Copy the new binary first. Its source may be the `.previous` file, which is about
+            // to be overwritten.
             if !is_there {
                 copy(&self.path, &fresh)?;
                 ensure!(
@@ -128,8 +130,8 @@ pub fn is_same_file(one: &Path, other: &Path) -> bool {
     inode(one).is_some() && inode(one) == inode(other)
 }
 
-/// Atomically replaces `to` with the file `from`. Prefers a hard link to a copy, because that also works on a full
-/// disk.
+/// Atomically replaces `to` with the file `from`. Prefers a hard link to a copy, because that
+/// also works on a full disk.
 pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
     if is_same_file(from, to) {
         return Ok(());

@@ -109,8 +109,8 @@ impl Canary {
     }
 }
 
-/// Restarts a working server for a changed configuration, in its turn. If it doesn't start, it returns to the `former`
-/// text of its configuration file.
+/// Restarts a working server for a changed configuration, in its turn.
+/// If it doesn't start, it returns to the `former` text of its configuration file.
 pub async fn restart_server(
     steps: &Steps,
     server: &Server,

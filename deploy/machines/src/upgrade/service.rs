@@ -38,10 +38,11 @@ enum Starter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     Ready,
-    /// The process is ready and keeps running. This is required for a release that hasn't run on any machine yet.
+    /// The process is ready and keeps running. This is required for a release that hasn't run on
+    /// any machine yet.
     Steady,
-    /// The process listens and keeps running. Used with `--force` or on a machine that was down, because readiness
-    /// needs a working cluster.
+    /// The process listens and keeps running. Used with `--force` or on a machine that was down, because
+    /// readiness needs a working cluster.
     Started,
 }
 
@@ -56,7 +57,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Looks up the server or the agent, and what supervises it. Returns `None` if `part` isn't set up on this machine.
+    /// Looks up the server or the agent, and what supervises it.
+    /// Returns `None` if `part` isn't set up on this machine.
     pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
         let file = config(pki, part);
         if !file.exists() {
@@ -93,7 +95,8 @@ impl Service {
         !matches!(self.starter, Starter::Unknown) || self.running().is_some()
     }
 
-    /// Whether this service accepts connections. An API server, store member or agent does so even without a quorum.
+    /// Whether this service accepts connections. An API server, store member or agent does so
+    /// even without a quorum.
     pub async fn serves(&self) -> bool {
         let member = match &self.config {
             Config::Server(server) if server.external.urls.is_empty() => Some(server.address),

@@ -1,7 +1,8 @@
 //! Coordinates concurrent upgrades: machines take turns, and learn whether a release has failed elsewhere.
 //!
 //! - Servers and store members share a record in the store, and are upgraded one at a time.
-//! - Nodes have no access to the store; they share a ConfigMap. One node tries a release, and then all others follow at once.
+//! - Nodes have no access to the store; they share a ConfigMap.
+//!   One node tries a release, and then all others follow at once.
 //! - A server reports a failure in both records. Servers never depend on what a node has written.
 
 use crate::permissions::{self, SYSTEM};
@@ -17,11 +18,11 @@ use trireme_config::store::{StoreClient, TURN};
 /// Name of the nodes' ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-upgrade";
 const RECORD: &str = "record";
-/// A machine's exclusive turn to upgrade expires if it isn't renewed for this long. That is enough to restart the
-/// server and the agent, and to roll back.
+/// A machine's exclusive turn to upgrade expires if it isn't renewed for this long.
+/// That is enough to restart the server and the agent, and to roll back.
 const TURN_SECONDS: i64 = 900;
-/// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier releases,
-/// which ignore recorded failures but give up after waiting half an hour for their turn.
+/// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier
+/// releases, which ignore recorded failures but give up after waiting half an hour for their turn.
 const FAILURE_SECONDS: i64 = 3600;
 
 /// A machine, and the digest of the release that it installs.
@@ -55,8 +56,8 @@ pub enum Permission {
 }
 
 impl Record {
-    /// Returns the record that the machine must write to take its turn. If no write is needed or allowed, returns `Err`
-    /// with the decision whether to proceed, wait or stop.
+    /// Returns the record that the machine must write to take its turn.
+    /// If no write is needed or allowed, returns `Err` with the decision whether to proceed, wait or stop.
     fn take(&self, attempt: &Attempt, is_node: bool, now: i64) -> Result<Self, Permission> {
         // A failed release is blocked everywhere except on the machine where it failed, which may retry.
         let failed = self.failed.as_ref();

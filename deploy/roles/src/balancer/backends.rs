@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long an unready server keeps its connections. This is enough for a graceful shutdown or a store election.
+/// How long an unready server keeps its connections.
+/// This is enough for a graceful shutdown or a store election.
 const UNREADY_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// How often a connection to an unready server checks whether another server is ready.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,8 +22,8 @@ pub enum Health {
     Ready,
     /// The server is up, but its readiness is unknown, because the balancer has no credentials for it.
     Unknown,
-    /// The server isn't ready for new clients. Existing connections stay for a while, because it may be shutting down
-    /// gracefully.
+    /// The server isn't ready for new clients. Existing connections stay for a while, because it may be
+    /// shutting down gracefully.
     Unready,
     /// The server doesn't respond, though it may still accept connections.
     Gone,
@@ -82,8 +83,8 @@ impl Backends {
         new
     }
 
-    /// Returns all servers in the order to try them: ready ones first, round-robin, and unresponsive ones as a last
-    /// resort.
+    /// Returns all servers in the order to try them: ready ones first, round-robin, and
+    /// unresponsive ones as a last resort.
     pub fn order(&self) -> Vec<Arc<Backend>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut order = self.all();

@@ -1,6 +1,7 @@
 //! Probes an API server's readiness periodically.
 //!
-//! Probes are anonymous until a server rejects them. Then they use the kubeconfig's credentials, if there is one.
+//! Probes are anonymous until a server rejects them.
+//! Then they use the kubeconfig's credentials, if there is one.
 
 use super::backends::Backend;
 use http::Request;
@@ -17,13 +18,13 @@ use trireme_host::output::explain;
 
 /// Delay between the end of one probe and the next.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Probe timeout. It exceeds the two seconds that an API server may need to notice an unresponsive store, and the four
-/// seconds after which clients drop a connection.
+/// Probe timeout. It exceeds the two seconds that an API server may need to notice an unresponsive store, and
+/// the four seconds after which clients drop a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a running server may take for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long without a response, try a TCP handshake to tell a partitioned server from a busy one. A busy machine
-/// still completes the handshake, but a partitioned one doesn't.
+/// After this long without a response, try a TCP handshake to tell a partitioned server from a busy one.
+/// A busy machine still completes the handshake, but a partitioned one doesn't.
 const TCP_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Probes one server.
@@ -96,7 +97,8 @@ impl Prober {
                 // Any HTTP error response shows that the server is up, but not ready.
                 Some(Ok(Err(kube::Error::Api(_)))) => self.server.answered(false),
                 Some(_) => {
-                    // Go back to anonymous probes, because an expired client certificate may have failed the handshake.
+                    // Go back to anonymous probes, because an expired client certificate may have
+                    // failed the handshake.
                     let _always_valid = self.handle.replace(&Credentials::Anonymous);
                     let is_silent = tokio::select! {
                         biased;
@@ -114,7 +116,8 @@ impl Prober {
         }
     }
 
-    /// Switches to the kubeconfig's credentials. The file is read each time, because its certificate gets renewed.
+    /// Switches to the kubeconfig's credentials. The file is read each time, because its
+    /// certificate gets renewed.
     fn identify(&self) -> anyhow::Result<()> {
         if let Some(file) = &self.kubeconfig {
             self.handle.replace(&kubeconfig::read(file)?.credentials)?;

@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a server may take to respond to the client's first bytes.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a client waits for any server: long enough for a restart of the only one, and less than the ten seconds that
-/// Go's clients wait for a TLS handshake.
+/// How long a client waits for any server: long enough for a restart of the only one, and less than the ten
+/// seconds that Go's clients wait for a TLS handshake.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How many of the client's first bytes are buffered for retries. A TLS ClientHello is one record of at most this size.
+/// How many of the client's first bytes are buffered for retries.
+/// A TLS ClientHello is one record of at most this size.
 const GREETING: usize = 16 << 10;
 
 /// Relays until one side closes the connection or the server is gone.
@@ -77,8 +78,8 @@ enum Missed {
     Client(io::Error),
 }
 
-/// Connects to a server and sends it the client's buffered and newly arriving bytes. Once the server's first bytes
-/// arrive, forwards them to the client and returns the connection.
+/// Connects to a server and sends it the client's buffered and newly arriving bytes.
+/// Once the server's first bytes arrive, forwards them to the client and returns the connection.
 async fn greet(
     client: &mut BoxedIo,
     greeting: &mut Vec<u8>,

@@ -66,7 +66,8 @@ impl Address for Machine {
 }
 
 impl Machine {
-    /// The /32 prefix keeps the kernel from choosing the virtual IP as the source address for outgoing connections.
+    /// The /32 prefix keeps the kernel from choosing the virtual IP as the source address for
+    /// outgoing connections.
     fn net(self) -> IpNet {
         IpAddr::V4(self.address).into()
     }
@@ -130,7 +131,8 @@ fn subnets(link: &NetworkInterface) -> impl Iterator<Item = (IpAddr, u8)> {
 }
 
 fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn DataLinkReceiver>)> {
-    // Pass the library a close-on-exec socket, because child processes would inherit one that it opens itself.
+    // Pass the library a close-on-exec socket, because child processes would inherit one that it
+    // opens itself.
     let socket = net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     let config = Config {
         socket_fd: Some(socket.into_raw_fd()),

@@ -42,7 +42,8 @@ impl Api {
         };
         let (client, handle) =
             kubeclient::replaceable_client(&support::Env::production(), &config).expect("a client");
-        // The sweep keeps the server busy. Wait for a ping as long as client-go does, not as a leader that can fail over.
+        // The sweep keeps the server busy. Wait for a ping as long as client-go does, not as a
+        // leader that can fail over.
         handle.set_one_of_many(true);
         Self(client)
     }

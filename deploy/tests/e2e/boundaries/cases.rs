@@ -43,7 +43,8 @@ struct Parameter {
     schema: Schema,
 }
 
-/// A request with placeholders: `{namespace}` and `{name}` in its path; `$NAME`, `$NUMBER`, `$NAMESPACE` and `$OS` in its body.
+/// A request with placeholders: `{namespace}` and `{name}` in its path; `$NAME`, `$NUMBER`, `$NAMESPACE` and
+/// `$OS` in its body.
 #[derive(Clone)]
 pub struct Request {
     pub method: Method,

@@ -1,4 +1,5 @@
-//! Finds the numbers and times in an OpenAPI v3 document, and builds objects that hold a value in one of them.
+//! Finds the numbers and times in an OpenAPI v3 document, and builds objects that hold a value in
+//! one of them.
 
 use super::values::Scalar;
 use serde::Deserialize;
@@ -6,8 +7,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// Valid values by the name of their type, where the required fields alone aren't valid. A type whose fields exclude each
-/// other has several.
+/// Valid values by the name of their type, where the required fields alone aren't valid.
+/// A type whose fields exclude each other has several.
 static EXAMPLES: LazyLock<BTreeMap<String, Vec<Value>>> =
     LazyLock::new(|| serde_json::from_str(include_str!("examples.json")).expect("lists by name"));
 

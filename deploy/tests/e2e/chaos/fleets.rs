@@ -1,4 +1,5 @@
-//! `trireme chaos operator` on the operator of `deploy/examples/fleet_operator.rs`, with the steps of its tutorial.
+//! `trireme chaos operator` on the operator of `deploy/examples/fleet_operator.rs`, with the
+//! steps of its tutorial.
 
 use crate::world::{World, text};
 use serde_json::Value;
@@ -22,7 +23,8 @@ impl Fleets {
         self.0.kubeconfig().with_file_name("reports")
     }
 
-    /// Tests the operator with a bug, or with none for an empty name. Returns the exit code, the output and the report.
+    /// Tests the operator with a bug, or with none for an empty name.
+    /// Returns the exit code, the output and the report.
     pub fn test(&self, bug: &str, flags: &[&str]) -> (Option<i32>, String, Value) {
         let program = Path::new(env!("CARGO_BIN_EXE_trireme")).with_file_name("examples/fleet_operator");
         assert!(
@@ -54,7 +56,8 @@ impl Fleets {
         )
     }
 
-    /// The bug must be found by this kind of fault and shrunk. The repaired operator must survive what is left.
+    /// The bug must be found by this kind of fault and shrunk.
+    /// The repaired operator must survive what is left.
     pub fn finds(&self, bug: &str, kind: &str, flags: &[&str]) -> String {
         let (code, said, report) = self.test(
             bug,

@@ -73,7 +73,8 @@ fn python() -> Command {
     run(&directory, "./python", "check.py", script)
 }
 
-/// Installs the JavaScript client with a Node.js that is recent enough, and returns the command that runs its checks.
+/// Installs the JavaScript client with a Node.js that is recent enough, and returns the command
+/// that runs its checks.
 fn javascript() -> Command {
     let directory = install(&[PACKAGE, LOCK], "npm ci --no-audit --no-fund");
     let script = include_str!("client_libraries/check.mjs");

@@ -1,7 +1,8 @@
 //! Finds cycles between the top-level modules of a crate.
 //!
-//! A module uses another one if a path that starts at the crate's root leads into it, or to an item that the root
-//! re-exports from it. Comments and tests don't count. The sources are read as text, as rustfmt writes them.
+//! A module uses another one if a path that starts at the crate's root leads into it, or to an
+//! item that the root re-exports from it. Comments and tests don't count. The sources are read as
+//! text, as rustfmt writes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -103,7 +104,8 @@ fn graph(sources: &Sources) -> Graph<'_> {
     graph
 }
 
-/// Returns the first segment of the path at the start of `text`, or of each path in a group such as `{a::{b, c}, d}`.
+/// Returns the first segment of the path at the start of `text`, or of each path in a group such as
+/// `{a::{b, c}, d}`.
 fn first_segments(text: &str) -> Vec<&str> {
     fn word(text: &str) -> &str {
         text.split(|c| !is_in_word(c)).next().unwrap_or_default()

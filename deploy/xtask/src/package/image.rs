@@ -1,7 +1,7 @@
 //! `cargo xtask image`: the container image that `trireme up --driver docker|podman` runs.
 //!
-//! It has two layers: Debian with the programs that a local cluster needs, and the binary. The archive is an OCI layout
-//! that also has the manifest of `docker save`, so every version of both engines loads it.
+//! It has two layers: Debian with the programs that a local cluster needs, and the binary. The archive is an
+//! OCI layout that also has the manifest of `docker save`, so every version of both engines loads it.
 
 use crate::platform::Platform;
 use crate::{notices, shell};
@@ -48,7 +48,8 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     })
 }
 
-/// Writes the image of a binary for this machine's architecture into `directory`, and returns the file's name.
+/// Writes the image of a binary for this machine's architecture into `directory`, and returns the
+/// file's name.
 ///
 /// # Errors
 /// When a step fails. The first run needs a Debian mirror, and root or subordinate ids.

@@ -81,7 +81,8 @@ impl Api {
         Ok(())
     }
 
-    /// Returns the body of a successful response. With HTTP/1.0 it has no chunks, and ends with the connection.
+    /// Returns the body of a successful response. With HTTP/1.0 it has no chunks, and ends with
+    /// the connection.
     pub fn request(
         &self,
         method: &str,

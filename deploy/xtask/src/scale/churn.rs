@@ -52,8 +52,8 @@ impl Churn {
                 .zip(pods.into_iter().chain(&replacements))
             {
                 std::thread::sleep(time.saturating_sub(origin.elapsed()));
-                // Each write has its own thread, so that a slow one doesn't lower the rate. Without a handle, a thread
-                // is freed when it ends, so the timeout of a request bounds their number.
+                // Each write has its own thread, so that a slow one doesn't lower the rate. Without a handle,
+                // a thread is freed when it ends, so the timeout of a request bounds their number.
                 let written = written.clone();
                 scope.spawn(move || {
                     let _received = written.send(delete(api, &pod, origin));

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 /// Into how many intervals the samples divide the churn.
 const INTERVALS: u32 = 12;
-/// The samples that are recorded. The others are only printed. Events stay for an hour, so a run of 90 minutes can be
-/// level only in its last quarter.
+/// The samples that are recorded. The others are only printed.
+/// Events stay for an hour, so a run of 90 minutes can be level only in its last quarter.
 const MOMENTS: [(u32, &str); 3] = [
     (0, "start"),
     (INTERVALS * 3 / 4, "three_quarters"),

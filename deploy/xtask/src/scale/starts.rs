@@ -29,7 +29,8 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// Watches from `version` until `duration` after `start`. Sends the path of each started pod to `started`.
+    /// Watches from `version` until `duration` after `start`.
+    /// Sends the path of each started pod to `started`.
     pub fn watch(
         api: &Api,
         version: String,

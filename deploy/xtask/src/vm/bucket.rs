@@ -1,4 +1,5 @@
-//! The scenario `bucket`: a cluster outlasts the faults of a real S3 server, and returns from it when all servers are lost.
+//! The scenario `bucket`: a cluster outlasts the faults of a real S3 server, and returns from it when all
+//! servers are lost.
 
 use super::declared::{KUBECTL, describe, set_up, tokens};
 use super::machine::Machine;

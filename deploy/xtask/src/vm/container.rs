@@ -1,7 +1,7 @@
 //! A running system container: the image's systemd in namespaces and cgroups of its own.
 //!
-//! Its root user keeps most capabilities, which containerd and runc need. The container keeps a stock system from
-//! changing the host by accident. It is no security boundary.
+//! Its root user keeps most capabilities, which containerd and runc need.
+//! The container keeps a stock system from changing the host by accident. It is no security boundary.
 
 use super::network::{BRIDGE, Daemon, Network};
 use super::report::wait;

@@ -201,7 +201,8 @@ fn undo_deletion(server: &Machine) -> anyhow::Result<()> {
         .map(drop)
 }
 
-/// Writes the file `next` on all machines with `command`, and names it in the cluster file. Returns what applies that.
+/// Writes the file `next` on all machines with `command`, and names it in the cluster file.
+/// Returns what applies that.
 fn release(all: &[Machine], command: &str) -> anyhow::Result<&'static str> {
     all.iter()
         .try_for_each(|machine| machine.run(&format!("{command}; chmod +x next")).map(drop))?;

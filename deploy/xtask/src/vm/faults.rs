@@ -1,4 +1,5 @@
-//! What happens to real machines. Each function returns when the cause is over; the cluster must recover by itself.
+//! What happens to real machines. Each function returns when the cause is over; the cluster must
+//! recover by itself.
 
 use super::machine::{CORRECT_CLOCK, Machine};
 use super::network;
@@ -63,11 +64,13 @@ pub fn change_address(machine: &mut Machine, workload: &Workload) -> anyhow::Res
     workload.wait_for_node(machine.name, path, &address.to_string())
 }
 
-/// Boots a worker with its clock years in the past and without a valid join token, and then corrects the clock.
+/// Boots a worker with its clock years in the past and without a valid join token, and then
+/// corrects the clock.
 pub fn wrong_clock(server: &Machine, worker: &mut Machine, workload: &Workload) -> anyhow::Result<()> {
     server.run("for id in $(sudo trireme token list | awk 'NR > 1 { print $1 }'); do sudo trireme token delete $id; done")?;
     worker.shut_down()?;
-    // systemd sets a clock forward to the time of its own build, which is still before the certificates begin.
+    // systemd sets a clock forward to the time of its own build, which is still before the
+    // certificates begin.
     worker.power_on("2020-01-01T00:00:00")?;
     worker.wait_for_boot()?;
     worker.run("date; sudo journalctl --boot --unit trireme-agent --lines 5 --no-pager")?;

@@ -6,8 +6,8 @@ use super::machine::Machine;
 use anyhow::ensure;
 use std::collections::BTreeSet;
 
-/// Prints a line for each thing, with its kind in front. Directories that systemd, apt, mount and kubectl change by
-/// themselves are left out, and so are the empty directories that all container runtimes share.
+/// Prints a line for each thing, with its kind in front. Directories that systemd, apt, mount and kubectl
+/// change by themselves are left out, and so are the empty directories that all container runtimes share.
 const SCRIPT: &str = r#"
 kind() { sed "s|^|$1 |"; }
 ip -oneline link | cut -d' ' -f2 | cut -d@ -f1 | kind link

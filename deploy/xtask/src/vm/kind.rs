@@ -10,8 +10,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether a machine of this kind can run the scenario. `faults` sets the clock and drops the page cache, and
-    /// `settings` needs the modules and the cgroup v2 of Debian's kernel.
+    /// Whether a machine of this kind can run the scenario. `faults` sets the clock and drops the page cache,
+    /// and `settings` needs the modules and the cgroup v2 of Debian's kernel.
     pub fn can_run(self, scenario: &str) -> bool {
         self == Self::Virtual || !["faults", "settings"].contains(&scenario)
     }

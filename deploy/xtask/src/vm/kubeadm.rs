@@ -1,4 +1,5 @@
-//! The scenario `kubeadm`: a cluster of kubeadm with three control planes moves in and back, as `docs/migration.md` says.
+//! The scenario `kubeadm`: a cluster of kubeadm with three control planes moves in and back, as
+//! `docs/migration.md` says.
 
 use super::machine::Machine;
 use super::network::Network;
@@ -16,7 +17,8 @@ const IMAGES: &str = include_str!("kubeadm-images.sh");
 const MACHINE: &str = include_str!("kubeadm-machine.sh");
 const PAGE: &str = "docs/migration.md";
 const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/kubernetes/admin.conf";
-/// It runs outside of a pod, because our image has no iptables. A container can't change the kernel's connection tracking.
+/// It runs outside of a pod, because our image has no iptables.
+/// A container can't change the kernel's connection tracking.
 const PROXY: &str = "sudo systemd-run --unit kube-proxy kube-proxy --kubeconfig /etc/kubernetes/admin.conf --cluster-cidr 10.244.0.0/16 \
                      --oom-score-adj 0 --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0";
 /// kubeadm's own Corefile needs a later CoreDNS.
@@ -113,7 +115,8 @@ fn create(all: &[Machine]) -> anyhow::Result<()> {
     .map(drop)
 }
 
-/// Checks that all nodes are ready, that a new Deployment runs, and that the first pods find its Service through CoreDNS.
+/// Checks that all nodes are ready, that a new Deployment runs, and that the first pods find its Service
+/// through CoreDNS.
 fn serves(m1: &Machine, name: &str) -> anyhow::Result<()> {
     m1.run(&format!(
         "{KUBECTL} wait nodes --all --for condition=Ready --timeout 5m; \

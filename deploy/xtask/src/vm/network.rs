@@ -1,4 +1,5 @@
-//! The machines' network: a bridge with a DHCP and DNS server, in a network namespace without a route to the outside.
+//! The machines' network: a bridge with a DHCP and DNS server, in a network namespace without a
+//! route to the outside.
 
 use crate::shell;
 use anyhow::Context as _;

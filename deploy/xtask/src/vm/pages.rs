@@ -101,7 +101,8 @@ impl Page {
         machine.run(&format!("sudo {}", self.quote(spans, value)?))
     }
 
-    /// Like [`Self::type_on`], for a command that must fail. `status` is a comparison of `test`, such as `= 4`.
+    /// Like [`Self::type_on`], for a command that must fail.
+    /// `status` is a comparison of `test`, such as `= 4`.
     ///
     /// # Errors
     /// When the page lacks the command, or the command has another exit status.
@@ -190,7 +191,8 @@ impl Reader {
     }
 }
 
-/// Given a Deployment, kubectl picks the pod that has been ready longest, even if a rollout is ending that pod.
+/// Given a Deployment, kubectl picks the pod that has been ready longest, even if a rollout is
+/// ending that pod.
 fn wait_for_old_pods(machine: &Machine) -> anyhow::Result<()> {
     wait("the old pods are gone", || {
         let ending = machine.query("kubectl get pods -o 'jsonpath={..deletionTimestamp}'")?;

@@ -37,8 +37,8 @@ impl Report {
         }
     }
 
-    /// Runs a step that later ones depend on. If it fails, that is recorded, and it gets a second attempt so that the
-    /// later steps can run.
+    /// Runs a step that later ones depend on. If it fails, that is recorded, and it gets a second attempt so
+    /// that the later steps can run.
     ///
     /// # Errors
     /// When the second attempt fails too.

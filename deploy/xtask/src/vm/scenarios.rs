@@ -126,7 +126,8 @@ fn readme(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the commands of the README's first five minutes: those for any cluster, and those that start another one.
+/// Returns the commands of the README's first five minutes: those for any cluster, and those that
+/// start another one.
 fn first_five_minutes(inputs: &Inputs) -> anyhow::Result<(Vec<Typed>, Vec<Typed>)> {
     let mut commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
     let up = commands
@@ -203,7 +204,8 @@ fn faults(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The kernel's WireGuard, a virtual IP, and the systemd cgroup driver. The worker uses the machine's own containerd.
+/// The kernel's WireGuard, a virtual IP, and the systemd cgroup driver.
+/// The worker uses the machine's own containerd.
 fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "settings")?;
     let machines = inputs.boot(&network, &["m1", "w1"])?;
@@ -329,7 +331,8 @@ fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts Debian's etcd on the router, at the addresses on the page, and gives `server` its client certificate.
+/// Starts Debian's etcd on the router, at the addresses on the page, and gives `server` its
+/// client certificate.
 fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
     let addresses = [network::address(7), network::address(8)];
     let names = addresses.map(|address| format!("IP:{address}")).join(",");
@@ -402,14 +405,16 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         ensure!(containers()? == running, "containers were restarted");
         wait_for_health(&machines[0])
     });
-    // An earlier release has left no record that the CAs are Trireme's, so `leave` keeps a copy for the user to delete.
+    // An earlier release has left no record that the CAs are Trireme's, so `leave` keeps a copy
+    // for the user to delete.
     let delete_copy =
         "test ! -e /etc/trireme || sudo sh -ec 'rm -r /etc/trireme/replaced-*; rmdir /etc/trireme'";
     leave_then(report, &machines, &before, &workload, delete_copy);
     Ok(())
 }
 
-/// Waits until `trireme status` calls the cluster healthy. After a restart, the leaders have yet to be elected.
+/// Waits until `trireme status` calls the cluster healthy.
+/// After a restart, the leaders have yet to be elected.
 pub fn wait_for_health(server: &Machine) -> anyhow::Result<()> {
     wait("the cluster is healthy", || server.run("sudo trireme status")).map(drop)
 }

@@ -1,5 +1,5 @@
-//! Reads a file in order, page by page. It terminates for any input, either with the entries or with an error: every
-//! offset is checked, no page is visited twice, and keys must ascend.
+//! Reads a file in order, page by page. It terminates for any input, either with the entries or with an
+//! error: every offset is checked, no page is visited twice, and keys must ascend.
 
 use super::page::{
     BRANCH, BUCKET, BUCKET_HEADER, ELEMENT, HEADER, LEAF, META_RECORD, Meta, PageHeader, u32_at, u64_at,
@@ -10,7 +10,8 @@ use std::os::unix::fs::FileExt as _;
 
 /// The maximum depth of a tree. A deeper one would need more pages than 64 bits can number.
 const MAX_DEPTH: usize = 64;
-/// The page sizes, as powers of two, that are tried when the first meta page is damaged (bbolt `getPageSize`).
+/// The page sizes, as powers of two, that are tried when the first meta page is damaged (bbolt
+/// `getPageSize`).
 const PAGE_SIZES: std::ops::Range<u32> = 9..21;
 
 /// Bytes that can be read at any offset.
@@ -146,7 +147,8 @@ impl<S: Source> Database<S> {
         if !visited.mark(id..end) {
             return Err(damaged("it is referenced twice"));
         }
-        // The length was checked against the size of the file, so a damaged header can't cause a huge allocation.
+        // The length was checked against the size of the file, so a damaged header can't cause a
+        // huge allocation.
         let length = usize::try_from((end - id) * size).map_err(io::Error::other)?;
         let mut bytes = vec![0; length];
         self.source.read_at(id * size, &mut bytes)?;

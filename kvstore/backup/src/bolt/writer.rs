@@ -1,12 +1,14 @@
-//! Writes a whole file in one pass: leaf pages when they are full, branch pages when their children are complete, and
-//! the meta pages last. Memory holds one page for each level of the tree, whatever the size of the file.
+//! Writes a whole file in one pass: leaf pages when they are full, branch pages when their
+//! children are complete, and the meta pages last. Memory holds one page for each level of the
+//! tree, whatever the size of the file.
 
 use super::page::{
     BRANCH, BUCKET, BUCKET_HEADER, ELEMENT, FREELIST, HEADER, LEAF, META, META_RECORD, Meta, PageHeader,
 };
 use std::io::{self, Seek, SeekFrom, Write};
 
-/// The page size that bbolt uses on nearly every machine. Each file records its own, so readers accept others too.
+/// The page size that bbolt uses on nearly every machine.
+/// Each file records its own, so readers accept others too.
 const PAGE_SIZE: usize = 4096;
 const FREELIST_PAGE: u64 = 2;
 /// A bucket of at most this size is stored inline in its parent's record (bbolt `maxInlineBucketSize`).

@@ -41,7 +41,8 @@ fn three(dir: &Path) -> (Vec<Member>, impl Fn(&str) -> Member, [u16; 3]) {
     (members, start, ports)
 }
 
-/// etcd `tests/common/member_test.go`, `tests/e2e/ctl_v3_test.go` (`TestClusterVersion`, with peers on sockets).
+/// etcd `tests/common/member_test.go`, `tests/e2e/ctl_v3_test.go` (`TestClusterVersion`, with
+/// peers on sockets).
 #[test]
 fn a_cluster_that_was_just_started_takes_no_new_member_yet() {
     let dir = tempfile::tempdir().expect("a folder");

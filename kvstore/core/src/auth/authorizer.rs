@@ -31,7 +31,8 @@ impl From<&RequestHeader> for Identity {
     }
 }
 
-/// Checks requests against the permissions of one identity. Created by [`super::PermissionCache::authorizer`].
+/// Checks requests against the permissions of one identity.
+/// Created by [`super::PermissionCache::authorizer`].
 #[derive(Debug, Clone)]
 pub struct Authorizer {
     pub(super) current: AuthState,
@@ -42,7 +43,8 @@ pub struct Authorizer {
 
 impl Authorizer {
     /// # Errors
-    /// [`Rejection::UserEmpty`], [`Rejection::UserNotFound`], [`Rejection::PermissionDenied`] for anyone but root.
+    /// [`Rejection::UserEmpty`], [`Rejection::UserNotFound`], [`Rejection::PermissionDenied`] for
+    /// anyone but root.
     pub fn admin(&self) -> Result<(), Rejection> {
         if self.identity.username.is_empty() {
             return Err(Rejection::UserEmpty);
@@ -119,8 +121,8 @@ impl Authorizer {
         self.read(&request.key, &request.range_end)
     }
 
-    /// A put needs write permission for its key and for the keys of its lease, and read permission if it asks for the
-    /// previous value.
+    /// A put needs write permission for its key and for the keys of its lease, and read permission if it asks
+    /// for the previous value.
     ///
     /// # Errors
     /// The same as for [`Authorizer::read`], or when the store can't be read.
@@ -219,8 +221,8 @@ impl Authorizer {
     }
 }
 
-/// Whether only root may send `command`. Compaction, alarms and similar requests are authorized when they arrive
-/// instead.
+/// Whether only root may send `command`. Compaction, alarms and similar requests are authorized
+/// when they arrive instead.
 pub fn needs_admin(command: &Command) -> bool {
     command.auth_enable.is_some()
         || command.auth_disable.is_some()

@@ -44,8 +44,8 @@ impl Intervals {
         Self(merged)
     }
 
-    /// Whether the set contains every key of `range`. A range that ends before it starts is empty. For such a range,
-    /// the result is whether the set contains the range's start key.
+    /// Whether the set contains every key of `range`. A range that ends before it starts is empty.
+    /// For such a range, the result is whether the set contains the range's start key.
     pub fn covers(&self, range: &KeyRange) -> bool {
         let after = self.0.partition_point(|interval| interval.start <= range.start);
         let Some(interval) = after.checked_sub(1).and_then(|at| self.0.get(at)) else {
@@ -154,8 +154,8 @@ mod tests {
     }
 
     proptest! {
-        /// The naive implementation: every key of the range is covered by a grant. Ends have at most two letters and
-        /// keys up to three, so there is always a key between two ends that shows a difference.
+        /// The naive implementation: every key of the range is covered by a grant. Ends have at most two
+        /// letters and keys up to three, so there is always a key between two ends that shows a difference.
         #[test]
         fn a_union_covers_what_its_parts_do(
             grants in prop::collection::vec(any_range(), 0..6),

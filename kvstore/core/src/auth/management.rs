@@ -25,7 +25,8 @@ pub const ROOT: &str = "root";
 /// When the request is one that etcd rejects too, or when the store can't be read.
 pub fn run(state: &mut Overlay<'_>, command: &Command) -> Result<Option<Response>, Error> {
     if let Some(request) = &command.authenticate {
-        // The server has already verified the password. Check the user again so that all members agree on the result.
+        // The server has already verified the password.
+        // Check the user again so that all members agree on the result.
         credentials(state, &request.name).map_err(|error| match error {
             Error::Rejected(Rejection::NoPasswordUser) => Rejection::AuthFailed.into(),
             other => other,
@@ -63,8 +64,8 @@ pub fn run(state: &mut Overlay<'_>, command: &Command) -> Result<Option<Response
 /// The password hash of a user who may log in with a password.
 ///
 /// # Errors
-/// [`Rejection::AuthNotEnabled`], [`Rejection::AuthFailed`], [`Rejection::NoPasswordUser`]; or when the store can't
-/// be read.
+/// [`Rejection::AuthNotEnabled`], [`Rejection::AuthFailed`], [`Rejection::NoPasswordUser`]; or
+/// when the store can't be read.
 pub fn credentials(view: &dyn Read, name: &str) -> Result<Bytes, Error> {
     if !record::auth_state(view)?.enabled {
         return Err(Rejection::AuthNotEnabled.into());
@@ -280,8 +281,8 @@ fn hash_of(hashed: &str) -> Result<Bytes, Rejection> {
     Ok(Bytes::from(hash))
 }
 
-/// Whether a permission covers a single key, a range whose end is after its start, or a range without an end. An empty
-/// range is invalid.
+/// Whether a permission covers a single key, a range whose end is after its start, or a range without an end.
+/// An empty range is invalid.
 fn is_grantable(permission: &Permission) -> bool {
     let range = KeyRange::new(permission.key.clone(), permission.range_end.clone());
     !range.start.is_empty() && (matches!(range.end, End::Open) || !range.is_empty())

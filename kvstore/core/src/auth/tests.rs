@@ -1,5 +1,5 @@
-//! Test scripts about users and roles. A line is `who: action => outcome`, where `who` is a user at the current auth
-//! revision, `user@revision`, or `-` for an unauthenticated client.
+//! Test scripts about users and roles. A line is `who: action => outcome`, where `who` is a user at the
+//! current auth revision, `user@revision`, or `-` for an unauthenticated client.
 
 use super::{Identity, PermissionCache, auth_state};
 use crate::command::Command;

@@ -15,8 +15,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-/// A cluster has settled when it has kept its leader for this long. The wait is needed because in both etcd and
-/// Trireme, a member behaves differently just after it has started.
+/// A cluster has settled when it has kept its leader for this long. The wait is needed because in both etcd
+/// and Trireme, a member behaves differently just after it has started.
 const SETTLING: Duration = Duration::from_secs(2);
 
 /// The settings of one measurement, which is one cell in the table of results.

@@ -1,5 +1,6 @@
-//! Signed tokens. Anyone with the key can verify them, so members needn't remember them (etcd `server/auth/jwt.go`). A
-//! token contains the auth revision at which it was issued. Each change of users or roles invalidates all tokens.
+//! Signed tokens. Anyone with the key can verify them, so members needn't remember them (etcd
+//! `server/auth/jwt.go`). A token contains the auth revision at which it was issued. Each change of users or
+//! roles invalidates all tokens.
 
 use super::jwt_key::{JwtKey, KeyError};
 use super::token_options::{AuthError, JwtOptions};
@@ -99,8 +100,8 @@ impl Jwt {
         })
     }
 
-    /// The claims of a token with a valid signature. The caller checks the expiry, because the JWT library can only use
-    /// the system clock and not a simulated one.
+    /// The claims of a token with a valid signature. The caller checks the expiry, because the JWT library
+    /// can only use the system clock and not a simulated one.
     fn claims(&self, token: &str) -> Option<Claims> {
         let mut validation = Validation::new(self.key.algorithm);
         validation.required_spec_claims.clear();

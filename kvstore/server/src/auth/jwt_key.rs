@@ -1,5 +1,6 @@
-//! Reads the keys that sign and verify JWTs from PEM files. A private key is enough, because the public key can be
-//! derived from it. Elliptic curve keys can be in PKCS#8 or in the format of `openssl ecparam -genkey` (SEC 1).
+//! Reads the keys that sign and verify JWTs from PEM files. A private key is enough, because the
+//! public key can be derived from it. Elliptic curve keys can be in PKCS#8 or in the format of
+//! `openssl ecparam -genkey` (SEC 1).
 
 use super::token_options::{AuthError, JwtOptions};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
@@ -36,8 +37,8 @@ impl JwtKey {
     /// Reads the files named by `options`.
     ///
     /// # Errors
-    /// When the method is unknown, a file can't be read, or a key doesn't fit the method. The caller has to check
-    /// that the two keys belong together.
+    /// When the method is unknown, a file can't be read, or a key doesn't fit the method.
+    /// The caller has to check that the two keys belong together.
     pub fn load(options: &JwtOptions) -> Result<Self, AuthError> {
         let method = &options.sign_method;
         // ES512 isn't supported, because the cryptography library can't sign with P-521.

@@ -15,9 +15,9 @@ const ROOT: &str = "root";
 
 /// The auth state of this member.
 pub struct AuthKeeper {
-    /// Set before readers can see a state with auth enabled, and cleared only after they can see one with auth
-    /// disabled. A reader that takes a view first and then checks this flag never misses that auth is enabled in the
-    /// view.
+    /// Set before readers can see a state with auth enabled, and cleared only after they can see one with
+    /// auth disabled. A reader that takes a view first and then checks this flag never misses that auth is
+    /// enabled in the view.
     enabled: AtomicBool,
     revision: AtomicU64,
     /// Authorizes commands. Only the state machine's task uses it.
@@ -54,7 +54,8 @@ impl AuthKeeper {
         self.gate.lock()
     }
 
-    /// Creates and drops tokens as instructed by an applied command. The log `index` becomes part of a new token.
+    /// Creates and drops tokens as instructed by an applied command.
+    /// The log `index` becomes part of a new token.
     pub fn update_tokens(&self, command: &Command, reply: &mut Reply, index: u64) {
         match reply {
             Ok(Response::Authenticate(response)) => {
@@ -96,8 +97,8 @@ impl AuthKeeper {
         self.enabled.store(true, Ordering::Release);
     }
 
-    /// Reloads the auth state after a snapshot was installed. All tokens are dropped, because some may have been
-    /// revoked in the meantime. Clients log in again.
+    /// Reloads the auth state after a snapshot was installed.
+    /// All tokens are dropped, because some may have been revoked in the meantime. Clients log in again.
     pub fn installed(&self, view: &dyn Read) -> Result<(), ReadError> {
         let gate = Gate::open(view)?;
         let state = gate.state();
@@ -108,8 +109,8 @@ impl AuthKeeper {
         Ok(())
     }
 
-    /// The authorizer for a request that is served from `view`; `None` while auth is disabled. Without `revision`, the
-    /// auth revision of the view applies.
+    /// The authorizer for a request that is served from `view`; `None` while auth is disabled.
+    /// Without `revision`, the auth revision of the view applies.
     pub fn authorizer(
         &self,
         view: &dyn Read,

@@ -6,8 +6,8 @@ use tonic::Request;
 
 /// The metadata keys that can carry a token: etcd's own, and HTTP's.
 const TOKEN: [&str; 2] = ["token", "authorization"];
-/// The metadata key that marks calls of the JSON gateway. For these, the connection's certificate doesn't identify a
-/// user.
+/// The metadata key that marks calls of the JSON gateway.
+/// For these, the connection's certificate doesn't identify a user.
 const GATEWAY: &str = "grpcgateway-accept";
 
 /// The unverified credentials of a request. It doesn't implement `Debug`, so that tokens aren't logged.

@@ -1,5 +1,5 @@
-//! Simple tokens: random strings that every member learns through the log (etcd `server/auth/simple_token.go`). They
-//! are kept in memory only, so a restarted member has forgotten them.
+//! Simple tokens: random strings that every member learns through the log (etcd
+//! `server/auth/simple_token.go`). They are kept in memory only, so a restarted member has forgotten them.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LENGTH: usize = 16;
-/// The minimum time between two sweeps for expired tokens. Few tokens accumulate in that time, because creating one
-/// requires a slow password check.
+/// The minimum time between two sweeps for expired tokens.
+/// Few tokens accumulate in that time, because creating one requires a slow password check.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Token {

@@ -31,8 +31,8 @@ impl Default for CompactionPace {
     }
 }
 
-/// The schedule of the checks in which members compare their data. A check reads the whole state in the background.
-/// Long checks are repeated less often, so that they take at most a tenth of the time.
+/// The schedule of the checks in which members compare their data. A check reads the whole state in the
+/// background. Long checks are repeated less often, so that they take at most a tenth of the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CorruptCheck {
     /// Whether a member requests a check after it has started (etcd feature gate `InitialCorruptCheck`).

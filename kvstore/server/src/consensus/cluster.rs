@@ -17,7 +17,8 @@ use tonic::transport::Channel;
 /// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last log index that is known to match the leader's; `None` if the member has never responded to this leader.
+    /// The last log index that is known to match the leader's; `None` if the member has never
+    /// responded to this leader.
     pub matching: Option<u64>,
     /// How long the member has been silent; `None` if it has never responded.
     pub silence: Option<Duration>,
@@ -43,8 +44,8 @@ impl Consensus {
         MemberList::read(&*self.store.view()).map_err(status::unreadable)
     }
 
-    /// Waits until this leader has applied every change of the membership, and returns a read index. The log may hold a
-    /// change whose request was cancelled before it was committed.
+    /// Waits until this leader has applied every change of the membership, and returns a read index.
+    /// The log may hold a change whose request was cancelled before it was committed.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader.
@@ -110,12 +111,12 @@ impl Consensus {
         self.peers.membership(id, &node.peer_urls)
     }
 
-    /// Changes the members through Raft, if this member is the leader. Returns the log index at which the change is
-    /// complete.
+    /// Changes the members through Raft, if this member is the leader.
+    /// Returns the log index at which the change is complete.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`: this member isn't the leader (any more). The next leader completes a change that has
-    /// begun.
+    /// `FAILED_PRECONDITION`: this member isn't the leader (any more).
+    /// The next leader completes a change that has begun.
     pub async fn change_members(&self, changes: ChangeMembers<MemberId, PeerNode>) -> Result<u64, Status> {
         loop {
             let change = self.raft.change_membership(changes.clone(), false);

@@ -1,8 +1,8 @@
 //! Proposals that this member forwards to the leader on behalf of its clients.
 //!
-//! A leader that dies may or may not have written what it received. So nothing is sent twice, and a client gets an
-//! error only when the outcome is certain: either this member applies the command, or it applies an entry of a later
-//! leader, after which entries of the earlier one can't be committed any more. (In etcd,
+//! A leader that dies may or may not have written what it received. So nothing is sent twice, and a client
+//! gets an error only when the outcome is certain: either this member applies the command, or it applies an
+//! entry of a later leader, after which entries of the earlier one can't be committed any more. (In etcd,
 //! `processInternalRaftRequestOnce` in `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
 
 use super::Consensus;
@@ -27,7 +27,8 @@ pub(super) struct Forwarded<'a> {
 }
 
 impl<'a> Forwarded<'a> {
-    /// `bytes` is the encoded `command`. The number is appended so that the command is recognized when it is applied.
+    /// `bytes` is the encoded `command`. The number is appended so that the command is recognized
+    /// when it is applied.
     pub(super) fn new(command: &'a Command, bytes: &Bytes, number: u64, lost: &'a AtomicBool) -> Self {
         let numbered = Command {
             id: number,
@@ -45,8 +46,8 @@ impl<'a> Forwarded<'a> {
 }
 
 impl Consensus {
-    /// Proposes the command through the leader. `None` means that the presumed leader isn't the leader and nothing was
-    /// written.
+    /// Proposes the command through the leader. `None` means that the presumed leader isn't the leader and
+    /// nothing was written.
     ///
     /// # Errors
     /// The leader's error, or an error if the result can't be determined any more.

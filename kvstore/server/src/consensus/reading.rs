@@ -1,8 +1,8 @@
-//! Linearizable reads: the leader confirms that it still leads, and the reader waits for what was committed by then (Raft
-//! dissertation, section 6.4).
+//! Linearizable reads: the leader confirms that it still leads, and the reader waits for what was committed
+//! by then (Raft dissertation, section 6.4).
 //!
-//! A later leader needs the votes of a quorum. So there was none when a read began if a quorum's stored votes still
-//! named this leader afterwards. No clock takes part in that, and no disk is waited for.
+//! A later leader needs the votes of a quorum. So there was none when a read began if a quorum's stored votes
+//! still named this leader afterwards. No clock takes part in that, and no disk is waited for.
 
 use super::{Consensus, Inspection, LEADER_POLL_INTERVAL, voters_of};
 use crate::election::{Read, Round};
@@ -64,7 +64,8 @@ impl Consensus {
         Ok(index)
     }
 
-    /// The index that a reader must wait for, if this member is the leader. It needn't have applied that index itself.
+    /// The index that a reader must wait for, if this member is the leader.
+    /// It needn't have applied that index itself.
     pub async fn read_index_for(&self, follower: Option<ReadIndexRequest>) -> Result<u64, Status> {
         match self.read_index_here(follower).await {
             Ok(index) => Ok(index),
@@ -102,8 +103,8 @@ impl Consensus {
 
     /// Waits until it is certain that this member was the only leader when the read began.
     ///
-    /// openraft's own ReadIndex isn't used. It treats a follower's response to one append as confirming every request
-    /// that ends at the same log entry, including later requests that the follower hasn't seen.
+    /// openraft's own ReadIndex isn't used. It treats a follower's response to one append as confirming every
+    /// request that ends at the same log entry, including later requests that the follower hasn't seen.
     async fn confirm(&self, leader: LeaderId, witness: Option<MemberId>) -> Result<(), LocalError> {
         let term = leader.term;
         // Only requests that are sent from now on count. Another leader may have been elected since an
@@ -115,7 +116,8 @@ impl Consensus {
                 metrics.current_term == term && self.contact.confirms(term, voters_of(metrics), read)
             })
         };
-        // A sole voter needs no messages. Of three members, the leader and the follower that asks are a quorum.
+        // A sole voter needs no messages. Of three members, the leader and the follower that asks
+        // are a quorum.
         if is_confirmed() {
             return Ok(());
         }
@@ -141,8 +143,8 @@ impl Consensus {
         }
     }
 
-    /// Asks `member` whether it follows `leader`, for as long as reads wait for a request. A failed request isn't
-    /// repeated, because every heartbeat confirms reads too.
+    /// Asks `member` whether it follows `leader`, for as long as reads wait for a request.
+    /// A failed request isn't repeated, because every heartbeat confirms reads too.
     async fn ask(self, leader: LeaderId, member: MemberId, first: Round) {
         let vote = Vote {
             leader: Some(leader),

@@ -1,8 +1,9 @@
 //! Waits for changes of a member's role, its leader or the membership.
 //!
-//! openraft has two channels for these. The server metrics change rarely, so they are cheap to wait for. The full
-//! metrics change with every write, and [`super::Consensus`] reads them. openraft updates the server metrics first. A
-//! task that waited only for those could read the old state, and would never be woken for the new one.
+//! openraft has two channels for these. The server metrics change rarely, so they are cheap to
+//! wait for. The full metrics change with every write, and [`super::Consensus`] reads them.
+//! openraft updates the server metrics first. A task that waited only for those could read the
+//! old state, and would never be woken for the new one.
 
 use crate::raft::TypeConfig;
 use openraft::RaftMetrics;

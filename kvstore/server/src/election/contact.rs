@@ -83,8 +83,9 @@ impl Contact {
     pub fn new(id: MemberId, config: &MemberConfig, log: RaftLog, injected_bug: InjectedBug) -> Self {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !injected_bug.is(Bug::VoteRightAfterAStart));
-        // Before a restart, this member may have promised a leader not to vote, so it abstains until that promise must
-        // have ended. A leader of an earlier release assumes that the promise lasts a whole election timeout.
+        // Before a restart, this member may have promised a leader not to vote, so it abstains until that
+        // promise must have ended. A leader of an earlier release assumes that the promise lasts a whole
+        // election timeout.
         let abstention = vote.map_or(Duration::ZERO, |_| {
             MAX_PROMISE_DURATION.max(config.election_timeout)
         });
@@ -124,7 +125,8 @@ impl Contact {
         self.log.last().or_else(|| self.log.purged())
     }
 
-    /// The leader or candidate of the stored vote. It changes before any other member can learn of a new vote.
+    /// The leader or candidate of the stored vote.
+    /// It changes before any other member can learn of a new vote.
     pub fn follows(&self) -> Option<LeaderId> {
         self.log.vote()?.leader
     }
@@ -182,7 +184,8 @@ impl Contact {
         self.state.lock().pace.round()
     }
 
-    /// How long it takes to notice the loss of a leader and to elect another, allowing for one failed election.
+    /// How long it takes to notice the loss of a leader and to elect another, allowing for one
+    /// failed election.
     pub fn failover_time(&self) -> Duration {
         (self.timeout() * 3).max(self.timeout() + self.round() * 2)
     }
@@ -195,8 +198,8 @@ impl Contact {
 
 /// Methods for a follower.
 impl Contact {
-    /// Records a message from the leader of `term`, before Raft sees it. Returns for how long this member promises not
-    /// to vote.
+    /// Records a message from the leader of `term`, before Raft sees it.
+    /// Returns for how long this member promises not to vote.
     ///
     /// # Errors
     /// When this member is voting in a later term. The message must then not be passed to Raft.
@@ -241,8 +244,8 @@ impl Contact {
 impl Contact {
     /// Whether this member would vote for `candidate`.
     ///
-    /// It can't store a vote while its sync hangs. If it agreed, the new term would depose the leader once the disks
-    /// work again.
+    /// It can't store a vote while its sync hangs.
+    /// If it agreed, the new term would depose the leader once the disks work again.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
         let myself = self.myself();
         let now = Instant::now();
@@ -302,7 +305,8 @@ impl Contact {
         is_in_turn && self.may_lead() && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 
-    /// Permits this member to vote for itself. The ballot has the maximum term, because Raft hasn't chosen one yet.
+    /// Permits this member to vote for itself. The ballot has the maximum term, because Raft
+    /// hasn't chosen one yet.
     pub fn own_ballot(&self) -> Option<Ballot<'_>> {
         self.ballot(u64::MAX, self.myself())
     }
@@ -338,7 +342,8 @@ impl Contact {
         self.state.lock().followers_in(term, now)?.silence_of(member, now)
     }
 
-    /// Whether a quorum has responded recently: no more than `timeouts` election timeouts later than expected.
+    /// Whether a quorum has responded recently: no more than `timeouts` election timeouts later
+    /// than expected.
     pub fn has_quorum(&self, term: u64, voters: Voters<'_>, timeouts: u32) -> bool {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -347,8 +352,8 @@ impl Contact {
         followers.is_some_and(|followers| followers.overdue(self.id, voters, now) <= allowed)
     }
 
-    /// Whether this member was certainly the only leader when `read` began. The result is valid only if Raft has
-    /// considered this member the leader ever since.
+    /// Whether this member was certainly the only leader when `read` began.
+    /// The result is valid only if Raft has considered this member the leader ever since.
     pub fn confirms(&self, term: u64, voters: Voters<'_>, read: Read) -> bool {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -359,15 +364,16 @@ impl Contact {
         })
     }
 
-    /// Whether the leader's messages should say that it has no quorum. Otherwise, the followers that it still reaches
-    /// would keep refusing to vote, and the rest might be unable to elect a new leader.
+    /// Whether the leader's messages should say that it has no quorum. Otherwise, the followers that it still
+    /// reaches would keep refusing to vote, and the rest might be unable to elect a new leader.
     pub fn has_given_up(&self, term: u64) -> bool {
         let state = self.state.lock();
         state.given_up == Some(term) || state.is_resigning(term)
     }
 
-    /// Lets the followers elect another leader for the time `offer`. Unlike a transfer, this needs neither Raft's task,
-    /// nor the disk, nor a follower with the whole log. If nobody is elected, this member goes on leading.
+    /// Lets the followers elect another leader for the time `offer`. Unlike a transfer, this
+    /// needs neither Raft's task, nor the disk, nor a follower with the whole log. If nobody is
+    /// elected, this member goes on leading.
     pub fn resign(&self, term: u64, offer: Duration) {
         self.state.lock().resigning = Some((term, Instant::now() + offer));
     }
@@ -386,7 +392,8 @@ impl Contact {
         self.state.lock().outage
     }
 
-    /// Whether every quorum needs a follower that is reachable but late. No other leader could do better then.
+    /// Whether every quorum needs a follower that is reachable but late.
+    /// No other leader could do better then.
     fn waits_for_disks(&self, voters: Voters<'_>) -> bool {
         let now = Instant::now();
         let state = self.state.lock();
@@ -416,8 +423,8 @@ impl Contact {
             state.outage = Some(now);
         }
         if is_followed {
-            // While it has a quorum, the leader doesn't vote for other members either. Without one, it must: after a
-            // failed transfer it sends no heartbeats, and only an election ends its term.
+            // While it has a quorum, the leader doesn't vote for other members either. Without one, it must:
+            // after a failed transfer it sends no heartbeats, and only an election ends its term.
             let until = now + state.pace.timeout(now);
             state.voter.follow(term, until, now);
             state.heard = Some((term, now));

@@ -59,7 +59,8 @@ impl Followers {
         if now - sent <= MAX_RESPONSE_TIME {
             follower.response_times.record(now - sent, now);
         }
-        // The follower's promise not to vote began after `sent`. Rely on only 3/4 of its length, because clocks drift.
+        // The follower's promise not to vote began after `sent`.
+        // Rely on only 3/4 of its length, because clocks drift.
         follower.promised = follower.promised.max(sent + promise * 3 / 4);
     }
 
@@ -68,8 +69,8 @@ impl Followers {
         Some(now - self.known.get(&member)?.responded)
     }
 
-    /// How long the responses of a quorum have been overdue. A follower with a slow disk responds in bursts, so a
-    /// follower is overdue only after its own recent response time has passed.
+    /// How long the responses of a quorum have been overdue. A follower with a slow disk responds in bursts,
+    /// so a follower is overdue only after its own recent response time has passed.
     pub fn overdue(&self, leader: MemberId, voters: Voters<'_>, now: Instant) -> Duration {
         let due = voters.reached(|id| if id == leader { now } else { self.due_of(id, now) });
         due.map_or(Duration::MAX, |due| now.saturating_duration_since(due))
@@ -88,8 +89,8 @@ impl Followers {
         *confirmed = round.max(*confirmed);
     }
 
-    /// Whether a quorum has followed `leader` after `read` began (ReadIndex). This assumes that `leader` hadn't voted
-    /// for another member.
+    /// Whether a quorum has followed `leader` after `read` began (ReadIndex).
+    /// This assumes that `leader` hadn't voted for another member.
     pub fn confirms(&self, leader: MemberId, voters: Voters<'_>, read: Read) -> bool {
         voters.is_quorum(|id| {
             id == leader || Some(id) == read.witness || self.confirmed.get(&id) >= Some(&read.round)
@@ -98,7 +99,8 @@ impl Followers {
 
     /// Whether a quorum is still bound by its promises not to vote (the read lease).
     pub fn holds_lease(&self, leader: MemberId, voters: Voters<'_>, now: Instant) -> bool {
-        // A leader that is being removed can't use its lease, because a sole remaining voter could elect itself.
+        // A leader that is being removed can't use its lease, because a sole remaining voter
+        // could elect itself.
         let stays = voters.0.iter().all(|set| set.contains(&leader));
         let is_bound = |follower: &Follower| now < follower.promised;
         stays && voters.is_quorum(|id| id == leader || self.known.get(&id).is_some_and(is_bound))

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 /// The allowance for scheduling delays, which occur even on a LAN.
 const SCHEDULING_MARGIN: Duration = Duration::from_millis(250);
-/// Late heartbeats raise the election timeout to at most this value, which is etcd's default election timeout.
+/// Late heartbeats raise the election timeout to at most this value, which is etcd's default
+/// election timeout.
 const MAX_BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Measured round trips and syncs are capped at this, because longer times indicate an outage.
 const MAX_SAMPLE: Duration = Duration::from_secs(3);
@@ -43,8 +44,8 @@ impl Pace {
         self.syncs.record(took.min(MAX_SAMPLE));
     }
 
-    /// Records the time between two messages of a leader. Gaps beyond the election timeout are outages, and are
-    /// ignored.
+    /// Records the time between two messages of a leader.
+    /// Gaps beyond the election timeout are outages, and are ignored.
     pub fn record_gap(&mut self, gap: Duration, now: Instant) {
         if gap <= self.timeout(now) {
             self.gaps.record(gap, now);
@@ -65,16 +66,16 @@ impl Pace {
             .unwrap_or_default()
     }
 
-    /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks, so the
-    /// round-trip time only matters when TCP has to retransmit a heartbeat.
+    /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks,
+    /// so the round-trip time only matters when TCP has to retransmit a heartbeat.
     pub fn timeout(&self, now: Instant) -> Duration {
         let distant = self.slack() + self.round_trip();
         let busy = (self.gaps.get(now) * 2).min(MAX_BUSY_TIMEOUT);
         self.floor.max(distant).max(busy)
     }
 
-    /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives. That is
-    /// 1.5 round trips plus two disk syncs, each of which may have to wait for an earlier sync.
+    /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives.
+    /// That is 1.5 round trips plus two disk syncs, each of which may have to wait for an earlier sync.
     pub fn round(&self) -> Duration {
         self.slack() + self.round_trip() * 2 + self.syncs.median() * 4
     }

@@ -3,12 +3,14 @@
 use kvstore_core::MemberId;
 use std::collections::BTreeSet;
 
-/// The voters of a membership: one set, or two during a joint-consensus change. A quorum is a majority of each set.
+/// The voters of a membership: one set, or two during a joint-consensus change.
+/// A quorum is a majority of each set.
 #[derive(Debug, Clone, Copy)]
 pub struct Voters<'a>(pub &'a [BTreeSet<MemberId>]);
 
 impl Voters<'_> {
-    /// The greatest `v` such that `value` is at least `v` for a quorum of the voters; `None` if there are no voters.
+    /// The greatest `v` such that `value` is at least `v` for a quorum of the voters; `None` if
+    /// there are no voters.
     pub fn reached<T: Ord + Copy>(self, value: impl Fn(MemberId) -> T) -> Option<T> {
         let of_set = |set: &BTreeSet<MemberId>| {
             let mut values: Vec<T> = set.iter().map(|id| value(*id)).collect();

@@ -34,7 +34,8 @@ impl Rounds {
         self.current
     }
 
-    /// The round of a request to `member`, if one is needed and may be sent now. Call [`Rounds::end_request`] after it.
+    /// The round of a request to `member`, if one is needed and may be sent now.
+    /// Call [`Rounds::end_request`] after it.
     pub fn begin_request(&mut self, member: MemberId) -> Option<Round> {
         let requests = self.requests.entry(member).or_default();
         requests.wanted = self.current;

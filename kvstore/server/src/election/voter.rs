@@ -1,8 +1,8 @@
 //! Decides whether this member votes for a candidate, including itself.
 //!
-//! The promises not to vote, which followers give their leader, and [`Voter::lacks_committed`] are needed for safety.
-//! Everything else only avoids split votes, which cost seconds between regions: members that lose their leader at the
-//! same moment agree on one candidate in the pre-vote.
+//! The promises not to vote, which followers give their leader, and [`Voter::lacks_committed`] are needed for
+//! safety. Everything else only avoids split votes, which cost seconds between regions: members that lose
+//! their leader at the same moment agree on one candidate in the pre-vote.
 
 use kvstore_core::MemberId;
 use proto::raftpb::LogId;
@@ -10,8 +10,8 @@ use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time for which a member promises not to vote. After a restart, a member doesn't vote for this long,
-/// because it has forgotten its promises. This value must never become shorter in a later release.
+/// The longest time for which a member promises not to vote. After a restart, a member doesn't vote for this
+/// long, because it has forgotten its promises. This value must never become shorter in a later release.
 pub const MAX_PROMISE_DURATION: Duration = Duration::from_millis(750);
 
 /// The wait before the next election doubles after each election without a winner, at most this many times.
@@ -77,8 +77,8 @@ impl Voter {
         }
     }
 
-    /// Whether a message from the leader of `term` must be rejected. Raft may be about to vote in a later term, so this
-    /// member can't promise that leader not to vote.
+    /// Whether a message from the leader of `term` must be rejected.
+    /// Raft may be about to vote in a later term, so this member can't promise that leader not to vote.
     pub fn is_voting_against(&self, term: u64) -> bool {
         self.ballots.iter().any(|ballot| *ballot > term)
     }
@@ -103,8 +103,9 @@ impl Voter {
         self.committed.map_or(0, |end| end.index)
     }
 
-    /// Whether `candidate` lacks an entry that is known to be committed. Raft only compares the candidate's log with
-    /// this member's own log, which isn't enough if this member's disk was restored from an older copy.
+    /// Whether `candidate` lacks an entry that is known to be committed. Raft only compares the
+    /// candidate's log with this member's own log, which isn't enough if this member's disk was
+    /// restored from an older copy.
     pub fn lacks_committed(&self, candidate: Candidate) -> bool {
         candidate.log < self.committed
     }
@@ -118,8 +119,9 @@ impl Voter {
         }
     }
 
-    /// Whether this member, `myself`, would vote for `candidate`. If so, it rejects less preferred candidates for the
-    /// duration `round`. That time isn't extended, so that a candidate that can't win doesn't block one that can.
+    /// Whether this member, `myself`, would vote for `candidate`. If so, it rejects less
+    /// preferred candidates for the duration `round`. That time isn't extended, so that a
+    /// candidate that can't win doesn't block one that can.
     pub fn pre_vote(
         &mut self,
         candidate: Candidate,
@@ -139,8 +141,8 @@ impl Voter {
         true
     }
 
-    /// Whether a vote request of `candidate` in `term` may be passed to Raft. After a `true`, the caller must call
-    /// [`Voter::close_ballot`].
+    /// Whether a vote request of `candidate` in `term` may be passed to Raft.
+    /// After a `true`, the caller must call [`Voter::close_ballot`].
     pub fn open_ballot(&mut self, term: u64, candidate: Candidate, now: Instant) -> bool {
         let may_vote = now >= self.promised_until && !self.lacks_committed(candidate);
         if may_vote {
@@ -161,8 +163,8 @@ impl Voter {
         self.await_winner(round, now);
     }
 
-    /// Postpones the next election. The delay doubles after each election without a winner, because other members'
-    /// disks may be slower than this member's, on which `round` is based.
+    /// Postpones the next election. The delay doubles after each election without a winner, because other
+    /// members' disks may be slower than this member's, on which `round` is based.
     pub fn await_winner(&mut self, round: Duration, now: Instant) {
         self.undecided_until = now + round * (1 << self.elections.min(DOUBLINGS));
         self.elections = self.elections.saturating_add(1);

@@ -1,5 +1,5 @@
-//! The pre-vote: a member asks whether a quorum would elect it, before it disrupts the cluster with a new term (Raft
-//! dissertation, section 9.6).
+//! The pre-vote: a member asks whether a quorum would elect it, before it disrupts the cluster with a new
+//! term (Raft dissertation, section 9.6).
 
 use crate::election::{Contact, Voters};
 use crate::peers::{Lane, Peers};
@@ -21,8 +21,8 @@ pub struct Campaign<'a> {
 }
 
 impl Campaign<'_> {
-    /// Runs a pre-vote, and returns whether a quorum would elect this member. Gives up when this member hears of a
-    /// leader or a better candidate, or when the first responses have become too old to rely on.
+    /// Runs a pre-vote, and returns whether a quorum would elect this member. Gives up when this member hears
+    /// of a leader or a better candidate, or when the first responses have become too old to rely on.
     pub async fn pre_vote(&self) -> bool {
         let others: BTreeSet<MemberId> = self.voters.0.iter().flatten().copied().collect();
         let others = others.into_iter().filter(|id| *id != self.id);
@@ -42,8 +42,9 @@ impl Campaign<'_> {
         false
     }
 
-    /// Asks `member` for a pre-vote until it is granted, and returns the member's id. Retries are needed because
-    /// `member` promised the last leader not to vote, and that promise may end a little later than this member's own.
+    /// Asks `member` for a pre-vote until it is granted, and returns the member's id. Retries are needed
+    /// because `member` promised the last leader not to vote, and that promise may end a little later than
+    /// this member's own.
     async fn persuade(&self, member: MemberId) -> MemberId {
         let mut term = self.term;
         loop {

@@ -1,5 +1,5 @@
-//! Messages as JSON, as grpc-gateway v2 reads and writes them for etcd: names as in the .proto files, bytes in base64,
-//! 64-bit numbers as strings, defaults omitted. Unknown fields are ignored.
+//! Messages as JSON, as grpc-gateway v2 reads and writes them for etcd: names as in the .proto files, bytes
+//! in base64, 64-bit numbers as strings, defaults omitted. Unknown fields are ignored.
 
 use crate::unary::too_large;
 use bytes::{Buf as _, BytesMut};

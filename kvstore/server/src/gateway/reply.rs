@@ -70,8 +70,8 @@ fn success(body: Body) -> Response<Body> {
     response
 }
 
-/// The response to a streaming call. It waits for the first message, because an error at that point sets the HTTP
-/// status. `permit` is released when the response is complete or the client disconnects.
+/// The response to a streaming call. It waits for the first message, because an error at that point sets the
+/// HTTP status. `permit` is released when the response is complete or the client disconnects.
 pub async fn stream(mut messages: Streaming<DynamicMessage>, permit: OwnedSemaphorePermit) -> Response<Body> {
     let first = line(messages.message().await);
     let mut response = match &first {

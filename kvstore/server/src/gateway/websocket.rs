@@ -1,5 +1,5 @@
-//! The gateway over a WebSocket, as etcd's `grpc-websocket-proxy`: each message of the client is a part of the
-//! request's body, and each line of the response is a message to the client.
+//! The gateway over a WebSocket, as etcd's `grpc-websocket-proxy`: each message of the client is a part of
+//! the request's body, and each line of the response is a message to the client.
 
 use super::Call;
 use bytes::{Bytes, BytesMut};

@@ -1,5 +1,6 @@
-//! Health checks (etcd `server/etcdserver/api/etcdhttp/health.go`): `/health` for the cluster as this member sees it,
-//! `/livez` for whether the process is alive, and `/readyz` for whether the member can serve clients.
+//! Health checks (etcd `server/etcdserver/api/etcdhttp/health.go`): `/health` for the cluster as
+//! this member sees it, `/livez` for whether the process is alive, and `/readyz` for whether the
+//! member can serve clients.
 
 use super::plain;
 use crate::services::Shared;
@@ -19,7 +20,8 @@ const READY: &[&str] = &[
     "non_learner",
 ];
 
-/// Returns the endpoint that `path` belongs to (`livez` or `readyz`), and the names of the checks that `path` selects.
+/// Returns the endpoint that `path` belongs to (`livez` or `readyz`), and the names of the checks
+/// that `path` selects.
 fn checks(path: &str) -> Option<(&'static str, &'static [&'static str])> {
     let (kind, checks) = if path.starts_with("/livez") {
         ("livez", LIVE)
@@ -94,7 +96,8 @@ impl<'a> Health<'a> {
         plain(status, json!({ "health": healthy, "reason": reason }).to_string())
     }
 
-    /// The reason why this member is unhealthy, if it is. Checks in etcd's order: alarms, the leader, then a read.
+    /// The reason why this member is unhealthy, if it is.
+    /// Checks in etcd's order: alarms, the leader, then a read.
     async fn failure(&self) -> Option<String> {
         let serializable = self.asks("serializable", "true");
         match alarms(&*self.shared.store.view()) {

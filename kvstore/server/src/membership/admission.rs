@@ -1,8 +1,8 @@
 //! Decides how the leader admits a member that starts with an empty data directory.
 //!
-//! A member that was never started keeps its id, and the leader records the incarnation (the random id) of its data
-//! directory. A member that may have taken part before has lost its data. It is replaced by a new member with the same
-//! peer URLs, so that no decision relies on the lost data.
+//! A member that was never started keeps its id, and the leader records the incarnation (the random id) of
+//! its data directory. A member that may have taken part before has lost its data. It is replaced by a new
+//! member with the same peer URLs, so that no decision relies on the lost data.
 
 use crate::member_list::MemberList;
 use kvstore_core::{MemberId, Rejection};

@@ -1,19 +1,21 @@
-//! Decides whether a member with an empty data directory may bootstrap its cluster, based on the responses of the
-//! others.
+//! Decides whether a member with an empty data directory may bootstrap its cluster, based on the
+//! responses of the others.
 //!
-//! One thing must never happen: a cluster has acknowledged writes, some members lose their data, and they bootstrap an
-//! empty cluster in its place. A member with an empty data directory therefore bootstraps only if
-//! - enough others for a quorum are also empty, or saw this same directory (identified by its incarnation) empty when
-//!   they bootstrapped. In that case this member hasn't taken part in Raft since, because its directory would no longer
-//!   be empty;
-//! - every responding member that belongs to a cluster has seen this directory empty. Otherwise a cluster exists
-//!   already, whatever was restored, replaced or lost before, and only its leader may admit this member (see
-//!   [`super::admission`]); and
-//! - every member that doesn't respond is certainly not running. Only a machine that refuses connections proves that no
-//!   member runs there. A machine that accepts connections without responding is slow, and an unreachable one may be
-//!   partitioned.
+//! One thing must never happen: a cluster has acknowledged writes, some members lose their data,
+//! and they bootstrap an empty cluster in its place. A member with an empty data directory
+//! therefore bootstraps only if
+//! - enough others for a quorum are also empty, or saw this same directory (identified by its incarnation)
+//!   empty when they bootstrapped. In that case this member hasn't taken part in Raft since, because its
+//!   directory would no longer be empty;
+//! - every responding member that belongs to a cluster has seen this directory empty. Otherwise a cluster
+//!   exists already, whatever was restored, replaced or lost before, and only its leader may admit this
+//!   member (see [`super::admission`]); and
+//! - every member that doesn't respond is certainly not running. Only a machine that refuses connections
+//!   proves that no member runs there. A machine that accepts connections without responding is slow, and an
+//!   unreachable one may be partitioned.
 //!
-//! A member that isn't running may be about to start, or may return with the cluster's data, so the others wait for it.
+//! A member that isn't running may be about to start, or may return with the cluster's data, so
+//! the others wait for it.
 
 use kvstore_core::{ClusterId, MemberId};
 use proto::raftpb::{DescribeResponse, Founder, Standing};
@@ -30,7 +32,8 @@ pub struct BootstrapCandidate {
     pub wait_over: bool,
 }
 
-/// The responses of the other members of the initial cluster. Members that certainly aren't running are left out.
+/// The responses of the other members of the initial cluster.
+/// Members that certainly aren't running are left out.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Others {
     pub responses: Vec<DescribeResponse>,
@@ -84,7 +87,8 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     if ready.len() < candidate.size / 2 {
         return Step::Wait;
     }
-    // A member that was empty when this cluster was bootstrapped can't belong to another cluster, so don't wait for it.
+    // A member that was empty when this cluster was bootstrapped can't belong to another cluster,
+    // so don't wait for it.
     let founders = responses.iter().filter(has_seen_me);
     let seen: Vec<MemberId> = founders
         .flat_map(|response| response.founders.iter().map(|founder| MemberId(founder.member)))
@@ -93,7 +97,8 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
         return Step::WaitForSilent;
     }
     let all = ready.len() + 1 == candidate.size;
-    // If another member has bootstrapped the cluster, that member has already waited for those that aren't running.
+    // If another member has bootstrapped the cluster, that member has already waited for those
+    // that aren't running.
     if all || candidate.wait_over || !seen.is_empty() {
         Step::Bootstrap(ready)
     } else {
@@ -186,8 +191,8 @@ mod tests {
         assert_eq!(next_step(&THREE, &silent(vec![founder])), found(&[2]));
     }
 
-    /// Two of three members lose their directories, while the third one was restored, was admitted, or has another
-    /// token.
+    /// Two of three members lose their directories, while the third one was restored, was
+    /// admitted, or has another token.
     #[test]
     fn fresh_folders_dont_found_beside_one_that_belongs_to_a_cluster() {
         let fresh = || response(2, Standing::Fresh, &[]);

@@ -33,7 +33,8 @@ impl Change {
         *id
     }
 
-    /// Builds the request to the leader. `repeated` means that an earlier request for this change may have arrived.
+    /// Builds the request to the leader. `repeated` means that an earlier request for this change
+    /// may have arrived.
     pub fn request(&self, repeated: bool) -> ChangeRequest {
         let node = |peer_urls: &Vec<String>, learner| PeerNode {
             peer_urls: peer_urls.clone(),
@@ -57,7 +58,8 @@ impl Change {
         }
     }
 
-    /// Decodes the change that another member requests; `None` if this release doesn't know that kind of change.
+    /// Decodes the change that another member requests; `None` if this release doesn't know that
+    /// kind of change.
     pub fn requested(request: ChangeRequest) -> Option<Self> {
         Some(match request.change? {
             change_request::Change::Add(member) => {

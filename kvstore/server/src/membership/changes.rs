@@ -22,10 +22,11 @@ use tracing::instrument;
 
 /// A member that has responded within this time is active.
 const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
-/// A member may become a voter when it lags by at most this many entries. Until the new voter has those entries,
-/// commits may have to wait for it.
+/// A member may become a voter when it lags by at most this many entries.
+/// Until the new voter has those entries, commits may have to wait for it.
 const MAX_LAG: u64 = 500;
-/// How long a promotion waits for the learner to catch up. After that, the reconciler completes the promotion.
+/// How long a promotion waits for the learner to catch up.
+/// After that, the reconciler completes the promotion.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -136,8 +137,8 @@ impl Changes {
         }
     }
 
-    /// Makes a change if this member is the leader, and returns its log index. `repeated` means that an earlier attempt
-    /// may have succeeded.
+    /// Makes a change if this member is the leader, and returns its log index.
+    /// `repeated` means that an earlier attempt may have succeeded.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader.
@@ -296,10 +297,12 @@ impl Changes {
         }
     }
 
-    /// Admits a member with an empty data directory, if this member is the leader. Returns the id that it gets.
+    /// Admits a member with an empty data directory, if this member is the leader.
+    /// Returns the id that it gets.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should be retried later.
+    /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should
+    /// be retried later.
 
     #[instrument(name = "admission", skip_all, fields(name = request.name))]
     pub async fn admit(&self, request: &AdmitRequest) -> Changed<MemberId> {
@@ -356,8 +359,8 @@ impl Changes {
         }
     }
 
-    /// Completes changes that an earlier leader left unfinished, and makes pending members voters once they have caught
-    /// up. Returns whether anything is left to do.
+    /// Completes changes that an earlier leader left unfinished, and makes pending members voters once they
+    /// have caught up. Returns whether anything is left to do.
     pub async fn settle(&self) -> Result<bool, Status> {
         let _one = self.one_at_a_time.lock().await;
         let cluster = self.consensus.cluster_status();
@@ -403,8 +406,8 @@ impl Changes {
         }
     }
 
-    /// Transfers leadership before this member, the leader, is removed. If the transfer succeeds, the next leader
-    /// handles the request. Otherwise, Raft elects a new leader after the removal.
+    /// Transfers leadership before this member, the leader, is removed. If the transfer succeeds, the next
+    /// leader handles the request. Otherwise, Raft elects a new leader after the removal.
     async fn transfer_leadership(&self) -> Result<(), Status> {
         let Some(next) = self.consensus.next_leader() else {
             return Ok(());
@@ -443,7 +446,8 @@ impl Changes {
     }
 }
 
-/// Whether to look up the leader and retry, because the leader has changed or the request may not have reached it.
+/// Whether to look up the leader and retry, because the leader has changed or the request may not
+/// have reached it.
 fn is_retryable(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition || status::is_transport_error(status)
 }

@@ -28,7 +28,8 @@ pub struct IdentityStore {
 }
 
 impl IdentityStore {
-    /// Loads the identity from the data directory. An empty directory gets a random id, called its incarnation.
+    /// Loads the identity from the data directory.
+    /// An empty directory gets a random id, called its incarnation.
     pub fn open(engine: Arc<dyn Engine>, random: &Random) -> Result<Self, StorageError> {
         let identity = match load_identity(&*engine)? {
             Some(identity) => identity,

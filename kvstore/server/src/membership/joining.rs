@@ -1,5 +1,5 @@
-//! How a member with an empty data directory gets its identity: it bootstraps a cluster with the other initial members,
-//! or is admitted to a running one.
+//! How a member with an empty data directory gets its identity: it bootstraps a cluster with the other
+//! initial members, or is admitted to a running one.
 
 use super::bootstrap::{BootstrapCandidate, Others, Step, next_step};
 use super::identity_store::IdentityStore;
@@ -133,7 +133,8 @@ pub fn initial_ids(config: &MemberConfig) -> Result<MemberIds, MemberError> {
     })
 }
 
-/// Bootstraps or joins a cluster with an empty data directory. Returns the new identity once it is stored durably.
+/// Bootstraps or joins a cluster with an empty data directory.
+/// Returns the new identity once it is stored durably.
 ///
 /// # Errors
 /// When the configuration contradicts itself or the cluster, or the disk fails.
@@ -157,8 +158,8 @@ pub async fn bootstrap_or_join(
     Ok(identity)
 }
 
-/// Checks that the cluster can do without this member's data: another member leads and lists this one, and a majority
-/// of the voters follows it.
+/// Checks that the cluster can do without this member's data: another member leads and lists this one, and a
+/// majority of the voters follows it.
 ///
 /// # Errors
 /// When that isn't so within the timeout of a request, which leaves time for an election.
@@ -348,11 +349,13 @@ enum Mismatch {
     PeerUrls(MemberId, Vec<String>),
 }
 
-/// Checks that the initial cluster matches the running one, like etcd's `ValidateClusterAndAssignIDs`. A member that
-/// lost its data can return with its original flags, even if the other members have changed since.
+/// Checks that the initial cluster matches the running one, like etcd's
+/// `ValidateClusterAndAssignIDs`. A member that lost its data can return with its original flags,
+/// even if the other members have changed since.
 fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), Mismatch> {
     let comes_back = members.iter().any(|member| {
-        // A member has run before if it has a name (initial members) or an incarnation (members admitted later).
+        // A member has run before if it has a name (initial members) or an incarnation (members
+        // admitted later).
         let was_here = !member.name.is_empty() || member.incarnation != 0;
         was_here && same_urls(&member.peer_urls, &local.peer_urls)
     });
@@ -402,7 +405,8 @@ fn admitted_as(
     )))
 }
 
-/// Asks the other initial members for their identities, and finds out which of those that don't respond may be alive.
+/// Asks the other initial members for their identities, and finds out which of those that don't
+/// respond may be alive.
 async fn query_peers(local: &LocalMember, peers: &Peers) -> Others {
     let asked = local.others().map(|member| async move {
         for url in &member.peer_urls {
@@ -432,7 +436,8 @@ async fn query_peers(local: &LocalMember, peers: &Peers) -> Others {
     others
 }
 
-/// Requests admission from the known leader, and then from all other members. `None` if no member gives a decision.
+/// Requests admission from the known leader, and then from all other members.
+/// `None` if no member gives a decision.
 async fn request_admission(
     local: &LocalMember,
     incarnation: u64,

@@ -1,9 +1,10 @@
 //! Finds members that have been connected long enough to count when the membership changes (etcd
 //! `server/etcdserver/cluster_util.go`, `isConnectedSince`).
 //!
-//! In etcd, all members are connected to each other and know how long each connection has lasted. Here, only the leader
-//! hears from the others, so a new leader has no history. It counts a member as healthy if it responds and hasn't been
-//! silent since the election. Only a leader whose process has just started waits for the whole interval.
+//! In etcd, all members are connected to each other and know how long each connection has lasted. Here, only
+//! the leader hears from the others, so a new leader has no history. It counts a member as healthy if it
+//! responds and hasn't been silent since the election. Only a leader whose process has just started waits for
+//! the whole interval.
 
 use crate::consensus::ClusterStatus;
 use kvstore_core::MemberId;
@@ -61,8 +62,8 @@ impl PeerHealth {
         }
     }
 
-    /// Whether member `id`, which responds now, has been responsive for the whole health interval. `timeout` is how
-    /// long it takes to notice that a member has stopped responding.
+    /// Whether member `id`, which responds now, has been responsive for the whole health interval.
+    /// `timeout` is how long it takes to notice that a member has stopped responding.
     pub fn is_steady(&self, id: MemberId, timeout: Duration) -> bool {
         let enough = self.interval.saturating_sub(timeout);
         let seen = self.seen.lock();

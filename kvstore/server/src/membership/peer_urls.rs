@@ -2,8 +2,8 @@
 
 use kvstore_core::Rejection;
 
-/// Parses and sorts the URLs. Rejects an empty list and URLs other than `http://host:port`, `https://host:port` and
-/// those of a socket (`unix://` or `unixs://` and a path).
+/// Parses and sorts the URLs. Rejects an empty list and URLs other than `http://host:port`,
+/// `https://host:port` and those of a socket (`unix://` or `unixs://` and a path).
 pub fn parse_peer_urls(urls: &[String]) -> Result<Vec<String>, Rejection> {
     if urls.is_empty() {
         return Err(Rejection::MemberUrlsInvalid);

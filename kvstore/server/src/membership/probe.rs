@@ -1,13 +1,13 @@
 //! Probes every other member once a second. The responses also say how much space the members have.
 //!
-//! This has three purposes. It measures round trips, from which election timeouts are derived. It keeps connections
-//! open, so that an election needs no handshake. And it tells a member that it was removed: such a member may not have
-//! the log entry that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any
-//! member may respond, because its response is based on committed state.
+//! This has three purposes. It measures round trips, from which election timeouts are derived. It keeps
+//! connections open, so that an election needs no handshake. And it tells a member that it was removed: such
+//! a member may not have the log entry that removed it, and may even have a leader, if a forced new cluster
+//! has left a majority behind. Any member may respond, because its response is based on committed state.
 //!
-//! A member also stops if the address of another member now belongs to a cluster that was recovered from this one
-//! ([`crate::recover`]). Otherwise a majority of the former members would go on accepting writes. A recovered copy at
-//! any other address isn't noticed, so trying out a backup doesn't stop the original.
+//! A member also stops if the address of another member now belongs to a cluster that was recovered from this
+//! one ([`crate::recover`]). Otherwise a majority of the former members would go on accepting writes. A
+//! recovered copy at any other address isn't noticed, so trying out a backup doesn't stop the original.
 
 use super::identity_store::IdentityStore;
 use crate::budget::HEADROOM_HEADER;
@@ -44,8 +44,8 @@ enum End {
 /// Probes the other members until `cancel` is cancelled.
 ///
 /// # Errors
-/// [`MemberError::Removed`] if this member no longer belongs to the cluster. This is recorded durably, so the member won't
-/// start again.
+/// [`MemberError::Removed`] if this member no longer belongs to the cluster.
+/// This is recorded durably, so the member won't start again.
 pub async fn probe_peers(
     consensus: Consensus,
     identity_store: Arc<IdentityStore>,
@@ -117,8 +117,8 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
     End::Left(id)
 }
 
-/// Whether the response comes from a cluster that was recovered later than ours. Returns `false` after a read error,
-/// which stops this member anyway.
+/// Whether the response comes from a cluster that was recovered later than ours.
+/// Returns `false` after a read error, which stops this member anyway.
 fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
     ClusterId(description.cluster) != consensus.cluster_id
         && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)

@@ -1,7 +1,8 @@
 //! A leader that its followers can't call hands over.
 //!
-//! Heartbeats and entries travel on connections that the leader opens. So it would go on leading behind a firewall or a
-//! wrong peer URL, although no follower can forward a request. It notices this when their probes stay away.
+//! Heartbeats and entries travel on connections that the leader opens. So it would go on leading behind a
+//! firewall or a wrong peer URL, although no follower can forward a request. It notices this when their
+//! probes stay away.
 
 use crate::consensus::{Consensus, Inspection};
 use crate::election::{PROBE_INTERVAL, Voters};

@@ -1,4 +1,5 @@
-//! Maintenance of the membership by the leader: it completes unfinished changes and promotes members that are ready.
+//! Maintenance of the membership by the leader: it completes unfinished changes and promotes
+//! members that are ready.
 
 use super::changes::Changes;
 use std::time::Duration;
@@ -9,8 +10,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the leader records which members don't respond, if the health interval is enabled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reconciles the membership until `cancel` is cancelled. Every member updates its addresses of the others, and the
-/// leader completes unfinished membership changes.
+/// Reconciles the membership until `cancel` is cancelled.
+/// Every member updates its addresses of the others, and the leader completes unfinished membership changes.
 pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
     let mut role = changes.consensus().role_changes();
     loop {

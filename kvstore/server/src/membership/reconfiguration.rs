@@ -1,5 +1,5 @@
-//! Rejects membership changes that would endanger the quorum (etcd `server/etcdserver/server.go`, `mayAddMember` and
-//! similar functions; `api/membership/cluster.go`, `IsReadyTo…`).
+//! Rejects membership changes that would endanger the quorum (etcd `server/etcdserver/server.go`,
+//! `mayAddMember` and similar functions; `api/membership/cluster.go`, `IsReadyTo…`).
 
 use kvstore_core::{MemberId, Rejection};
 
@@ -23,7 +23,8 @@ fn count(voters: &[Voter], what: impl Fn(&Voter) -> bool) -> usize {
     voters.iter().filter(|voter| what(voter)).count()
 }
 
-/// Whether a member may be added. The new member isn't running yet, so the others must form a quorum without it.
+/// Whether a member may be added. The new member isn't running yet, so the others must form a
+/// quorum without it.
 pub fn may_add(voters: &[Voter], learner: bool) -> Result<(), Rejection> {
     let started = count(voters, |voter| voter.started);
     // A single member may always add a second one. This is how a restored member grows into a cluster.

@@ -1,5 +1,5 @@
-//! Recovery after most members were lost for good: a survivor becomes the only member, with all its data (etcd
-//! `--force-new-cluster`).
+//! Recovery after most members were lost for good: a survivor becomes the only member, with all its data
+//! (etcd `--force-new-cluster`).
 //!
 //! The survivor keeps its whole log, because an entry that only this member has may have been acknowledged.
 

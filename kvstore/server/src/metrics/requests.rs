@@ -6,8 +6,8 @@ use prometheus::{Histogram, HistogramVec};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Labels of `etcd_server_request_duration_seconds` (etcd `server/etcdserver/v3_server.go`, `getRequestType`). Other
-/// commands get the last label.
+/// Labels of `etcd_server_request_duration_seconds` (etcd `server/etcdserver/v3_server.go`,
+/// `getRequestType`). Other commands get the last label.
 const KINDS: [&str; 22] = [
     "Put",
     "DeleteRange",

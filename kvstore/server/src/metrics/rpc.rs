@@ -166,7 +166,8 @@ impl RpcMetrics {
     }
 }
 
-/// The service name, method name and gRPC type (such as unary) of every method that a member serves to clients.
+/// The service name, method name and gRPC type (such as unary) of every method that a member
+/// serves to clients.
 fn methods() -> impl Iterator<Item = (String, String, &'static str)> {
     let etcd = descriptors::etcd().services().flat_map(|service| {
         let methods: Vec<_> = service
@@ -208,20 +209,22 @@ impl Started {
         self.begun.elapsed()
     }
 
-    /// Logs a unary call that has taken longer than `slow`, within a rate limit. A `slow` of zero disables this.
+    /// Logs a unary call that has taken longer than `slow`, within a rate limit.
+    /// A `slow` of zero disables this.
     pub fn warn_if_slower(&self, slow: Duration) {
         if slow.is_zero() || !self.is_unary() {
             return;
         }
         let spent = self.elapsed();
         if spent > slow {
-            // The fields are those of etcd's `logExpensiveRequestStats` (`server/etcdserver/api/v3rpc/interceptor.go`).
+            // The fields are those of etcd's `logExpensiveRequestStats`
+            // (`server/etcdserver/api/v3rpc/interceptor.go`).
             log_limit::warn!("response type" = self.method.path, "time spent" = ?spent, "request stats");
         }
     }
 
-    /// Counts a unary call that ends with `code`. `received` and `sent` are the sizes of its messages, or 0 if there
-    /// was none.
+    /// Counts a unary call that ends with `code`. `received` and `sent` are the sizes of its messages, or 0
+    /// if there was none.
     pub fn finished(mut self, code: Code, received: usize, sent: usize) {
         let method = &self.method;
         method.received.inc_by(u64::from(received > 0));
@@ -240,8 +243,8 @@ impl Started {
         }
     }
 
-    /// Counts the messages of the response and waits for its status. The `headers` of a response without messages
-    /// contain the status already.
+    /// Counts the messages of the response and waits for its status.
+    /// The `headers` of a response without messages contain the status already.
     pub fn response<B>(mut self, headers: &HeaderMap, body: B) -> Counted<B> {
         self.status(headers);
         Counted {

@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::sync::OnceLock;
 
-/// Metrics for the first `N` label values that appear. Later values share one slot, so that clients can't create
-/// unlimited series.
+/// Metrics for the first `N` label values that appear.
+/// Later values share one slot, so that clients can't create unlimited series.
 pub struct Slots<K, V, const N: usize> {
     slots: [OnceLock<(K, V)>; N],
     rest: OnceLock<V>,
@@ -20,7 +20,8 @@ impl<K, V, const N: usize> Default for Slots<K, V, N> {
 }
 
 impl<K, V, const N: usize> Slots<K, V, N> {
-    /// The metrics of `key`, created by `make` on first use. `make(None)` creates the metrics of the shared slot.
+    /// The metrics of `key`, created by `make` on first use.
+    /// `make(None)` creates the metrics of the shared slot.
     pub fn get<Q>(&self, key: &Q, make: impl Fn(Option<&Q>) -> V) -> &V
     where
         K: Borrow<Q>,

@@ -270,8 +270,8 @@ impl StateMetrics {
         self.range_seconds[usize::from(responded)].observe(took.as_secs_f64());
     }
 
-    /// Records a batch of applied commands. `took` is its total duration, and `write` the part spent writing to the
-    /// engine.
+    /// Records a batch of applied commands. `took` is its total duration, and `write` the part
+    /// spent writing to the engine.
     pub fn committed(&self, took: Duration, write: Duration) {
         self.backend_commit.observe(write.as_secs_f64());
         if took > SLOW_APPLY_THRESHOLD {

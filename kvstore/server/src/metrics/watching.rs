@@ -1,5 +1,5 @@
-//! How long watch streams take to send pending events (etcd `server/etcdserver/api/v3rpc/watch.go`, `sendLoop`). It
-//! shows clients that read slowly.
+//! How long watch streams take to send pending events (etcd `server/etcdserver/api/v3rpc/watch.go`,
+//! `sendLoop`). It shows clients that read slowly.
 
 use super::build::{Builder, DISK};
 use prometheus::Histogram;

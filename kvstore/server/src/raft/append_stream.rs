@@ -1,10 +1,11 @@
-//! Appends to a follower over a single stream, each sent without waiting for the response to the previous one.
+//! Appends to a follower over a single stream, each sent without waiting for the response to the
+//! previous one.
 //!
 //! Invariants:
-//! - Responses arrive in the order of the appends. The first one that isn't a success ends the stream, and openraft
-//!   opens another from the follower's position.
-//! - The source of appends is polled by the task that polls the responses, never by the connection's own task. Dropping
-//!   the stream therefore drops the source at once.
+//! - Responses arrive in the order of the appends. The first one that isn't a success ends the stream, and
+//!   openraft opens another from the follower's position.
+//! - The source of appends is polled by the task that polls the responses, never by the connection's own
+//!   task. Dropping the stream therefore drops the source at once.
 
 use super::network::{Route, append_in};
 use super::transfer_timeout::TransferTimeout;
@@ -26,13 +27,13 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// The maximum number and total size of appends in flight. Pipelining keeps a distant follower busy while its responses
-/// travel.
+/// The maximum number and total size of appends in flight.
+/// Pipelining keeps a distant follower busy while its responses travel.
 const IN_FLIGHT: usize = 64;
 const BYTES_IN_FLIGHT: usize = 8 << 20;
 
-/// How many times this task yields before it sends a new commit index to a follower. That is about how many turns other
-/// tasks need to apply the write and respond to the client.
+/// How many times this task yields before it sends a new commit index to a follower.
+/// That is about how many turns other tasks need to apply the write and respond to the client.
 const AFTER_CLIENTS: usize = 4;
 
 type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -65,7 +66,8 @@ struct AppendStream<'s, S> {
     notices: Notices<AppendEntriesRequest<TypeConfig>>,
 }
 
-/// Returns the stream of responses to the appends in `input`. The appends are sent only while that stream is polled.
+/// Returns the stream of responses to the appends in `input`.
+/// The appends are sent only while that stream is polled.
 pub fn open<'s, S>(route: &'s Route, timeouts: &'s mut TransferTimeout, input: S) -> BoxStream<'s, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -181,7 +183,8 @@ where
     }
 }
 
-/// Queues an append. The channel has room for all appends in flight, so this fails only if the stream has ended.
+/// Queues an append. The channel has room for all appends in flight, so this fails only if the
+/// stream has ended.
 fn enqueue(
     requests: &mpsc::Sender<raftpb::AppendRequest>,
     message: raftpb::AppendRequest,

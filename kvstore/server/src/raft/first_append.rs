@@ -1,9 +1,9 @@
 //! The first append of a new leader to a follower.
 //!
-//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips.
-//! But nearly always the follower has all committed entries. So the first append starts after the last committed entry
-//! instead. If the follower accepts it, this module answers openraft's search probes itself, without contacting the
-//! follower.
+//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round
+//! trips. But nearly always the follower has all committed entries. So the first append starts after the last
+//! committed entry instead. If the follower accepts it, this module answers openraft's search probes itself,
+//! without contacting the follower.
 
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;
@@ -30,7 +30,8 @@ pub enum Search {
 }
 
 impl Search {
-    /// Answers `probe` from what the follower has acknowledged; `None` if the probe has to be sent to the follower.
+    /// Answers `probe` from what the follower has acknowledged; `None` if the probe has to be
+    /// sent to the follower.
     ///
     /// # Errors
     /// When the follower doesn't respond.
@@ -52,8 +53,8 @@ impl Search {
         if last.is_none() || probe.prev_log_id >= matched {
             return Ok(None);
         }
-        // Stop using the acknowledged position once the search has reached it, because the follower may still lose
-        // entries, for example if its disk is restored.
+        // Stop using the acknowledged position once the search has reached it, because the follower may still
+        // lose entries, for example if its disk is restored.
         if last < matched {
             *self = Self::Matched(matched);
         }
@@ -61,8 +62,8 @@ impl Search {
     }
 }
 
-/// Sends the entries after the last committed entry in place of `probe`. Returns `None` if this shortcut can't be used,
-/// or if the follower lacks the last committed entry.
+/// Sends the entries after the last committed entry in place of `probe`.
+/// Returns `None` if this shortcut can't be used, or if the follower lacks the last committed entry.
 async fn try_from_committed(
     route: &Route,
     timeouts: &TransferTimeout,
@@ -85,8 +86,8 @@ async fn try_from_committed(
     Ok(Some(result).filter(|result| !matches!(result, Err(StreamAppendError::Conflict(_)))))
 }
 
-/// Returns the id of the last committed entry, and the entries after it. That entry must be from an earlier term and
-/// come after the `prev_log_id` of `probe`; otherwise the result is `None`.
+/// Returns the id of the last committed entry, and the entries after it. That entry must be from an earlier
+/// term and come after the `prev_log_id` of `probe`; otherwise the result is `None`.
 fn uncommitted(log: &RaftLog, probe: &AppendEntriesRequest<TypeConfig>) -> Option<(LogId, Vec<Entry>)> {
     let term = probe.vote.leader_id.term;
     let is_further = |id: &LogId| Some(id.index) > probe.prev_log_id.map(|id| id.index);

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tonic::Status;
 
-/// Admits Raft messages once the member knows its identity, if they are addressed to this member and their sender
-/// wasn't removed from the cluster.
+/// Admits Raft messages once the member knows its identity, if they are addressed to this member and their
+/// sender wasn't removed from the cluster.
 #[derive(Default)]
 pub struct RaftGate {
     inside: OnceLock<Inside>,
-    /// The last sender that was admitted. It isn't checked for removal again, so that a leader can finish removing
-    /// itself.
+    /// The last sender that was admitted. It isn't checked for removal again, so that a leader can finish
+    /// removing itself.
     admitted: AtomicU64,
 }
 
@@ -69,8 +69,9 @@ impl RaftGate {
 }
 
 impl Inside {
-    /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later
-    /// term, and would overwrite the log. A sole voter rejects them even before it has applied their removal.
+    /// Whether `sender` was removed. After a forced new cluster, the former members can have a
+    /// majority and a later term, and would overwrite the log. A sole voter rejects them even
+    /// before it has applied their removal.
     fn is_removed_sender(&self, sender: MemberId) -> Result<bool, Status> {
         let metrics = self.raft.server_metrics();
         let is_only_voter = metrics

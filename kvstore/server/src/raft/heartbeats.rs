@@ -1,8 +1,8 @@
 //! Heartbeats to one follower.
 //!
-//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to two syncs.
-//! So a heartbeat is repeated at the usual interval until there is a response. Followers then hear from their leader
-//! equally often at any distance, and notice a failed leader equally soon.
+//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to
+//! two syncs. So a heartbeat is repeated at the usual interval until there is a response. Followers then hear
+//! from their leader equally often at any distance, and notice a failed leader equally soon.
 
 use super::network::Route;
 use super::types::TypeConfig;
@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Heartbeats are no longer repeated for a member that has been silent for this long, unless it responds to probes.
+/// Heartbeats are no longer repeated for a member that has been silent for this long, unless it
+/// responds to probes.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A response is still accepted if it arrives up to this long after the usual timeout.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(4);
@@ -91,8 +92,8 @@ impl Heartbeats {
                 if std::mem::take(&mut self.inactive) {
                     tracing::info!(parent: &route.span, { "peer-id" = %route.target }, "peer became active");
                 }
-                // A heartbeat refers to the last entry that the follower has acknowledged, so a conflict means that it
-                // has lost data.
+                // A heartbeat refers to the last entry that the follower has acknowledged, so a conflict
+                // means that it has lost data.
                 if matches!(response.result, Some(append_response::Result::Conflict(_))) {
                     tracing::warn!(
                         parent: &route.span,

@@ -1,7 +1,7 @@
 //! The newest log entries in memory. Each is soon read again: once for every follower and once to be applied.
 //!
-//! Invariant: the cache contains a contiguous part of the log up to its last entry. An entry leaves the cache before it
-//! is removed from the log.
+//! Invariant: the cache contains a contiguous part of the log up to its last entry.
+//! An entry leaves the cache before it is removed from the log.
 
 use super::types::TypeConfig;
 use openraft::EntryPayload;
@@ -39,8 +39,8 @@ impl LogCache {
         }
     }
 
-    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes` but at least one.
-    /// `None` if some of them may only be on disk.
+    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes` but at least
+    /// one. `None` if some of them may only be on disk.
     pub fn read(&self, start: u64, end: u64, max_bytes: usize) -> Option<Vec<EntryOf<TypeConfig>>> {
         let first = self.entries.front()?.log_id.index;
         let skipped = usize::try_from(start.checked_sub(first)?).ok()?;

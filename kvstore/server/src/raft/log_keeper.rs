@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The log may take one part in this many of the free space, whatever is to be kept.
 const DISK_PART: u64 = 4;
-/// A member is hopeless when it lags by this many times the state's size. If its link is faster than new writes, less
-/// than the state's size is written during a snapshot.
+/// A member is hopeless when it lags by this many times the state's size.
+/// If its link is faster than new writes, less than the state's size is written during a snapshot.
 const HOPELESS_STATES: u64 = 2;
 /// No member is hopeless that lags by fewer files of the log than this.
 const HOPELESS_FILES: usize = 32;
@@ -71,7 +71,8 @@ impl LogKeeper {
             let progress = self.progress();
             let marks = self.marks(&progress);
             let forced = marks.forced().min(progress.snapshot);
-            // A purge waits until all streams have passed it. It would wait forever if its index kept moving ahead.
+            // A purge waits until all streams have passed it.
+            // It would wait forever if its index kept moving ahead.
             let is_waiting = progress.purged < asked;
             let upto = if is_waiting {
                 forced
@@ -127,7 +128,8 @@ impl LogKeeper {
         let is_for_peers = progress.has_peers && !self.injected_bug.is(Bug::LogPurgedDuringSnapshot);
         // Beyond the state's size, a snapshot is cheaper than the entries.
         let bytes = if is_for_peers { self.bytes.min(state) } else { 0 };
-        // Even on a short disk, a follower that is a little behind must not need a snapshot, which takes far more space.
+        // Even on a short disk, a follower that is a little behind must not need a snapshot,
+        // which takes far more space.
         let files = if progress.has_peers { 2 } else { 1 };
         let disk = self.store.budget.disk();
         Marks {

@@ -17,8 +17,8 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use support::{Bug, InjectedBug};
 
-/// The maximum size of the entries in a replication message; a single entry may exceed it. Messages are small, so that
-/// a slow link still shows progress regularly.
+/// The maximum size of the entries in a replication message; a single entry may exceed it.
+/// Messages are small, so that a slow link still shows progress regularly.
 pub(super) const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The log as openraft uses it.
@@ -124,8 +124,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         let vote = vote_out(vote);
-        // If the vote is for the same leader, only its `committed` flag changes. That needs no sync, and is stored with
-        // the next entry.
+        // If the vote is for the same leader, only its `committed` flag changes.
+        // That needs no sync, and is stored with the next entry.
         let has_won = self.log.vote().is_some_and(|before| before.leader == vote.leader);
         self.log.set_vote(vote)?;
         if has_won {

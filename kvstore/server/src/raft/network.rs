@@ -35,8 +35,8 @@ use tracing::{Span, instrument};
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout of a vote request or a leadership transfer. It can be long, because the next election doesn't wait for
-/// it.
+/// The timeout of a vote request or a leadership transfer.
+/// It can be long, because the next election doesn't wait for it.
 const ELECTION_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates connections for openraft.
@@ -82,7 +82,8 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 pub(super) struct Route {
     pub network: RaftNetwork,
     pub target: MemberId,
-    /// The parent span for log events about the target member. Appends don't enter the span, so it adds no overhead.
+    /// The parent span for log events about the target member.
+    /// Appends don't enter the span, so it adds no overhead.
     pub span: Span,
 }
 

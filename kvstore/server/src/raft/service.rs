@@ -178,8 +178,8 @@ impl raft_server::Raft for RaftService {
             .take_while(|message| std::future::ready(message.is_ok()))
             .filter_map(|message| std::future::ready(message.ok()))
             .boxed();
-        // The first message names the receiver. Read it lazily, because a leader may send it only after the stream is
-        // accepted.
+        // The first message names the receiver. Read it lazily, because a leader may send it only after the
+        // stream is accepted.
         let responses = async move {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());
@@ -211,7 +211,8 @@ impl raft_server::Raft for RaftService {
         let message = request.into_inner();
         let inside = self.gate.admit(message.vote, message.to)?;
         let term = term_of(message.vote);
-        // A leader that transfers its leadership has given up its lease, so the promise not to vote no longer applies.
+        // A leader that transfers its leadership has given up its lease, so the promise not to
+        // vote no longer applies.
         let ballot = inside.contact.ballot(term, candidate_of(&message));
         if ballot.is_none() && !message.leadership_transfer {
             return Ok(own_response(inside, false));
@@ -252,7 +253,8 @@ impl raft_server::Raft for RaftService {
         }))
     }
 
-    /// Responds to a pre-vote. Terms aren't compared: a candidate learns from the real vote that its term is old.
+    /// Responds to a pre-vote. Terms aren't compared: a candidate learns from the real vote that
+    /// its term is old.
     async fn pre_vote(
         &self,
         request: Request<raftpb::VoteRequest>,

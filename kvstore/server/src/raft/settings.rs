@@ -4,8 +4,8 @@ use crate::config::MemberConfig;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 use support::{Bug, InjectedBug};
 
-/// The value of openraft's own timeouts. [`crate::election`] replaces openraft's timers, but these timeouts still limit
-/// RPCs and the leader's lease, so they are set far above this crate's own timeouts.
+/// The value of openraft's own timeouts. [`crate::election`] replaces openraft's timers, but these timeouts
+/// still limit RPCs and the leader's lease, so they are set far above this crate's own timeouts.
 const UNREACHED_MS: u64 = 120_000;
 
 /// # Errors
@@ -28,8 +28,8 @@ pub fn settings(config: &MemberConfig, injected_bug: InjectedBug) -> Result<Conf
         replication_lag_threshold: config.snapshot_entries * 2,
         // A follower whose disk was restored from an older copy gets its entries again.
         allow_log_reversion: Some(!injected_bug.is(Bug::RevertedLogIgnored)),
-        // A restarted leader doesn't know what it had committed. If it resumed leading without an election, it could
-        // serve reads that miss acknowledged writes.
+        // A restarted leader doesn't know what it had committed.
+        // If it resumed leading without an election, it could serve reads that miss acknowledged writes.
         enable_leader_restore: Some(false),
         ..Config::default()
     }

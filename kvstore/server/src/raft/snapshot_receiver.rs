@@ -1,8 +1,8 @@
 //! Receives a Raft snapshot and writes it to the engine's staging area as it arrives.
 //!
-//! There is only one staging area, so one snapshot can arrive at a time. A newer one interrupts an older one that is
-//! still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the staging area until
-//! Raft has installed or dropped it.
+//! There is only one staging area, so one snapshot can arrive at a time. A newer one interrupts an older one
+//! that is still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the
+//! staging area until Raft has installed or dropped it.
 
 use crate::budget::Budget;
 use crate::received_state::ReceivedState;
@@ -40,7 +40,8 @@ impl SnapshotReceiver {
     /// Receives a whole snapshot. `first` is its first message.
     ///
     /// # Errors
-    /// `Aborted` if the stream ends early or a newer snapshot arrives; `DataLoss` if the digest doesn't match.
+    /// `Aborted` if the stream ends early or a newer snapshot arrives; `DataLoss` if the digest
+    /// doesn't match.
     pub async fn receive(
         &self,
         first: SnapshotChunk,
@@ -97,8 +98,9 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Stages a chunk on a blocking thread, because RocksDB delays writes while its compactions are behind. The thread
-    /// holds the lock on the staging area, so an interrupted snapshot can't write into the next one.
+    /// Stages a chunk on a blocking thread, because RocksDB delays writes while its compactions
+    /// are behind. The thread holds the lock on the staging area, so an interrupted snapshot
+    /// can't write into the next one.
     async fn add(&self, mut state: ReceivedState, chunk: SnapshotChunk) -> Result<ReceivedState, Status> {
         let work = move || state.staged.add(chunk).map(|()| state);
         let added = match self.engine.sync_style() {

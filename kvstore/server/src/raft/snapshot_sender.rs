@@ -24,8 +24,8 @@ const IN_TRANSIT: usize = 5 << 20;
 /// The minimum time that the receiver gets to make the snapshot durable.
 const MIN_INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends a snapshot of the current state. There is no overall timeout, as long as the connection keeps accepting
-/// chunks.
+/// Sends a snapshot of the current state. There is no overall timeout, as long as the connection keeps
+/// accepting chunks.
 ///
 /// # Errors
 /// When the receiver rejects the snapshot, or there is no progress.
@@ -91,8 +91,8 @@ async fn transfer(
 
 /// The messages of a snapshot of the current state, which is at least as new as openraft requires.
 ///
-/// A view of the state is held until all messages are sent. This doesn't block writers, but the data that they
-/// overwrite stays on disk until then.
+/// A view of the state is held until all messages are sent.
+/// This doesn't block writers, but the data that they overwrite stays on disk until then.
 fn snapshot_chunks(
     store: Arc<Store>,
     first: SnapshotChunk,
@@ -115,7 +115,8 @@ fn snapshot_chunks(
     }
     let (sender, receiver) = mpsc::channel(QUEUE);
     let span = tracing::Span::current();
-    // This work keeps the database open, so run it as a blocking task, which the runtime waits for at shutdown.
+    // This work keeps the database open, so run it as a blocking task, which the runtime waits
+    // for at shutdown.
     tokio::task::spawn_blocking(move || {
         let _entered = span.enter();
         report(read(&store, first, packing, |chunk| {

@@ -34,8 +34,8 @@ impl StateMachine {
         Self { store }
     }
 
-    /// Describes the current state as a snapshot. No copy is made: the log keeps the applied entries until the state is
-    /// durable.
+    /// Describes the current state as a snapshot. No copy is made: the log keeps the applied entries until
+    /// the state is durable.
     fn snapshot(&self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, StorageError> {
         let applied = applied_state::read(&*self.store.view())?;
         Ok(SnapshotOf::<TypeConfig, SnapshotData> {
@@ -47,8 +47,8 @@ impl StateMachine {
         })
     }
 
-    /// Applies `batch`. If that may take long, it runs on a blocking thread, so that Raft and the connections aren't
-    /// delayed.
+    /// Applies `batch`. If that may take long, it runs on a blocking thread, so that Raft and the
+    /// connections aren't delayed.
     async fn apply_batch(&self, batch: &mut Batch) -> Result<(), io::Error> {
         let batch = std::mem::take(batch);
         let engine = self.store.engine();

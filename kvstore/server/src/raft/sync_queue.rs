@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// The maximum number of changes that wait for a sync. The limit is never reached, because openraft's own queue is
-/// smaller.
+/// The maximum number of changes that wait for a sync.
+/// The limit is never reached, because openraft's own queue is smaller.
 const QUEUE: usize = 4096;
 
 /// How often a simulated disk is asked whether it still hangs.
@@ -38,7 +38,8 @@ struct Shared {
 }
 
 impl Drop for Shared {
-    /// Joins the sync thread, so that the log isn't reopened while it is being written. This takes at most one sync.
+    /// Joins the sync thread, so that the log isn't reopened while it is being written.
+    /// This takes at most one sync.
     fn drop(&mut self) {
         drop(self.sender.take());
         if let Some(thread) = self.thread.take()
@@ -51,8 +52,9 @@ impl Drop for Shared {
 }
 
 impl SyncQueue {
-    /// Starts the task that syncs the log. It runs until all handles are dropped. `metrics` records how long each write
-    /// and each sync took. Their combined duration is reported to `contact`, which derives election timeouts from it.
+    /// Starts the task that syncs the log. It runs until all handles are dropped. `metrics` records how long
+    /// each write and each sync took. Their combined duration is reported to `contact`, which derives
+    /// election timeouts from it.
     pub fn start(
         log: RaftLog,
         style: impl Fn() -> SyncStyle + Send + 'static,
@@ -135,8 +137,8 @@ fn stopped() -> io::Error {
     io::Error::other("the Raft log's sync thread has stopped")
 }
 
-/// Reports the result of a sync to all waiters. The sync covers their changes, because they made them before they
-/// queued.
+/// Reports the result of a sync to all waiters. The sync covers their changes, because they made
+/// them before they queued.
 fn complete(outcome: Result<(), StorageError>, waiting: &mut Vec<Waiting>) {
     for waiting in waiting.drain(..) {
         let outcome = outcome.clone().map_err(Into::into);

@@ -1,8 +1,8 @@
 //! How long a transfer to a follower may go without progress.
 //!
-//! Data that was sent may wait in buffers in front of a slow link, so the timeout grows with the amount of data. It
-//! also doubles each time that it expires. So a transfer eventually gets enough time on any link, instead of restarting
-//! forever.
+//! Data that was sent may wait in buffers in front of a slow link, so the timeout grows with the amount of
+//! data. It also doubles each time that it expires. So a transfer eventually gets enough time on any link,
+//! instead of restarting forever.
 
 use crate::election::Contact;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ impl TransferTimeout {
         }
     }
 
-    /// The timeout of a request without data. It never doubles, so that the end of an outage is noticed quickly.
+    /// The timeout of a request without data. It never doubles, so that the end of an outage is
+    /// noticed quickly.
     pub fn for_request(&self) -> Duration {
         self.contact.rpc_timeout()
     }

@@ -48,8 +48,8 @@ pub struct PeerNode {
     pub name: String,
     /// The member's peer URLs, sorted.
     pub peer_urls: Vec<String>,
-    /// Whether the member is a learner, which gets no vote until a client promotes it. Any other member becomes a voter
-    /// as soon as it has caught up.
+    /// Whether the member is a learner, which gets no vote until a client promotes it.
+    /// Any other member becomes a voter as soon as it has caught up.
     pub learner: bool,
     /// The random id of the member's data directory; 0 for the initial members.
     pub incarnation: u64,

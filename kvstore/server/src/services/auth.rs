@@ -1,7 +1,7 @@
 //! Auth: users, roles and authentication (etcd `server/etcdserver/v3_server.go`).
 //!
-//! Changes go through the log and are authorized when they are applied. Reads are served from this member's state after
-//! the read barrier. The responses are the same as etcd's, which sends reads through its log too.
+//! Changes go through the log and are authorized when they are applied. Reads are served from this member's
+//! state after the read barrier. The responses are the same as etcd's, which sends reads through its log too.
 
 use super::Shared;
 use crate::consensus::done;

@@ -62,8 +62,8 @@ impl Caller {
         Ok(response.map_err(plain)?.into_inner())
     }
 
-    /// Runs a transaction that executes `done` if the create revision of `key` is `revision`, and else `otherwise`. A
-    /// missing key has create revision 0.
+    /// Runs a transaction that executes `done` if the create revision of `key` is `revision`, and else
+    /// `otherwise`. A missing key has create revision 0.
     pub async fn if_created_at(
         &self,
         key: Bytes,

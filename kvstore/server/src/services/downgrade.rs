@@ -1,9 +1,9 @@
 //! Maintenance.Downgrade, which etcd's operators call before they return to an older version.
 //!
-//! Requests are served as by etcd 3.6 (`server/etcdserver/version`): the only valid target is the previous minor
-//! version. A downgrade can't be started, because no etcd can read a member's directory. To return to etcd, restore a
-//! snapshot, which any etcd can read. There is therefore never a downgrade to cancel; etcd answers that case with
-//! success.
+//! Requests are served as by etcd 3.6 (`server/etcdserver/version`): the only valid target is the previous
+//! minor version. A downgrade can't be started, because no etcd can read a member's directory. To return to
+//! etcd, restore a snapshot, which any etcd can read. There is therefore never a downgrade to cancel; etcd
+//! answers that case with success.
 
 use super::{Shared, cluster_version};
 use crate::status;
@@ -13,8 +13,8 @@ use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use tonic::Status;
 
 /// # Errors
-/// `InvalidArgument` if the target isn't the previous minor version; `FailedPrecondition` for a request to enable a
-/// downgrade; `Unavailable` without a quorum.
+/// `InvalidArgument` if the target isn't the previous minor version; `FailedPrecondition` for a request to
+/// enable a downgrade; `Unavailable` without a quorum.
 pub async fn handle(shared: &Shared, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
     let action = DowngradeAction::try_from(request.action).map_err(|_| status::unknown_method())?;
     if action != DowngradeAction::Cancel {

@@ -1,4 +1,5 @@
-//! Election: one leader for a name, with a value that everyone can observe (etcd `server/etcdserver/api/v3election`).
+//! Election: one leader for a name, with a value that everyone can observe (etcd
+//! `server/etcdserver/api/v3election`).
 
 use super::caller::{Caller, first_created, prefix_end};
 use super::wait_queue::{self, Entry, prefix};
@@ -179,8 +180,8 @@ async fn send(leaders: &Leaders, header: ResponseHeader, kv: KeyValue) -> bool {
     leaders.send(Ok(leader)).await.is_ok()
 }
 
-/// Waits for the first put under `prefix` from revision `since` on. Returns `None` if `since` was compacted, so that
-/// the caller must read the keys again.
+/// Waits for the first put under `prefix` from revision `since` on.
+/// Returns `None` if `since` was compacted, so that the caller must read the keys again.
 async fn first_put(
     caller: &Caller,
     prefix: &Bytes,

@@ -110,7 +110,8 @@ pub(super) async fn handle_range<A: Send + 'static>(
     found.map_err(status::failed)
 }
 
-/// Whether a read-only transaction may return stale data. This is the case if all of its ranges are serializable.
+/// Whether a read-only transaction may return stale data.
+/// This is the case if all of its ranges are serializable.
 fn is_serializable(ops: &[RequestOp]) -> bool {
     ops.iter().all(|op| match &op.request {
         Some(request_op::Request::RequestRange(range)) => range.serializable,
@@ -118,8 +119,8 @@ fn is_serializable(ops: &[RequestOp]) -> bool {
     })
 }
 
-/// Executes a read-only transaction on this member's state. Unless it is serializable, it first waits for the read
-/// barrier.
+/// Executes a read-only transaction on this member's state.
+/// Unless it is serializable, it first waits for the read barrier.
 async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
     let message = request.get_ref();
     if !is_serializable(&message.success) || !is_serializable(&message.failure) {
@@ -182,8 +183,8 @@ impl kv_server::Kv for KvService {
         self.handle_txn(request).await.map(Response::new)
     }
 
-    /// Old versions are removed from disk in the background. With `physical`, the response waits until this member has
-    /// removed them.
+    /// Old versions are removed from disk in the background.
+    /// With `physical`, the response waits until this member has removed them.
     async fn compact(
         &self,
         request: Request<CompactionRequest>,

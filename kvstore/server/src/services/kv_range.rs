@@ -54,7 +54,8 @@ struct Found {
 }
 
 impl Found {
-    /// Builds the response. A single chunk of keys is copied into the message, and several are sent without copying.
+    /// Builds the response. A single chunk of keys is copied into the message, and several are
+    /// sent without copying.
     fn into_response(self) -> Response<Encoded> {
         let head = self.head.encode_to_vec().into();
         let mut pieces = self.kvs;

@@ -1,5 +1,5 @@
-//! The Lease service. Grants and revocations go through the log. Renewals and requests for the remaining time go to the
-//! leader.
+//! The Lease service. Grants and revocations go through the log.
+//! Renewals and requests for the remaining time go to the leader.
 
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
@@ -37,13 +37,13 @@ impl LeaseService {
     }
 }
 
-/// Renews a lease on this member. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this member isn't
-/// the leader.
+/// Renews a lease on this member. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this
+/// member isn't the leader.
 ///
-/// A quorum must first confirm that this member leads: a leader that was replaced without noticing would confirm a
-/// renewal that the new leader doesn't know about (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The
-/// confirmation comes before the renewal, so that any leader elected in the meantime restarts the lease's time to live
-/// after the client's call.
+/// A quorum must first confirm that this member leads: a leader that was replaced without noticing would
+/// confirm a renewal that the new leader doesn't know about (etcd `server/etcdserver/v3_server.go`,
+/// `ensureLeadership`). The confirmation comes before the renewal, so that any leader elected in the meantime
+/// restarts the lease's time to live after the client's call.
 pub(super) async fn renew_here(shared: &Shared, id: LeaseId) -> Result<i64, Status> {
     if shared.consensus.injected_bug.is(support::Bug::RenewalNotCounted) {
         return remaining_here(shared, id).map(|lease| lease.granted);
@@ -84,8 +84,8 @@ pub(super) fn remaining_here(shared: &Shared, id: LeaseId) -> Result<LeaseRemain
     })
 }
 
-/// The minimum time to live: 1.5 election timeouts, rounded up to seconds (etcd `server/etcdserver/server.go`,
-/// `minTTL`).
+/// The minimum time to live: 1.5 election timeouts, rounded up to seconds (etcd
+/// `server/etcdserver/server.go`, `minTTL`).
 fn least_ttl(election: Duration) -> i64 {
     let seconds = election.as_millis().saturating_mul(3).div_ceil(2_000);
     i64::try_from(seconds).unwrap_or(i64::MAX)
@@ -256,7 +256,8 @@ impl lease_server::Lease for LeaseService {
         self.shared.access.require_user(&request).await?;
         let caller = self.shared.access.caller_of(&request).await?;
         let view = self.shared.store.view();
-        // The leader lists leases in the order of their expiry, as etcd does. Other members don't know that order.
+        // The leader lists leases in the order of their expiry, as etcd does.
+        // Other members don't know that order.
         let ids: Vec<LeaseId> = match self.shared.store.lessor.by_expiry() {
             Some(ids) => ids,
             None => leases(&*view)

@@ -1,7 +1,7 @@
 //! The Lock service, in which a lease holds a named lock (etcd `server/etcdserver/api/v3lock`).
 //!
-//! A lock is advisory, as in etcd: a holder whose lease has expired isn't stopped. To make sure that something doesn't
-//! happen twice, use the revision at which the key was created as a fencing token.
+//! A lock is advisory, as in etcd: a holder whose lease has expired isn't stopped. To make sure that
+//! something doesn't happen twice, use the revision at which the key was created as a fencing token.
 
 use super::caller::Caller;
 use super::wait_queue::{self, Entry};

@@ -112,8 +112,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
 
     /// Returns when the space of all compacted versions is free. Reads and writes continue meanwhile.
     ///
-    /// After half of the client's timeout, the call succeeds and the work goes on. Earlier releases returned at once,
-    /// so their users' scripts have short timeouts.
+    /// After half of the client's timeout, the call succeeds and the work goes on.
+    /// Earlier releases returned at once, so their users' scripts have short timeouts.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,

@@ -1,7 +1,8 @@
 //! The stream of `Maintenance.Snapshot`: the state at one moment, as a file that etcd's tools can read.
 //!
-//! The state is first written to an unnamed file and sent from there, so a slow client holds a file open and not a view
-//! of the store. The operating system removes the file when its last handle is closed, however the call ends.
+//! The state is first written to an unnamed file and sent from there, so a slow client holds a
+//! file open and not a view of the store. The operating system removes the file when its last
+//! handle is closed, however the call ends.
 //!
 //! Source of the messages: etcd `server/etcdserver/api/v3rpc/maintenance.go`, `Snapshot`.
 
@@ -37,8 +38,8 @@ type Message = Result<SnapshotResponse, Status>;
 #[derive(Clone)]
 pub struct Snapshots {
     store: Arc<Store>,
-    /// The directory for temporary files: the data directory, which has the most space. `None` in a simulation, which
-    /// keeps them in memory.
+    /// The directory for temporary files: the data directory, which has the most space.
+    /// `None` in a simulation, which keeps them in memory.
     dir: Option<PathBuf>,
     permits: Arc<Semaphore>,
     stop: CancellationToken,
@@ -76,8 +77,8 @@ impl Snapshots {
         Ok(receiver)
     }
 
-    /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The runtime waits
-    /// for the thread at shutdown, which matters because the thread holds the database open.
+    /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The
+    /// runtime waits for the thread at shutdown, which matters because the thread holds the database open.
     fn start_blocking(&self, dir: PathBuf, sender: mpsc::Sender<Message>, permit: OwnedSemaphorePermit) {
         let store = Arc::clone(&self.store);
         let stop = self.stop.clone();

@@ -1,9 +1,9 @@
-//! A queue of candidates for a lock or election. Each has a key that its lease keeps alive, and the oldest key wins
-//! (etcd `client/v3/concurrency/{key,mutex,election,session}.go`).
+//! A queue of candidates for a lock or election. Each has a key that its lease keeps alive, and the oldest
+//! key wins (etcd `client/v3/concurrency/{key,mutex,election,session}.go`).
 //!
-//! This differs from etcd in three ways, all on the safe side. A waiting candidate gets an error as soon as its key
-//! disappears. A lease that was created for a candidate is kept alive while the candidate waits. A candidate whose
-//! client disconnects leaves the queue at once.
+//! This differs from etcd in three ways, all on the safe side. A waiting candidate gets an error as soon as
+//! its key disappears. A lease that was created for a candidate is kept alive while the candidate waits. A
+//! candidate whose client disconnects leaves the queue at once.
 
 use super::caller::{Caller, first_created, last_created_before};
 use crate::status;
@@ -121,7 +121,8 @@ async fn enqueue(caller: &Caller, entry: &Entry, lease: LeaseId) -> Result<Queue
 }
 
 impl QueuePosition {
-    /// Waits until all earlier candidates have left. Returns `false` if this candidate's key was deleted meanwhile.
+    /// Waits until all earlier candidates have left.
+    /// Returns `false` if this candidate's key was deleted meanwhile.
     async fn wait(&mut self, caller: &Caller) -> Result<bool, Status> {
         if self.first {
             return Ok(true);
@@ -149,7 +150,8 @@ impl QueuePosition {
         Ok(own.kvs.first().is_some_and(still))
     }
 
-    /// Waits until `key` may have been deleted. Returns `false` if this candidate's own key was deleted instead.
+    /// Waits until `key` may have been deleted. Returns `false` if this candidate's own key was
+    /// deleted instead.
     async fn wait_for_deletion(&self, caller: &Caller, key: Bytes, since: Revision) -> Result<bool, Status> {
         let watched = [key, self.key.clone()].map(|key| WatchCreateRequest {
             key,
@@ -203,8 +205,8 @@ pub async fn resign(
     Ok(response.header)
 }
 
-/// Waits until `position` is at the front of the queue. This runs in its own task, so that the candidate is removed
-/// even if the client disconnects and the call is dropped.
+/// Waits until `position` is at the front of the queue. This runs in its own task, so that the candidate is
+/// removed even if the client disconnects and the call is dropped.
 ///
 /// # Errors
 /// The status that `lost` returns, if the candidate's key was deleted meanwhile.

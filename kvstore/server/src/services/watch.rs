@@ -1,5 +1,5 @@
-//! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that receive the
-//! same events, so the method is served separately from the generated tonic service.
+//! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that
+//! receive the same events, so the method is served separately from the generated tonic service.
 
 use super::watch_responses::{self, ResponseStream};
 use super::watch_stream::{StreamOptions, serve};

@@ -15,8 +15,8 @@ const PAGE: PageLimits = PageLimits {
     revisions: 1000,
     bytes: 1 << 20,
 };
-/// A watcher that wants progress notifications gets one at this interval while it catches up without finding events.
-/// Its client then knows that the member works, and can resume elsewhere without starting over.
+/// A watcher that wants progress notifications gets one at this interval while it catches up without finding
+/// events. Its client then knows that the member works, and can resume elsewhere without starting over.
 const CATCH_UP_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Since when a watcher has been catching up without a message.
@@ -24,7 +24,8 @@ const CATCH_UP_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Silence(Option<Instant>);
 
 impl Silence {
-    /// Records a page of a catch-up to revision `to`. Returns the revision of a progress notification, if one is due.
+    /// Records a page of a catch-up to revision `to`.
+    /// Returns the revision of a progress notification, if one is due.
     pub(super) fn progress(&mut self, page: &HistoryPage, to: Revision, now: Instant) -> Option<Revision> {
         let is_silent = page.events.is_empty() && page.next_revision <= to;
         let since = self.0.unwrap_or(now);

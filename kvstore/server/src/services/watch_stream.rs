@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// The watch id of a progress notification that applies to all watchers of a stream. Responses to rejected watches have
-/// this id too.
+/// The watch id of a progress notification that applies to all watchers of a stream.
+/// Responses to rejected watches have this id too.
 const ALL: i64 = -1;
 /// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
@@ -91,7 +91,8 @@ struct WatchStream {
     last_caught_up: i64,
     /// The total number of queued messages that have been delivered.
     delivered: u64,
-    /// The watchers that have received events in this progress interval, and so need no progress notification.
+    /// The watchers that have received events in this progress interval, and so need no progress
+    /// notification.
     busy: BTreeSet<i64>,
     /// Whether some watcher of this stream may have missed events and need to catch up.
     behind: bool,
@@ -127,7 +128,8 @@ impl WatchStream {
                 },
                 message = self.subscription.queue.recv() => match message {
                     Some(message) => {
-                        // Take a limited number of messages, so that the other `select!` branches get their turn.
+                        // Take a limited number of messages, so that the other `select!` branches
+                        // get their turn.
                         let mut messages = vec![message];
                         messages.extend(self.queued().take(AT_ONCE - 1));
                         let pause = pause_after(&messages);
@@ -200,7 +202,8 @@ impl WatchStream {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.options.store.hub.progress(self.subscription.id, None);
-                // The notification is valid only for the current watchers, so send it before a new watcher is created.
+                // The notification is valid only for the current watchers, so send it before a
+                // new watcher is created.
                 self.drain().await
             }
             None => Ok(()),
@@ -234,8 +237,8 @@ impl WatchStream {
     async fn create(&mut self, create: WatchCreateRequest) -> Result<(), Gone> {
         let revision = self.options.store.hub.revision();
         let filters: Vec<FilterType> = create.filters().collect();
-        // As in etcd, an empty key means the smallest possible key. If `range_end` is empty too, only that key is
-        // watched.
+        // As in etcd, an empty key means the smallest possible key.
+        // If `range_end` is empty too, only that key is watched.
         let key = if create.key.is_empty() {
             Bytes::from_static(&[0])
         } else {
@@ -409,8 +412,8 @@ impl WatchStream {
             }
             Ok(Page::Compacted(compact_revision)) => {
                 self.options.store.hub.unwatch(self.subscription.id, watch_id);
-                // As in etcd, the watch id stays in use until the client cancels it, and the response has revision 0
-                // and no reason.
+                // As in etcd, the watch id stays in use until the client cancels it, and the response has
+                // revision 0 and no reason.
                 let response = WatchResponse {
                     watch_id,
                     canceled: true,

@@ -1,5 +1,5 @@
-//! Executes clients' reads. Short ones run inline. Those that turn out to be long are repeated on a blocking thread, so
-//! that Raft and other clients don't wait for them.
+//! Executes clients' reads. Short ones run inline. Those that turn out to be long are repeated on a blocking
+//! thread, so that Raft and other clients don't wait for them.
 
 use super::Store;
 use kvstore_core::{BoundedRead, Error, Read, ReadError};
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 /// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
 const SHORT: usize = 16 << 20;
-/// The limit for its time. Records that come from a slow disk, or from many blocks, would otherwise hold up heartbeats.
+/// The limit for its time. Records that come from a slow disk, or from many blocks, would
+/// otherwise hold up heartbeats.
 const SHORT_TIME_LIMIT: Duration = Duration::from_millis(25);
 
 /// Limits how many long reads run at the same time.

@@ -78,8 +78,8 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
     told
 }
 
-/// etcd issues 15271 and 18055: a member that was away is given one snapshot, and then another one. Its watchers
-/// go on where they were, through both, and again with the log.
+/// etcd issues 15271 and 18055: a member that was away is given one snapshot, and then another one.
+/// Its watchers go on where they were, through both, and again with the log.
 #[test]
 fn snapshots_neither_repeat_nor_skip_what_watchers_are_told() {
     let leader = store();

@@ -1,7 +1,7 @@
 //! Puts many events into one response.
 //!
-//! A response names a single watcher, and costs the server and the client more than a small event does. So a stream
-//! with many equal watchers lets events queue up for a moment, and merges them.
+//! A response names a single watcher, and costs the server and the client more than a small event does.
+//! So a stream with many equal watchers lets events queue up for a moment, and merges them.
 
 use super::event::{EncodedEvents, Message};
 use std::time::Duration;
@@ -15,7 +15,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(5);
 /// A stream that finds this many messages doesn't pause, because its queue could overflow.
 const BACKLOG: usize = 32;
 
-/// Merges neighbouring messages that have events for the same many watchers. Nothing overtakes a progress notification.
+/// Merges neighbouring messages that have events for the same many watchers.
+/// Nothing overtakes a progress notification.
 pub fn merge(messages: Vec<Message>) -> impl Iterator<Item = Message> {
     let mut messages = messages.into_iter().peekable();
     std::iter::from_fn(move || {

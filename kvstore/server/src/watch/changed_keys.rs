@@ -1,7 +1,8 @@
 //! The keys of recent events, without their values.
 //!
-//! When an API server fails over, each of its watches resumes from its own last revision. Most of them have missed
-//! nothing, because their resource rarely changes. With these keys, they find that out without reading the history.
+//! When an API server fails over, each of its watches resumes from its own last revision. Most of
+//! them have missed nothing, because their resource rarely changes. With these keys, they find
+//! that out without reading the history.
 
 use super::event::Published;
 use kvstore_core::{KeyRange, Revision};
@@ -59,7 +60,8 @@ impl ChangedKeys {
         }
     }
 
-    /// Searches from revision `from` towards `newest`. Returns `None` if the keys of `from` are no longer kept.
+    /// Searches from revision `from` towards `newest`.
+    /// Returns `None` if the keys of `from` are no longer kept.
     pub(super) fn find(&self, range: &KeyRange, from: Revision, newest: Revision) -> Option<Spans> {
         if from <= self.after {
             return None;

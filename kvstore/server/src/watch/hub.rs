@@ -1,13 +1,15 @@
 //! The registered watchers and the newest events.
 //!
-//! A watcher is *synced* while it has received every event up to the published revision. New events are pushed to its
-//! stream's queue as they are published. When that queue is full, the watcher falls *behind*: its stream catches up
-//! from a ring buffer of recent events or from disk, at the speed of its client. Other streams aren't affected.
+//! A watcher is *synced* while it has received every event up to the published revision. New events are
+//! pushed to its stream's queue as they are published. When that queue is full, the watcher falls *behind*:
+//! its stream catches up from a ring buffer of recent events or from disk, at the speed of its client. Other
+//! streams aren't affected.
 //!
 //! Invariants:
-//! - Publishing, registering and catching up happen under one lock, so no event is lost or seen twice between them.
-//! - The content of a stream's queue is ordered by revision. A progress notification in the queue therefore guarantees
-//!   that everything before it has been sent (etcd issue 15220).
+//! - Publishing, registering and catching up happen under one lock, so no event is lost or seen
+//!   twice between them.
+//! - The content of a stream's queue is ordered by revision. A progress notification in the queue therefore
+//!   guarantees that everything before it has been sent (etcd issue 15220).
 
 use super::changed_keys::{ChangedKeys, Spans};
 use super::event::{
@@ -36,7 +38,8 @@ enum SyncState {
     Behind {
         /// The next revision to process.
         next: Revision,
-        /// The number of queued messages that the stream must deliver first, because they contain older events.
+        /// The number of queued messages that the stream must deliver first, because they contain
+        /// older events.
         after: u64,
     },
 }
@@ -56,8 +59,8 @@ type WatcherKey = (u64, i64);
 /// The synced watchers with the same key range and filters, each with its first requested revision.
 type Group = BTreeMap<WatcherKey, Revision>;
 
-/// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same key range
-/// and filters.
+/// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same
+/// key range and filters.
 #[derive(Default)]
 struct Synced {
     groups: BTreeMap<u64, (Interest, Group)>,
@@ -109,7 +112,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Queues events that begin at the revision `first`. Returns the watchers that have fallen behind instead.
+    /// Queues events that begin at the revision `first`.
+    /// Returns the watchers that have fallen behind instead.
     fn push(&mut self, delivery: Delivery, first: Revision) -> Vec<i64> {
         match self.queue.try_reserve() {
             Ok(place) => {
@@ -135,7 +139,8 @@ impl Stream {
     }
 }
 
-/// Divides a group by stream, and by the first revision that its watchers get of a batch that starts at `begin`.
+/// Divides a group by stream, and by the first revision that its watchers get of a batch that
+/// starts at `begin`.
 fn receivers(group: &Group, begin: Revision) -> Vec<((u64, Revision), Vec<i64>)> {
     let mut receivers: Vec<(_, Vec<i64>)> = Vec::new();
     for ((stream, watch_id), first) in group {
@@ -161,7 +166,8 @@ struct State {
 }
 
 impl State {
-    /// The events in the ring buffer that match `interest`, from revision `from` on, up to the size of one message.
+    /// The events in the ring buffer that match `interest`, from revision `from` on, up to the
+    /// size of one message.
     fn recent(&self, interest: &Interest, from: Revision) -> HistoryPage {
         let start = self.ring.partition_point(|published| published.revision < from);
         let mut page = HistoryPage {
@@ -337,8 +343,8 @@ impl WatchHub {
         }
     }
 
-    /// Adds a watcher for every event from `start_revision` on, or from now on if it is 0. Returns the last published
-    /// revision.
+    /// Adds a watcher for every event from `start_revision` on, or from now on if it is 0.
+    /// Returns the last published revision.
     pub fn watch(
         &self,
         stream: u64,
@@ -409,7 +415,8 @@ impl WatchHub {
         state.publish(part);
     }
 
-    /// Moves to `revision` after a snapshot has replaced the state. Every watcher then has to catch up from disk.
+    /// Moves to `revision` after a snapshot has replaced the state.
+    /// Every watcher then has to catch up from disk.
     pub fn jump(&self, revision: Revision) {
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -435,8 +442,8 @@ impl WatchHub {
         }
     }
 
-    /// Finds the next watcher of `stream` that is behind, in round-robin order after `last`. `delivered` is the number
-    /// of queued messages that the stream has delivered.
+    /// Finds the next watcher of `stream` that is behind, in round-robin order after `last`.
+    /// `delivered` is the number of queued messages that the stream has delivered.
     pub fn catch_up(&self, stream: u64, last: i64, delivered: u64) -> Behind {
         let state = self.state.lock();
         let Some(stream) = state.streams.get(&stream) else {
@@ -486,8 +493,8 @@ impl WatchHub {
         })
     }
 
-    /// Records that a watcher has received all events before `next`. It becomes synced if no later events were
-    /// published.
+    /// Records that a watcher has received all events before `next`.
+    /// It becomes synced if no later events were published.
     pub fn caught_up(&self, stream: u64, watch_id: i64, next: Revision) {
         let mut state = self.state.lock();
         let synced = next > state.revision;
@@ -509,9 +516,9 @@ impl WatchHub {
         }
     }
 
-    /// Queues a progress notification for one watcher, or for all watchers of the stream if `watch_id` is `None`. As in
-    /// etcd, it is queued only if those watchers exist, are all synced and have reached their start revisions
-    /// (`server/storage/mvcc/watchable_store.go`, `progressIfSync`).
+    /// Queues a progress notification for one watcher, or for all watchers of the stream if `watch_id` is
+    /// `None`. As in etcd, it is queued only if those watchers exist, are all synced and have reached their
+    /// start revisions (`server/storage/mvcc/watchable_store.go`, `progressIfSync`).
     pub fn progress(&self, stream: u64, watch_id: Option<i64>) {
         let mut state = self.state.lock();
         let state = &mut *state;

@@ -289,8 +289,8 @@ async fn keeping_a_lease_alive_ends_when_a_needed_leader_is_lost() {
     drop(requests);
 }
 
-/// etcd `tests/integration/v3_grpc_test.go`, `TestGRPCRequireLeader`: a member without a quorum reports that it has no
-/// leader, whether it was a follower or the leader.
+/// etcd `tests/integration/v3_grpc_test.go`, `TestGRPCRequireLeader`: a member without a quorum reports that
+/// it has no leader, whether it was a follower or the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_left_alone_knows_of_no_leader() {
     let leave_alone = async |led: bool| {

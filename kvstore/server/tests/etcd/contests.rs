@@ -160,7 +160,8 @@ fn an_observer_sees_each_leader() {
         };
         let first = campaign("one", 0).await;
         let lease = grant(&node, 600).await;
-        // The observer must have seen the first value before it changes, because it only gets the current one.
+        // The observer must have seen the first value before it changes, because it only gets the
+        // current one.
         let watched = async {
             let deadline = Instant::now() + PATIENCE;
             let text = async || super::http_client::get(&node.address, "/metrics").await.body;

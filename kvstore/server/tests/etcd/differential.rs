@@ -115,8 +115,8 @@ async fn go_ahead(mut ours: Store, done: mpsc::Sender<Done>) {
             }
         }
         if seed % EPOCH == EPOCH - 1 {
-            // Older etcd loses tombstones at the compacted revision itself (etcd issue 19179); ours keeps them, as
-            // etcd does from 3.6 on.
+            // Older etcd loses tombstones at the compacted revision itself (etcd issue 19179); ours keeps
+            // them, as etcd does from 3.6 on.
             let from = kept_from + 1;
             let to = generator.revision;
             let events = ours.events(from, to).await;

@@ -91,8 +91,8 @@ fn http_2_is_answered_as_http_1() {
     });
 }
 
-/// After a pause, a member finds many calls that their clients have cancelled meanwhile. They must not close the
-/// connection with all its watches.
+/// After a pause, a member finds many calls that their clients have cancelled meanwhile.
+/// They must not close the connection with all its watches.
 #[test]
 fn calls_that_were_given_up_early_dont_end_the_connection() {
     let settings = 4;

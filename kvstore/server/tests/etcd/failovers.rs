@@ -31,8 +31,9 @@ async fn reached(counter: &AtomicUsize, wanted: usize) {
     .await;
 }
 
-/// etcd `server/etcdserver/server.go`, `parseProposeCtxErr`: clients get the error of a leader change, and only once the
-/// outcome is known. A write that succeeded is acknowledged by the member that sent it, even under a new leader.
+/// etcd `server/etcdserver/server.go`, `parseProposeCtxErr`: clients get the error of a leader change, and
+/// only once the outcome is known. A write that succeeded is acknowledged by the member that sent it, even
+/// under a new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_under_way_to_a_leader_that_dies_are_settled_under_the_next() {
     let (mut trio, leader, via) = led().await;
@@ -95,8 +96,9 @@ async fn a_write_waits_its_whole_time_for_a_leader() {
     assert_eq!(refused.message(), "etcdserver: request timed out");
 }
 
-/// A renewal that is in flight when the leader dies must reach the next leader, because a client gives up its lease
-/// after any error (etcd `tests/integration/v3_lease_test.go`, `TestV3LeaseKeepAliveForwardingCatchError`).
+/// A renewal that is in flight when the leader dies must reach the next leader, because a client gives up its
+/// lease after any error (etcd `tests/integration/v3_lease_test.go`,
+/// `TestV3LeaseKeepAliveForwardingCatchError`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_kept_through_a_follower_whose_leader_dies() {
     let (mut trio, leader, via) = led().await;

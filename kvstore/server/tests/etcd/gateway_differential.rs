@@ -1,5 +1,5 @@
-//! The same JSON to the gateway of Debian's etcd and to ours: where both know the method, the responses must be the
-//! same.
+//! The same JSON to the gateway of Debian's etcd and to ours: where both know the method, the
+//! responses must be the same.
 
 use super::differential::Etcd;
 use super::harness::{PATIENCE, runtime, single};

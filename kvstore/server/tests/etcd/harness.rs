@@ -30,8 +30,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the state (waiting until a dying predecessor has released it) and serves. The members' logs are printed
-    /// according to `RUST_LOG` if it is set.
+    /// Opens the state (waiting until a dying predecessor has released it) and serves.
+    /// The members' logs are printed according to `RUST_LOG` if it is set.
     pub fn start(config: &MemberConfig) -> Self {
         if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
             // A second member finds it set already.
@@ -119,8 +119,8 @@ impl Node {
 }
 
 impl Drop for Node {
-    /// Waits until its database is closed, because the test's process may end right after. On a separate thread,
-    /// because a test may drop it where blocking isn't allowed.
+    /// Waits until its database is closed, because the test's process may end right after.
+    /// On a separate thread, because a test may drop it where blocking isn't allowed.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             let ending = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));

@@ -1,7 +1,8 @@
-//! Concurrent clients of three members while the leader dies: is there one order that explains every response?
+//! Concurrent clients of three members while the leader dies: is there one order that explains
+//! every response?
 //!
-//! The store names the order itself: each write has a revision, each read is of a revision. So the check needs no
-//! search. With the history as a watcher tells it at the end, it is enough that
+//! The store names the order itself: each write has a revision, each read is of a revision.
+//! So the check needs no search. With the history as a watcher tells it at the end, it is enough that
 //! - every acknowledged write is in the history once, at the revision in its response;
 //! - every read and comparison agrees with the history at the revision in its header;
 //! - the revisions respect real time: a request that began after another had ended isn't before it.
@@ -357,8 +358,8 @@ fn check_real_time(operations: &mut [Operation]) {
             );
         }
     }
-    // A client's reads from one member never go back, even stale ones. Clients only switch members after an unknown
-    // outcome, so only fresh responses are checked.
+    // A client's reads from one member never go back, even stale ones.
+    // Clients only switch members after an unknown outcome, so only fresh responses are checked.
     let mut newest: BTreeMap<u64, i64> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| kind(operation).0) {
         let newest = newest.entry(operation.client).or_insert(0);

@@ -225,8 +225,8 @@ fn a_wiped_member_rejoins_by_its_own_command() {
     });
 }
 
-/// Two of three members lose their directories, and the third one was admitted later, so that no initial member knows
-/// it.
+/// Two of three members lose their directories, and the third one was admitted later, so that no initial
+/// member knows it.
 #[test]
 fn lost_folders_found_nothing_beside_one_with_data() {
     run(async {

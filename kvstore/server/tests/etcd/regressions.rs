@@ -1,5 +1,5 @@
-//! Checks Trireme for each bug that etcd's robustness tests have found in etcd (etcd `tests/robustness/README.md`,
-//! "Robustness track record").
+//! Checks Trireme for each bug that etcd's robustness tests have found in etcd (etcd
+//! `tests/robustness/README.md`, "Robustness track record").
 //!
 //! Elsewhere: 14571 (enabling auth) is in `auth/members.rs`; the snapshot under a watcher (15271) and what a
 //! future watcher may be told (20221) have unit tests beside the hub too.
@@ -518,7 +518,8 @@ fn issue_18055_two_snapshots_in_a_row_are_taken() {
     });
 }
 
-/// A range at a compacted revision rejects the transaction on every member alike, whatever is left on its disk.
+/// A range at a compacted revision rejects the transaction on every member alike, whatever is
+/// left on its disk.
 #[test]
 fn issue_18667_a_transaction_that_reads_a_compacted_revision_changes_nothing_anywhere() {
     let trio = Trio::start(1000);
@@ -628,14 +629,15 @@ fn issue_20271_a_store_killed_while_compacting_opens_whole() {
                 compacted = revision;
             }
             node.kill();
-            // Check only this round's writes, because an unacknowledged one may have overwritten a key of the previous
-            // round.
+            // Check only this round's writes, because an unacknowledged one may have overwritten
+            // a key of the previous round.
             all = load.end().await;
         }
     });
 }
 
-/// A leader that was paused doesn't know that it has been replaced. It must not serve a read from its stale state.
+/// A leader that was paused doesn't know that it has been replaced.
+/// It must not serve a read from its stale state.
 #[test]
 fn issue_20418_a_leader_that_was_paused_gives_no_stale_reads() {
     let trio = Trio::start(1000);

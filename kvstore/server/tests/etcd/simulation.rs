@@ -1,7 +1,7 @@
 //! Three members in a simulation: the leader crashes and returns while clients write.
 //!
-//! A simulation must run in its own process, because tokio's task ids are global and determine the order of drops in
-//! a crash. The test starts itself again for each run.
+//! A simulation must run in its own process, because tokio's task ids are global and determine the order of
+//! drops in a crash. The test starts itself again for each run.
 #![warn(clippy::disallowed_methods)]
 
 mod lasting;

@@ -127,7 +127,8 @@ async fn a_full_store_refuses_what_grows_it_and_recovers_by_itself_after_compact
     assert!(status(address).await.errors.is_empty());
 }
 
-/// etcd `tests/integration/v3_alarm_test.go`, `TestV3StorageQuotaApply`: no client uses the member with the small quota.
+/// etcd `tests/integration/v3_alarm_test.go`, `TestV3StorageQuotaApply`: no client uses the
+/// member with the small quota.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_quota_others_have_filled_says_so() {
     let trio = Trio::start_each(1000, |member, config| MemberConfig {
@@ -268,8 +269,8 @@ async fn hashes_of_the_past_and_a_defragmentation_are_answered_while_it_serves()
         "etcdserver: mvcc: required revision has been compacted"
     );
     assert_eq!(hash_kv(0).await.unwrap().compact_revision, then + 1);
-    // etcd `tests/integration/clientv3/maintenance_test.go`, `TestCompactionHash`: the other fields don't change
-    // either.
+    // etcd `tests/integration/clientv3/maintenance_test.go`, `TestCompactionHash`: the other
+    // fields don't change either.
     assert_eq!(hash_kv(then + 1).await.unwrap(), uncompacted);
     maintenance(address).hash(HashRequest {}).await.unwrap();
     maintenance(address)

@@ -342,7 +342,8 @@ fn the_id_of_a_compacted_watcher_is_taken_until_it_is_canceled() {
     });
 }
 
-/// The values that a member keeps in memory are gone after 8 MiB. It then reads only the revisions that matter.
+/// The values that a member keeps in memory are gone after 8 MiB.
+/// It then reads only the revisions that matter.
 #[test]
 fn a_watch_that_resumes_far_behind_gets_its_scattered_events_in_order() {
     let node = single();

@@ -61,8 +61,8 @@ impl Files {
         self.files.values().map(|file| file.content.len() as u64).sum()
     }
 
-    /// Simulates a power failure. Keeps all unsynced sectors if `everything` is set, and otherwise a pseudo-random
-    /// half, which the seed `choice` selects.
+    /// Simulates a power failure. Keeps all unsynced sectors if `everything` is set, and otherwise a
+    /// pseudo-random half, which the seed `choice` selects.
     pub fn survive(&mut self, everything: bool, choice: usize) {
         for (number, file) in &mut self.files {
             let number = *number as usize;

@@ -1,8 +1,8 @@
 //! The Raft log of storage format 1, which kept each entry as a record in the engine.
 //!
-//! A record consists of a version byte, the CRC-32C (four bytes, little endian) of the rest, and a `raftpb.Entry`. Keys
-//! are indexes, big endian. [`convert`] moves such a log into files. Until the conversion is complete, the records
-//! remain the valid log, so an interrupted conversion starts again.
+//! A record consists of a version byte, the CRC-32C (four bytes, little endian) of the rest, and a
+//! `raftpb.Entry`. Keys are indexes, big endian. [`convert`] moves such a log into files. Until the
+//! conversion is complete, the records remain the valid log, so an interrupted conversion starts again.
 
 use super::RaftLog;
 use crate::engine::Engine;

@@ -1,4 +1,5 @@
-//! The format of a frame in a log file: a header and a `raftpb.LogFrame`, padded to a multiple of eight bytes.
+//! The format of a frame in a log file: a header and a `raftpb.LogFrame`, padded to a multiple of
+//! eight bytes.
 //!
 //! | bytes | content |
 //! |---|---|
@@ -8,8 +9,8 @@
 //! | 16..20 | how much of the file was durable when this frame was written |
 //! | 20..24 | CRC-32C of the header up to here and the message |
 //!
-//! All numbers are little endian. A file may contain frames of an earlier use or from before a crash. The file number
-//! and the chain of checksums distinguish these stale frames from valid ones.
+//! All numbers are little endian. A file may contain frames of an earlier use or from before a crash.
+//! The file number and the chain of checksums distinguish these stale frames from valid ones.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -87,8 +88,9 @@ pub fn parse(bytes: &Bytes, file: u64) -> Option<Frame> {
     })
 }
 
-/// Reads the frames of a file, up to the first that is missing, torn or left from an earlier use of the file. Returns
-/// them with their offsets, and the offset at which they end. The first frame's link to its predecessor isn't checked.
+/// Reads the frames of a file, up to the first that is missing, torn or left from an earlier use of the file.
+/// Returns them with their offsets, and the offset at which they end. The first frame's link to its
+/// predecessor isn't checked.
 pub fn scan(bytes: &Bytes, file: u64) -> (Vec<(usize, Frame)>, usize) {
     let mut frames = Vec::<(usize, Frame)>::new();
     let mut at = 0;
@@ -105,8 +107,8 @@ pub fn scan(bytes: &Bytes, file: u64) -> (Vec<(usize, Frame)>, usize) {
     (frames, at)
 }
 
-/// Whether a later frame shows that the bytes at `end` were durable once. If so, the disk has damaged them. Otherwise,
-/// a crash has interrupted the write.
+/// Whether a later frame shows that the bytes at `end` were durable once. If so, the disk has damaged them.
+/// Otherwise, a crash has interrupted the write.
 pub fn is_damaged(bytes: &Bytes, file: u64, end: usize) -> bool {
     let mark = mark(file).to_le_bytes();
     (end..bytes.len())

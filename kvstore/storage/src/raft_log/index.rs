@@ -298,8 +298,8 @@ impl Index {
         self.files.front().copied().filter(|_| self.files.len() > 1)
     }
 
-    /// Forgets old files that only contain entries up to `purged`, and returns their numbers. If `one` is set (an
-    /// injected bug), the oldest file is forgotten whatever it contains.
+    /// Forgets old files that only contain entries up to `purged`, and returns their numbers.
+    /// If `one` is set (an injected bug), the oldest file is forgotten whatever it contains.
     pub fn remove_files(&mut self, purged: u64, one: bool) -> Vec<u64> {
         let mut removed = Vec::new();
         while let Some(oldest) = self.oldest_of_several()

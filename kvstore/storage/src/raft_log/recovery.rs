@@ -32,9 +32,9 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
     Ok(index)
 }
 
-/// Builds the index from the files. The newest file may end with a write that a crash has interrupted. `expected` is
-/// the number of a file that is known to have had durable content. Changes nothing, and also returns the number of a
-/// last file without content.
+/// Builds the index from the files. The newest file may end with a write that a crash has interrupted.
+/// `expected` is the number of a file that is known to have had durable content. Changes nothing, and also
+/// returns the number of a last file without content.
 ///
 /// # Errors
 /// When the disk fails, or data that was once durable is missing.

@@ -1,8 +1,8 @@
-//! Chooses the directory of the Raft log: inside the data directory, or one that the user names, for example on a
-//! faster disk.
+//! Chooses the directory of the Raft log: inside the data directory, or one that the user names, for example
+//! on a faster disk.
 //!
-//! Without its log, a store would lose acknowledged writes. So it records the log's directory, and refuses to open if
-//! it is given a different, empty log directory.
+//! Without its log, a store would lose acknowledged writes.
+//! So it records the log's directory, and refuses to open if it is given a different, empty log directory.
 
 use crate::error::StorageError;
 use crate::inventory::LOG_DIR;

@@ -1,7 +1,7 @@
 //! Creates a store, or verifies and opens one.
 //!
-//! Opening a database for writing replaces its manifest and deletes the files that the manifest doesn't name. So
-//! everything that can refuse a store happens before, on a database that is open only for reading.
+//! Opening a database for writing replaces its manifest and deletes the files that the manifest doesn't name.
+//! So everything that can refuse a store happens before, on a database that is open only for reading.
 
 use super::log_location::LogLocation;
 use super::options::{REWRITE_DELAY, RocksOptions, Sizes, database_options, families};
@@ -67,8 +67,8 @@ pub fn verify_store(path: &Path) -> Result<(), StorageError> {
 }
 
 impl VerifiedStore {
-    /// Like [`verify_store`], with the Raft log in `log`. Also accepts a directory without a store, and makes a missing
-    /// one. Returns the contents of an existing store for further checks.
+    /// Like [`verify_store`], with the Raft log in `log`. Also accepts a directory without a store, and makes
+    /// a missing one. Returns the contents of an existing store for further checks.
     ///
     /// # Errors
     /// When the store is in use, damaged, or of another format, or its log is somewhere else.
@@ -184,7 +184,8 @@ impl VerifiedStore {
         disk::write(&mark, CREATION_MARK, 0o600)
     }
 
-    /// Opens the database for reading, and checks its format and all blocks of its tables. Also returns its manifest.
+    /// Opens the database for reading, and checks its format and all blocks of its tables.
+    /// Also returns its manifest.
     fn read_state(&mut self) -> Result<(DB, PathBuf), StorageError> {
         let manifest = self.manifest()?;
         let db = self.database(Access::Read)?;
@@ -332,8 +333,8 @@ fn outdated(manifest: &Path, sign: &str) -> StorageError {
     StorageError::Damaged(format!("{} is cut short or outdated: {sign}", manifest.display()))
 }
 
-/// Whether a write-ahead log of format 1 ends with a torn write. Such a write was in progress during a power failure
-/// and was never acknowledged. Fails if the damage is elsewhere in that log.
+/// Whether a write-ahead log of format 1 ends with a torn write. Such a write was in progress during a power
+/// failure and was never acknowledged. Fails if the damage is elsewhere in that log.
 fn has_torn_end(path: &Path) -> Result<bool, StorageError> {
     let Some(damage) = wal::damage(path).map_err(failed_to_open(path))? else {
         return Ok(false);

@@ -4,17 +4,19 @@ use super::side;
 use kvstore_core::Space;
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Options};
 
-/// How many seconds RocksDB waits before it rewrites a last-level file to drop overwritten records that no view needs.
-/// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
+/// How many seconds RocksDB waits before it rewrites a last-level file to drop overwritten
+/// records that no view needs. Without a delay, RocksDB would write a small store's files twice:
+/// once with and once without these records.
 pub const REWRITE_DELAY: &str = "3600";
 
 /// An eighth of what one compaction may read on a large disk.
 const MAX_TABLE: u64 = 64 << 20;
-/// The size of a table file in the first level, which holds four of them. That level is rewritten after every fourth
-/// flush, and Kubernetes' objects compress so well that RocksDB's default of 256 MiB would hold a whole cluster.
+/// The size of a table file in the first level, which holds four of them. That level is rewritten
+/// after every fourth flush, and Kubernetes' objects compress so well that RocksDB's default of
+/// 256 MiB would hold a whole cluster.
 const FIRST_TABLE: u64 = 4 << 20;
-/// After this many seconds, a file of the history is merged into the next level in any case. RocksDB assumes that a
-/// deletion frees a value of average size, so it would otherwise keep a few large ones for weeks.
+/// After this many seconds, a file of the history is merged into the next level in any case. RocksDB assumes
+/// that a deletion frees a value of average size, so it would otherwise keep a few large ones for weeks.
 const HISTORY_MERGE_AGE: u64 = 3600;
 /// So many deletions close together make RocksDB merge a file into the last level.
 const SHORT_RUN: usize = 512;
@@ -33,8 +35,8 @@ pub struct RocksOptions {
 }
 
 impl Default for RocksOptions {
-    /// The defaults are small, because the whole control plane shares the machine. A busy store with gigabytes of data
-    /// benefits from a larger cache.
+    /// The defaults are small, because the whole control plane shares the machine.
+    /// A busy store with gigabytes of data benefits from a larger cache.
     fn default() -> Self {
         Self {
             block_cache: 32 << 20,
@@ -43,7 +45,8 @@ impl Default for RocksOptions {
     }
 }
 
-/// The settings for a disk of a certain size. On a small disk, a flush or a compaction must fit into the reserve.
+/// The settings for a disk of a certain size. On a small disk, a flush or a compaction must fit
+/// into the reserve.
 #[derive(Debug, Clone, Copy)]
 pub struct Sizes {
     block_cache: usize,
@@ -68,7 +71,8 @@ pub fn families(sizes: Sizes) -> impl Iterator<Item = ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(sizes.block_cache);
     let describe =
         move |(space, name)| ColumnFamilyDescriptor::new(name, family_options(space, &cache, sizes));
-    // After a full disk, RocksDB resumes only with space for its largest write buffer, even that of an unused family.
+    // After a full disk, RocksDB resumes only with space for its largest write buffer, even that
+    // of an unused family.
     let unused = (Space::RaftState, rocksdb::DEFAULT_COLUMN_FAMILY_NAME);
     side::families().into_iter().chain([unused]).map(describe)
 }
@@ -78,7 +82,8 @@ pub fn database_options(sizes: Sizes) -> Result<Options, rocksdb::Error> {
     let mut db = Options::default().get_options_from_string("allow_fallocate=false")?;
     db.set_db_write_buffer_size(sizes.write_buffers);
     db.set_atomic_flush(true);
-    // RocksDB deletes its obsolete files anyway. Its periodic search for more would also find other programs' files.
+    // RocksDB deletes its obsolete files anyway. Its periodic search for more would also find
+    // other programs' files.
     db.set_delete_obsolete_files_period_micros(u64::MAX / 2);
     db.set_max_background_jobs(2);
     db.set_keep_log_file_num(4);
@@ -93,8 +98,8 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_format_version(5);
-    // Neighbouring values are often alike, and a block with several compresses better and faster. A lookup has to
-    // decompress a whole block, so those of the live keys stay smaller.
+    // Neighbouring values are often alike, and a block with several compresses better and faster.
+    // A lookup has to decompress a whole block, so those of the live keys stay smaller.
     match space {
         Space::History => table.set_block_size(32 << 10),
         Space::Live => table.set_block_size(16 << 10),
@@ -107,7 +112,8 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     if Space::STATE.contains(&space) {
-        // Use the same compression on all levels, so that files can move to another level without being rewritten.
+        // Use the same compression on all levels, so that files can move to another level without
+        // being rewritten.
         family.set_compression_type(DBCompressionType::Lz4);
     }
     family.set_write_buffer_size(sizes.write_buffers / 2);
@@ -125,8 +131,9 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     }
     family.set_level_compaction_dynamic_level_bytes(true);
     if space == Space::History && sizes.table == MAX_TABLE {
-        // A compaction of revisions deletes records all over the history, but none where watchers scan. This limit
-        // splits the deletions into files for narrow ranges, and RocksDB merges those first that free most.
+        // A compaction of revisions deletes records all over the history, but none where watchers
+        // scan. This limit splits the deletions into files for narrow ranges, and RocksDB merges
+        // those first that free most.
         family.set_max_compaction_bytes(first * 8);
         family.set_ttl(HISTORY_MERGE_AGE);
     } else {
@@ -134,7 +141,8 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
         // Files with long runs of deletions are rewritten soon, which frees their space and keeps scans fast.
         let (run, ratio) = match space {
             _ if sizes.table < MAX_TABLE => (SHORT_RUN, 0.5),
-            // During a compaction of revisions, most records of each flush are deletions, and they free little.
+            // During a compaction of revisions, most records of each flush are deletions, and
+            // they free little.
             Space::Keys => (LONG_RUN, 0.0),
             Space::Live | Space::LeaseKeys => (LONG_RUN, 0.5),
             _ => (SHORT_RUN, 0.5),

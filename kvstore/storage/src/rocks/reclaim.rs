@@ -1,16 +1,16 @@
 //! Reclaims the disk space of deleted records.
 //!
-//! RocksDB does this by itself, once enough deletions have gathered or their files are old enough. This module is
-//! for a disk that can't wait. It rewrites the files that contain deletions, one range at a time, at the speed of its own
-//! thread. Reads and writes continue.
+//! RocksDB does this by itself, once enough deletions have gathered or their files are old enough. This
+//! module is for a disk that can't wait. It rewrites the files that contain deletions, one range at a time,
+//! at the speed of its own thread. Reads and writes continue.
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
 
 /// The last of RocksDB's seven levels.
 const LAST_LEVEL: i32 = 6;
 
-/// Rewrites the files that contain deletions, until `keep_going` returns `false`. Even a single deletion may free a
-/// large value.
+/// Rewrites the files that contain deletions, until `keep_going` returns `false`.
+/// Even a single deletion may free a large value.
 pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), rocksdb::Error> {
     // Flush first, because deletions that are still in memory don't affect files.
     super::flush(db)?;

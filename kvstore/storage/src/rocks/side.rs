@@ -1,4 +1,5 @@
-//! The two sets of column families, called sides. One holds the state, and the other is the staging area for snapshots.
+//! The two sets of column families, called sides. One holds the state, and the other is the
+//! staging area for snapshots.
 
 use kvstore_core::Space;
 use std::sync::atomic::{AtomicBool, Ordering};

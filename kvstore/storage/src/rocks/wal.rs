@@ -1,10 +1,11 @@
-//! Finds damage in RocksDB's write-ahead log. It distinguishes a torn end, which a power failure leaves, from damage
-//! before later records, which only a failing disk causes.
+//! Finds damage in RocksDB's write-ahead log. It distinguishes a torn end, which a power failure leaves, from
+//! damage before later records, which only a failing disk causes.
 //!
-//! RocksDB opens a log whose last record is cut short. If the last record is garbled, RocksDB reports corruption, or,
-//! in a more lenient mode, treats it as the end of the log, whatever follows. This module therefore checks the files
-//! itself. Their format is described in RocksDB's `db/log_format.h`: blocks of 32 KiB with records that consist of a
-//! masked CRC-32C, a length (both little endian), a type and the data. No record crosses the end of a block.
+//! RocksDB opens a log whose last record is cut short. If the last record is garbled, RocksDB reports
+//! corruption, or, in a more lenient mode, treats it as the end of the log, whatever follows. This module
+//! therefore checks the files itself. Their format is described in RocksDB's `db/log_format.h`: blocks of 32
+//! KiB with records that consist of a masked CRC-32C, a length (both little endian), a type and the data. No
+//! record crosses the end of a block.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -98,7 +99,8 @@ fn scan(reader: &mut impl io::Read, damaged_before: bool) -> io::Result<Scan> {
     }
 }
 
-/// Masks a checksum as RocksDB does, so that log records embedded in a value aren't mistaken for real records.
+/// Masks a checksum as RocksDB does, so that log records embedded in a value aren't mistaken for
+/// real records.
 const fn mask(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }

@@ -1,7 +1,7 @@
 //! Disks that fail: at every single call of an engine, under a killed process, with damaged files.
 //!
-//! After each failure, the store is reopened and checked: it must contain everything that was acknowledged, and its
-//! contents must be a prefix of what was written.
+//! After each failure, the store is reopened and checked: it must contain everything that was acknowledged,
+//! and its contents must be a prefix of what was written.
 
 // The children here are processes in real time.
 #![allow(clippy::disallowed_methods)]

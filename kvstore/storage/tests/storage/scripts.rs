@@ -1,7 +1,7 @@
 //! Golden tests of the store's semantics: commands and their expected output, in `tests/scripts/*.txt`.
 //!
-//! A script is a list of paragraphs. Lines that begin with `#` are comments, `> ` begins a command, and the following
-//! lines are its output. With `KVSTORE_SCRIPTS=write`, the output is written instead of compared.
+//! A script is a list of paragraphs. Lines that begin with `#` are comments, `> ` begins a command, and the
+//! following lines are its output. With `KVSTORE_SCRIPTS=write`, the output is written instead of compared.
 //!
 //! Commands (`KEY` may hold `\0` and `\xff`; `END` is a key, or `*` for no end):
 //! ```text

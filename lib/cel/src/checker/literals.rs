@@ -6,12 +6,12 @@ use crate::pattern::Pattern;
 use crate::time::Time;
 use crate::types::Type;
 
-/// The maximum number of regexes that are precompiled for one CEL expression. Each takes about 1 MiB at most. Further regexes
-/// are compiled when they are evaluated.
+/// The maximum number of regexes that are precompiled for one CEL expression. Each takes about 1 MiB at most.
+/// Further regexes are compiled when they are evaluated.
 const KEPT_PATTERNS: usize = 16;
 
-/// Validates the literals below `node`. `in_format` is true inside a call of `format`, whose list may mix types.
-/// `patterns` counts the compiled regular expressions.
+/// Validates the literals below `node`. `in_format` is true inside a call of `format`, whose list may mix
+/// types. `patterns` counts the compiled regular expressions.
 pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issues: &mut Vec<Issue>) {
     let mut within = in_format;
     match &mut node.kind {
@@ -37,8 +37,8 @@ pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issu
     }
 }
 
-/// Checks that all elements of a literal have the same type, where their types are known. Elements flagged as optional
-/// are unwrapped first.
+/// Checks that all elements of a literal have the same type, where their types are known.
+/// Elements flagged as optional are unwrapped first.
 fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, issues: &mut Vec<Issue>) {
     let mut first: Option<&Type> = None;
     for (node, optional) in nodes {

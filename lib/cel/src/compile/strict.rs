@@ -111,7 +111,8 @@ fn unprintable(node: &Node) -> Option<&Type> {
     }
 }
 
-/// Whether the node is a literal in any number of type conversions. Upstream evaluates those when it compiles.
+/// Whether the node is a literal in any number of type conversions.
+/// Upstream evaluates those when it compiles.
 fn is_converted_literal(node: &Node) -> bool {
     const CONVERSIONS: [&str; 9] = [
         "bool",

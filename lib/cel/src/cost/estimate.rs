@@ -122,8 +122,8 @@ impl Parts {
 }
 
 impl<'e> Estimator<'e> {
-    /// The place of a path with one name. In a validation rule, upstream takes any such name for `self`. So a type name
-    /// and an item of a computed list have the size of `self`, and published rules depend on that.
+    /// The place of a path with one name. In a validation rule, upstream takes any such name for `self`. So a
+    /// type name and an item of a computed list have the size of `self`, and published rules depend on that.
     fn first_place(&self) -> Place<'e> {
         self.root.map_or(Place::Unknown, Place::Declared)
     }
@@ -273,7 +273,8 @@ impl<'e> Estimator<'e> {
         let body = self.estimate(&fold.body);
         self.scope.truncate(outside);
         let fixed = CostEstimate::fixed;
-        // The macro expands to a loop. These are the costs of its initial value, of one iteration and of its result.
+        // The macro expands to a loop. These are the costs of its initial value, of one iteration
+        // and of its result.
         let (start, round, result) = match fold.kind {
             FoldKind::All | FoldKind::Exists => {
                 let condition = if fold.kind == FoldKind::All { 2 } else { 3 };

@@ -1,6 +1,8 @@
-//! The `authorizer` functions, with which expressions check permissions. Follows Kubernetes' `library/authz.go`.
+//! The `authorizer` functions, with which expressions check permissions.
+//! Follows Kubernetes' `library/authz.go`.
 //!
-//! An expression builds a [`Check`] step by step; `check(verb)` passes it to the caller's [`crate::Authorizer`].
+//! An expression builds a [`Check`] step by step; `check(verb)` passes it to the caller's
+//! [`crate::Authorizer`].
 
 use super::Function;
 use super::strings::one;
@@ -126,8 +128,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// Returns a copy of the authorization check in which `change` has set one attribute. For a required attribute,
-/// `needed` is its name, and an empty value is an error. Otherwise, `needed` is empty.
+/// Returns a copy of the authorization check in which `change` has set one attribute. For a required
+/// attribute, `needed` is its name, and an empty value is an error. Otherwise, `needed` is empty.
 fn set<'a>(args: &[Value<'a>], needed: &str, change: fn(&mut Check<'a>, String)) -> Outcome<'a> {
     let Some(Value::Check(check)) = args.first() else {
         return Err(EvalError::no_such_overload());

@@ -213,8 +213,8 @@ pub(super) fn plain(value: &Value<'_>) -> String {
     }
 }
 
-/// Formats a double as Go's `%g` does, in the shortest form that round-trips. Scientific notation is used if the
-/// magnitude is at least 1e6 or less than 1e-4.
+/// Formats a double as Go's `%g` does, in the shortest form that round-trips.
+/// Scientific notation is used if the magnitude is at least 1e6 or less than 1e-4.
 pub(super) fn double(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();

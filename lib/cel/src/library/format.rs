@@ -51,7 +51,8 @@ static FORMATS: [Format; 13] = [
     }),
 ];
 
-/// The constraints on one kind of name, with the error message from `k8s.io/apimachinery/pkg/util/validation`.
+/// The constraints on one kind of name, with the error message from
+/// `k8s.io/apimachinery/pkg/util/validation`.
 struct Rule {
     longest: usize,
     pattern: &'static str,
@@ -128,7 +129,8 @@ fn name(text: &str, rule: &'static Rule) -> Vec<String> {
     wrong
 }
 
-/// Replaces the trailing dash of a name prefix before validation. The dash is allowed, because a suffix will follow.
+/// Replaces the trailing dash of a name prefix before validation.
+/// The dash is allowed, because a suffix will follow.
 fn whole(prefix: &str) -> String {
     match prefix.strip_suffix('-') {
         Some(start) if !start.is_empty() => format!("{start}a"),

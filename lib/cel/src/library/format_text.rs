@@ -46,7 +46,8 @@ pub(crate) fn check(template: &str, types: &[&Type]) -> Result<(), EvalError> {
     Ok(())
 }
 
-/// Replaces each clause of `template` with what `show` makes of its argument. Also returns the number of clauses.
+/// Replaces each clause of `template` with what `show` makes of its argument.
+/// Also returns the number of clauses.
 fn fill<T>(
     template: &str,
     args: &[T],

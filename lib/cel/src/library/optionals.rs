@@ -1,6 +1,7 @@
 //! Functions on optional values. Follows version 2 of the optional types in `cel/library.go`.
 //!
-//! The interpreter short-circuits `or` and `orValue`, so the implementations here are only called on an empty optional.
+//! The interpreter short-circuits `or` and `orValue`, so the implementations here are only called
+//! on an empty optional.
 
 use super::Function;
 use super::lists::items;

@@ -229,7 +229,8 @@ fn position<'a>(args: &[Value<'a>], last: bool) -> Outcome<'a> {
     Ok(found.map_or(Value::Int(-1), Value::length))
 }
 
-/// Splits like Go's `strings.SplitN`: the last part keeps the rest, and an empty separator splits into characters.
+/// Splits like Go's `strings.SplitN`: the last part keeps the rest, and an empty separator splits
+/// into characters.
 fn split(text: &str, separator: &str, most: usize) -> Vec<String> {
     if !separator.is_empty() {
         return text.splitn(most, separator).map(str::to_owned).collect();

@@ -37,7 +37,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// Parses a version. If the second argument is true, forms such as `v1`, `1.2` and `01.2.3` are normalized first.
+/// Parses a version. If the second argument is true, forms such as `v1`, `1.2` and `01.2.3` are
+/// normalized first.
 fn parse(args: &[Value<'_>]) -> Result<Version, EvalError> {
     let Some(Value::String(text)) = args.first() else {
         return Err(EvalError::no_such_overload());

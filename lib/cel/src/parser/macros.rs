@@ -92,7 +92,8 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
     )
 }
 
-/// Expands `optMap` and `optFlatMap`. `optMap` becomes `target.hasValue() ? optional.of(body) : optional.none()`.
+/// Expands `optMap` and `optFlatMap`. `optMap` becomes
+/// `target.hasValue() ? optional.of(body) : optional.none()`.
 fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
     let body = args.remove(1);

@@ -38,7 +38,8 @@ pub(super) fn ascii(name: &str) -> Option<ClassUnicode> {
 
 /// Returns the Unicode category or script for `\p{name}`. Case, `_`, `-` and spaces don't matter.
 pub(super) fn unicode(name: &str) -> Option<ClassUnicode> {
-    // Go doesn't know the four-letter codes of scripts, such as `Grek`. These scripts have a name of that length.
+    // Go doesn't know the four-letter codes of scripts, such as `Grek`.
+    // These scripts have a name of that length.
     const SHORT_SCRIPTS: [&str; 9] = [
         "ahom", "cham", "kawi", "lisu", "miao", "modi", "newa", "thai", "toto",
     ];

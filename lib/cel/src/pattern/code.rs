@@ -58,7 +58,8 @@ impl Code {
         self.depth = self.depth.max(next.depth);
     }
 
-    /// Matches the first of `others` that leads to a match, or else `last`. Adds two instructions for each of `others`.
+    /// Matches the first of `others` that leads to a match, or else `last`.
+    /// Adds two instructions for each of `others`.
     pub(super) fn either(others: Vec<Self>, last: Self) -> Self {
         if others.is_empty() {
             return last;

@@ -1,4 +1,5 @@
-//! Runs the code of a pattern. All paths through the code advance together (Pike's method), so it never backtracks.
+//! Runs the code of a pattern. All paths through the code advance together (Pike's method), so it
+//! never backtracks.
 
 use super::code::{Instruction, Position};
 use super::{OutOfSteps, Steps};
@@ -31,7 +32,8 @@ struct Search<'a> {
 }
 
 impl Machine {
-    /// Finds the leftmost match at or after the offset `from`. With `any`, returns the first match that ends instead.
+    /// Finds the leftmost match at or after the offset `from`.
+    /// With `any`, returns the first match that ends instead.
     pub(super) fn search(
         &self,
         text: &str,
@@ -93,7 +95,8 @@ impl Machine {
 }
 
 impl Search<'_> {
-    /// Follows jumps and assertions at the offset `at`, and adds the paths that need a character or have ended.
+    /// Follows jumps and assertions at the offset `at`, and adds the paths that need a character
+    /// or have ended.
     fn follow(&mut self, path: Path, at: usize, paths: &mut Vec<Path>) {
         self.pending.push(path.next);
         while let Some(next) = self.pending.pop() {

@@ -1,18 +1,19 @@
 //! Limits an expression's memory and time in cases that upstream's cost model doesn't cover.
 //!
-//! `x + x` and `[x, x]` cost the same however large `x` is, so a short expression can double a value dozens of times.
-//! This module limits the weight of values: the memory that a value would take if none of its parts were shared. If a
-//! limit is exceeded, the expression fails with the cost limit error.
+//! `x + x` and `[x, x]` cost the same however large `x` is, so a short expression can double a value dozens
+//! of times. This module limits the weight of values: the memory that a value would take if none of its parts
+//! were shared. If a limit is exceeded, the expression fails with the cost limit error.
 
 use crate::error::EvalError;
 use crate::pattern::{MAX_SIZE, OutOfSteps, Pattern, Steps};
 use crate::value::{Key, List, MapValue, Value};
 use jsontree::Value as Json;
 
-/// The maximum total size in bytes of the values that one expression creates. By comparison, a request is at most 3
-/// MiB.
+/// The maximum total size in bytes of the values that one expression creates.
+/// By comparison, a request is at most 3 MiB.
 const MAX_MADE: usize = 128 << 20;
-/// The maximum total size in bytes of the arguments that an expression's calls read. Reading that takes about a second.
+/// The maximum total size in bytes of the arguments that an expression's calls read.
+/// Reading that takes about a second.
 const MAX_READ: usize = 2 << 30;
 /// The maximum nesting depth of a value, because values are compared and dropped recursively.
 const MAX_DEPTH: usize = 512;
@@ -43,7 +44,8 @@ impl Allowance {
         take_weight(value, 0, &mut self.made)
     }
 
-    /// Charges for reading the arguments of a call, and rejects a call whose result would be too large to allocate.
+    /// Charges for reading the arguments of a call, and rejects a call whose result would be too
+    /// large to allocate.
     pub fn call(&mut self, function: &str, args: &[Value<'_>]) -> Result<(), EvalError> {
         let before = self.read;
         for arg in args {

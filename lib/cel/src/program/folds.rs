@@ -1,6 +1,7 @@
 //! Evaluates comprehensions, the macros that iterate over lists and maps.
 //!
-//! Upstream expands each comprehension to a loop with an accumulator. This module charges the cost of that loop.
+//! Upstream expands each comprehension to a loop with an accumulator.
+//! This module charges the cost of that loop.
 
 use super::Run;
 use crate::ast::{Fold, FoldKind};

@@ -1,8 +1,8 @@
 //! A quantity, with the part of upstream's representation that expressions can observe.
 //!
-//! `apimachinery/pkg/api/resource` keeps a quantity as an `int64` times a power of ten if its text is short, and as a
-//! big decimal otherwise. Only the first form with a power of at least zero is an integer, so `1000m` and `1.5Gi`
-//! aren't.
+//! `apimachinery/pkg/api/resource` keeps a quantity as an `int64` times a power of ten if its text is short,
+//! and as a big decimal otherwise. Only the first form with a power of at least zero is an integer, so
+//! `1000m` and `1.5Gi` aren't.
 
 use quantity::{ParseQuantityError, Quantity};
 

@@ -40,7 +40,8 @@ impl Ord for Key<'_> {
 }
 
 impl<'a> Value<'a> {
-    /// Tests equality. Numbers of different types are compared by value; other values of different types are unequal.
+    /// Tests equality. Numbers of different types are compared by value; other values of
+    /// different types are unequal.
     pub(crate) fn equals(&self, other: &Value<'a>) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,

@@ -60,14 +60,15 @@ pub(super) fn checked_root(text: String, spans: Vec<Span>) -> Value {
     reader.value()
 }
 
-/// The positions and sizes of the largest objects in a checked text, in at most 240 bytes. With it, the text is read
-/// again without a pass over the whole. It is empty for a text of 64 KiB or more.
+/// The positions and sizes of the largest objects in a checked text, in at most 240 bytes.
+/// With it, the text is read again without a pass over the whole. It is empty for a text of 64 KiB or more.
 #[derive(Debug)]
 pub struct Outline(Box<[[u16; 5]]>);
 
 impl Outline {
-    /// Outlines the text of `root`, as it is once a scalar member and its comma have been inserted at `member`. Returns
-    /// `None` unless `root` is an unedited object that [`parse_lazily`](crate::parse_lazily) has returned.
+    /// Outlines the text of `root`, as it is once a scalar member and its comma have been inserted at
+    /// `member`. Returns `None` unless `root` is an unedited object that
+    /// [`parse_lazily`](crate::parse_lazily) has returned.
     pub fn with_member(root: &Value, member: Range<usize>) -> Option<Self> {
         let source = root.as_object()?.source()?;
         if source.span().start > 0 {
@@ -92,7 +93,8 @@ impl Outline {
         Some(Self(packed.as_slice().into()))
     }
 
-    /// Returns what [`parse_lazily`](crate::parse_lazily) does. `text` must be the outlined one, or reading it may panic.
+    /// Returns what [`parse_lazily`](crate::parse_lazily) does.
+    /// `text` must be the outlined one, or reading it may panic.
     pub fn parse(&self, text: String) -> Value {
         let spans = self.0.iter().map(|&[start, end, objects, values, depth]| Span {
             start: start.into(),

@@ -1,4 +1,5 @@
-//! Parses the usual body of a request in one pass. A caller's slower parser explains what is unusual about the others.
+//! Parses the usual body of a request in one pass.
+//! A caller's slower parser explains what is unusual about the others.
 
 use crate::value::map::Members;
 use crate::value::scan;
@@ -7,11 +8,11 @@ use crate::{Map, Value};
 /// This is below the limit of every other parser.
 const MAX_LEVEL: usize = 64;
 
-/// Parses a whole text whose root has the type `root`. `below` returns the type of a named member, or that of a list's
-/// items, or `None` to give up.
+/// Parses a whole text whose root has the type `root`.
+/// `below` returns the type of a named member, or that of a list's items, or `None` to give up.
 ///
-/// The result is also `None` unless the text is compact JSON of at most 64 levels, without repeated members. One
-/// space may precede a name or a value, as Python writes it.
+/// The result is also `None` unless the text is compact JSON of at most 64 levels, without repeated members.
+/// One space may precede a name or a value, as Python writes it.
 pub fn parse_guided<T: Copy>(
     text: &str,
     root: T,

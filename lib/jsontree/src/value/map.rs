@@ -107,7 +107,8 @@ impl Map {
     fn make_own(&mut self) {
         let members = match self.0.as_mut().and_then(Arc::get_mut) {
             Some(Node::Lazy(source, members)) => members.take().unwrap_or_else(|| source.members()),
-            // The other owners get the parsed members too, or they would have other nodes for the same objects.
+            // The other owners get the parsed members too, or they would have other nodes for the
+            // same objects.
             _ => self
                 .0
                 .as_deref()
@@ -127,7 +128,8 @@ impl Map {
         matches!((&self.0, &other.0), (Some(a), Some(b)) if Arc::ptr_eq(a, b))
     }
 
-    /// The JSON of an object that [`parse_lazily`](crate::parse_lazily) has read, unless it is empty or was edited.
+    /// The JSON of an object that [`parse_lazily`](crate::parse_lazily) has read, unless it is
+    /// empty or was edited.
     #[inline]
     pub fn text(&self) -> Option<&str> {
         self.source().map(Source::text)

@@ -1,6 +1,7 @@
 //! Checks a compact JSON text in one pass, and notes where its objects are.
 //!
-//! Whatever is accepted here, [`parse`](fn@crate::parse) accepts too. The reverse holds for texts without white space.
+//! Whatever is accepted here, [`parse`](fn@crate::parse) accepts too.
+//! The reverse holds for texts without white space.
 
 use crate::Number;
 
@@ -30,8 +31,8 @@ pub(crate) struct Known<'a> {
     pub spans: &'a [Span],
 }
 
-/// Checks the value at `at`, which has about `length` bytes. Returns its spans in the order in which their objects
-/// begin, and its end, or `None` unless it is compact JSON.
+/// Checks the value at `at`, which has about `length` bytes. Returns its spans in the order in which their
+/// objects begin, and its end, or `None` unless it is compact JSON.
 pub(crate) fn spans(text: &str, at: usize, length: usize, known: &[Known<'_>]) -> Option<(Vec<Span>, usize)> {
     // No count exceeds the length, so all fit too.
     u32::try_from(text.len()).ok()?;
@@ -194,7 +195,8 @@ pub(crate) fn scalar(text: &str, start: usize) -> Option<(crate::Value, usize)> 
     Some((value, end))
 }
 
-/// Sets the high bit of the first quote, backslash or control character in these eight bytes, and of no earlier byte.
+/// Sets the high bit of the first quote, backslash or control character in these eight bytes, and
+/// of no earlier byte.
 #[inline(always)]
 fn specials(word: u64) -> u64 {
     const ONES: u64 = u64::MAX / 255;
@@ -208,8 +210,8 @@ fn is_special(byte: &u8) -> bool {
     matches!(byte, b'"' | b'\\' | ..b' ')
 }
 
-/// Returns the position of the first quote, backslash or control character from `at` on, or at least the length if
-/// there is none.
+/// Returns the position of the first quote, backslash or control character from `at` on, or at least the
+/// length if there is none.
 #[inline(always)]
 pub(crate) fn first_special(bytes: &[u8], mut at: usize) -> usize {
     let (words, rest) = bytes.get(at..).unwrap_or_default().as_chunks::<8>();
@@ -223,7 +225,8 @@ pub(crate) fn first_special(bytes: &[u8], mut at: usize) -> usize {
     at + rest.iter().position(is_special).unwrap_or(rest.len())
 }
 
-/// Whether a string needs no escapes. Its last word overlaps the one before, so few bytes are tested one by one.
+/// Whether a string needs no escapes. Its last word overlaps the one before, so few bytes are
+/// tested one by one.
 #[inline]
 pub(crate) fn is_plain(bytes: &[u8]) -> bool {
     if let Some(last) = bytes.last_chunk::<8>() {

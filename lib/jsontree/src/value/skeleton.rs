@@ -5,8 +5,8 @@ use crate::value::document::checked_root;
 use crate::value::scan::{MAX_DEPTH, Span, is_plain};
 use crate::value::write::write_unquoted;
 
-/// Builds nested objects as a text, which needs no check. That costs a fraction of building, measuring and serializing
-/// their tree.
+/// Builds nested objects as a text, which needs no check.
+/// That costs a fraction of building, measuring and serializing their tree.
 pub struct Skeleton {
     text: String,
     members: usize,
@@ -39,7 +39,8 @@ impl Skeleton {
         (skeleton.depth <= MAX_DEPTH).then(|| checked_root(skeleton.text, vec![span]))
     }
 
-    /// Adds an object, to which `fill` adds members. Its name begins with `prefix`, which must need no escapes.
+    /// Adds an object, to which `fill` adds members.
+    /// Its name begins with `prefix`, which must need no escapes.
     #[inline(always)]
     pub fn member(&mut self, prefix: &'static str, name: &str, fill: impl FnOnce(&mut Self)) {
         debug_assert!(is_plain(prefix.as_bytes()));

@@ -26,8 +26,9 @@ enum Texts {
 }
 
 impl Value {
-    /// Appends compact JSON. Objects that haven't been edited are copied from their text, so equal values may differ in
-    /// the order of their members and in their escapes. With `to_string` and `Serialize`, they don't.
+    /// Appends compact JSON. Objects that haven't been edited are copied from their text, so
+    /// equal values may differ in the order of their members and in their escapes. With
+    /// `to_string` and `Serialize`, they don't.
     pub fn write(&self, out: &mut String) {
         write(self, Texts::Copied, out);
     }
@@ -37,7 +38,8 @@ impl Value {
         write(self, Texts::Rewritten, out);
     }
 
-    /// This visits only small objects, and those that have been edited or built since they were last measured.
+    /// This visits only small objects, and those that have been edited or built since they were
+    /// last measured.
     pub fn size(&self) -> Size {
         let mut size = Size::default();
         size.depth = size.add(self);
@@ -211,7 +213,8 @@ fn write(value: &Value, texts: Texts, out: &mut String) {
     }
 }
 
-/// Returns the rest of a checked text, if that begins with `map` as it would be written. This parses no object.
+/// Returns the rest of a checked text, if that begins with `map` as it would be written.
+/// This parses no object.
 pub(super) fn after_map<'t>(map: &Map, text: &'t str) -> Option<&'t str> {
     if let Some(own) = map.text() {
         return text.strip_prefix(own);

@@ -1,7 +1,8 @@
 //! Decodes the objects of a list or a watch one at a time, without their managed fields.
 //!
-//! An object that can't contain schemaless values is decoded directly, and adapted only if that fails. Any other object
-//! is checked against its schema first, because a schemaless value may need a stand-in although it can be decoded.
+//! An object that can't contain schemaless values is decoded directly, and adapted only if that fails. Any
+//! other object is checked against its schema first, because a schemaless value may need a stand-in although
+//! it can be decoded.
 
 use super::route::Route;
 use super::slot::Slot;
@@ -21,7 +22,8 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Creates the decoder for the items of a list request. `is_metadata` says that only their metadata is decoded.
+    /// Creates the decoder for the items of a list request.
+    /// `is_metadata` says that only their metadata is decoded.
     pub(crate) fn new(list: &http::request::Parts, is_metadata: bool) -> Self {
         let route = Route::from_request(list).map(|route| match route.response {
             Slot::List(root) => Route {
@@ -62,7 +64,8 @@ fn is_plain(slot: Slot) -> bool {
     }
 }
 
-/// Replaces the object's own managed fields with `null`. Also returns whether others may remain, such as a template's.
+/// Replaces the object's own managed fields with `null`.
+/// Also returns whether others may remain, such as a template's.
 fn without_managed_fields(json: &str) -> (Cow<'_, str>, bool) {
     #[derive(Deserialize)]
     struct Object<'a> {

@@ -48,7 +48,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// Rewrites one JSON value to fit its expected type. Returns `None` if the value can't fit and has to be dropped.
+    /// Rewrites one JSON value to fit its expected type.
+    /// Returns `None` if the value can't fit and has to be dropped.
     fn value<'a>(&mut self, json: &'a str, slot: Slot, path: &str) -> Option<Cow<'a, str>> {
         if fits(json, slot) {
             return Some(json.into());
@@ -100,10 +101,12 @@ impl Walk {
     }
 }
 
-/// Adapts the pod template in a ControllerRevision's data. It gets the same placeholder values as the template of the
-/// revision's owner, so that the two templates compare as equal. Returns `None` if the data isn't a template.
+/// Adapts the pod template in a ControllerRevision's data. It gets the same placeholder values as the
+/// template of the revision's owner, so that the two templates compare as equal. Returns `None` if the data
+/// isn't a template.
 fn revision(json: &str) -> Option<String> {
-    // Look for reserved keys in the adapted JSON, because the original JSON may hide them behind escape sequences.
+    // Look for reserved keys in the adapted JSON, because the original JSON may hide them behind
+    // escape sequences.
     let has_reserved_key = |adapted: &str| {
         let [_, of_serde] = stand_ins::RESERVED_KEYS;
         adapted.contains(&format!("\"{of_serde}\":")) || stand_ins::unwrap(adapted).is_some()

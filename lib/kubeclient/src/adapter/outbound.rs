@@ -9,7 +9,8 @@ use std::borrow::Cow;
 /// Restores the original values in an object or a merge patch. Returns `None` if it needs no change.
 ///
 /// # Errors
-/// When fields were dropped from the object as it was read. Writing the object back would delete those fields.
+/// When fields were dropped from the object as it was read.
+/// Writing the object back would delete those fields.
 pub(super) fn restore(json: &str, slot: Slot) -> Result<Option<String>, Unreadable> {
     if json.contains(UNREADABLE)
         && let Some(field) = tree::string_at(json, &["metadata", "annotations", UNREADABLE])

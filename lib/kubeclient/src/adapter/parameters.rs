@@ -1,4 +1,5 @@
-//! Keeps the opaque parameters of a cached ResourceClaim as text. As a tree, they can take a hundred times their size.
+//! Keeps the opaque parameters of a cached ResourceClaim as text.
+//! As a tree, they can take a hundred times their size.
 
 use super::stand_ins::VERBATIM;
 use k8s_openapi::api::resource::v1::ResourceClaim;

@@ -2,8 +2,8 @@
 
 use kubeschema::{GroupVersionKind, ObjectRef, Scalar, Schema, Shape};
 
-/// A value without a schema. `serde_json` allows 127 levels of nesting, which leaves 27 for the enclosing object and
-/// list.
+/// A value without a schema. `serde_json` allows 127 levels of nesting, which leaves 27 for the enclosing
+/// object and list.
 pub(super) const OPAQUE: Slot = Slot::Opaque { levels: 100 };
 
 /// The schema of a whole object. `None` if its kind isn't built in.
@@ -42,8 +42,8 @@ impl Slot {
             Shape::Scalar(scalar) => Self::Scalar(scalar),
             Shape::List { item, .. } => Self::Array(item),
             Shape::Map { value, .. } => Self::Map(value),
-            // This is the only recursive type. No component reads it, so it is treated as opaque JSON. That bounds the
-            // depth of every traversal.
+            // This is the only recursive type. No component reads it, so it is treated as opaque JSON.
+            // That bounds the depth of every traversal.
             Shape::Object(object) if object.def.name == "apiextensions.v1.JSONSchemaProps" => OPAQUE,
             Shape::Object(object) => Self::Object(object),
             Shape::Any(_) => OPAQUE,
@@ -102,8 +102,8 @@ impl Slot {
         }
     }
 
-    /// Returns the name of the time field without which this type fails to deserialize, if any. Other required fields
-    /// have default values.
+    /// Returns the name of the time field without which this type fails to deserialize, if any.
+    /// Other required fields have default values.
     pub(super) fn required_time(self) -> Option<&'static str> {
         let Self::Object(object) = self else {
             return None;

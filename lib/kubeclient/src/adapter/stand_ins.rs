@@ -1,5 +1,5 @@
-//! Stand-ins: reversible placeholders for valid values that `k8s-openapi` can't represent. All values here are JSON
-//! texts.
+//! Stand-ins: reversible placeholders for valid values that `k8s-openapi` can't represent.
+//! All values here are JSON texts.
 
 use super::tree::{self, Members};
 use jiff::Timestamp;
@@ -10,16 +10,17 @@ pub(super) const ZERO_TIME: &str = "\"0001-01-01T00:00:00Z\"";
 /// The zero time in the format of a `MicroTime`.
 pub(super) const ZERO_MICRO_TIME: &str = "\"0001-01-01T00:00:00.000000Z\"";
 
-/// `jiff` can't represent the last 26 hours of the year 9999, so they are shifted to the otherwise unused year 9871.
-/// Clamping would lose the original.
+/// `jiff` can't represent the last 26 hours of the year 9999, so they are shifted to the otherwise unused
+/// year 9871. Clamping would lose the original.
 const LAST_DAYS: &str = "9999-12-3";
 pub(super) const SHIFTED_DAYS: &str = "9871-12-3";
 
-/// The key of the wrapper object that replaces a schemaless value. The wrapper holds that value's JSON as a string.
+/// The key of the wrapper object that replaces a schemaless value.
+/// The wrapper holds that value's JSON as a string.
 pub(super) const VERBATIM: &str = "trireme: verbatim";
 
-/// A schemaless value that contains one of these keys must be wrapped as a string. Otherwise, it would be mistaken for
-/// a wrapper, or `serde_json` would give the key a special meaning.
+/// A schemaless value that contains one of these keys must be wrapped as a string.
+/// Otherwise, it would be mistaken for a wrapper, or `serde_json` would give the key a special meaning.
 pub(super) const RESERVED_KEYS: [&str; 2] = [VERBATIM, "$serde_json::private::RawValue"];
 
 /// Returns the placeholder for a time that `jiff` rejects, or `None` if the value isn't a time.

@@ -1,9 +1,11 @@
-//! Writes a status with PUT if the client may not patch it. Upstream's roles for controllers grant only `update`.
+//! Writes a status with PUT if the client may not patch it.
+//! Upstream's roles for controllers grant only `update`.
 //!
 //! Invariants:
-//! - The PUT stores what the patch would have stored. The patch is applied to the server's own text of the object,
-//!   because a cached object may be trimmed, and a decoded one lacks unknown fields.
-//! - Only a patch with a resourceVersion is replaced. The PUT carries that version, so it has the same conflicts.
+//! - The PUT stores what the patch would have stored. The patch is applied to the server's own text of the
+//!   object, because a cached object may be trimmed, and a decoded one lacks unknown fields.
+//! - Only a patch with a resourceVersion is replaced.
+//!   The PUT carries that version, so it has the same conflicts.
 
 use super::tree;
 use crate::transport::{ResponseBody, Transport};
@@ -55,7 +57,8 @@ impl StatusFallback {
     }
 }
 
-/// Reads the object and writes it back patched. Returns `None` if that is forbidden, or the patch is unconditional.
+/// Reads the object and writes it back patched. Returns `None` if that is forbidden, or the patch
+/// is unconditional.
 async fn put(
     transport: &Transport,
     parts: &Parts,

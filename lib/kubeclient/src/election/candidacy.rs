@@ -1,14 +1,15 @@
 //! Applies the rule of [`HandOver`] to one candidate for a Lease.
 //!
-//! A leader doesn't know its standbys. So a stalled one offers the Lease in an annotation and goes on leading, and a
-//! standby that works takes it.
+//! A leader doesn't know its standbys. So a stalled one offers the Lease in an annotation and goes on
+//! leading, and a standby that works takes it.
 
 use crate::degraded::{Check, Degraded, STUCK_THRESHOLD};
 use std::time::Duration;
 use support::{Fitness, HandOver, Standstill};
 use tokio::time::Instant;
 
-/// How long a leader is degraded before it offers the Lease. Informers need less to recover from an outage of the API.
+/// How long a leader is degraded before it offers the Lease.
+/// Informers need less to recover from an outage of the API.
 const DEGRADED_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// The time that standbys need to take a free Lease.
 const ELECTION_DURATION: Duration = Duration::from_secs(1);
@@ -19,8 +20,8 @@ pub(super) struct Candidacy {
     standstill: Standstill,
     /// Why the last renewal offered the Lease, if it did.
     offered_for: Option<Degraded>,
-    /// Only a leader runs its loops, so a standby can't try whether they are still stuck. They count as stuck until this
-    /// time, which moves on while the successors are stalled too.
+    /// Only a leader runs its loops, so a standby can't try whether they are still stuck.
+    /// They count as stuck until this time, which moves on while the successors are stalled too.
     stuck_until: Option<Instant>,
 }
 

@@ -9,29 +9,29 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The annotation with the exact lease duration in milliseconds and the holder, such as `1700 HOLDER`. The annotation
-/// is ignored if it names a previous holder.
+/// The annotation with the exact lease duration in milliseconds and the holder, such as `1700 HOLDER`.
+/// The annotation is ignored if it names a previous holder.
 const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 
-/// The annotation that identifies a lease holder running an older Trireme release. Such holders renew only every 3 s
-/// while idle and don't fence their writes, so the longer duration in `spec` applies to them.
+/// The annotation that identifies a lease holder running an older Trireme release. Such holders renew only
+/// every 3 s while idle and don't fence their writes, so the longer duration in `spec` applies to them.
 const PRESENCE: &str = "trireme/holder-address";
 
-/// The annotation with the reason why the leader can't work, followed by the leader's name. API servers read it for
-/// their health checks.
+/// The annotation with the reason why the leader can't work, followed by the leader's name.
+/// API servers read it for their health checks.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 
 /// The annotation with which a stalled leader lets any working standby take the lease at once: `true HOLDER`.
 const OFFERED: &str = "trireme/lease-offered";
 
-/// The longest lease duration that is honoured. No leader is configured with more, and a bogus value would block
-/// elections.
+/// The longest lease duration that is honoured. No leader is configured with more, and a bogus value would
+/// block elections.
 const MAX_DURATION: Duration = Duration::from_secs(600);
 /// Upstream's default lease duration. It applies when a lease states a duration above `MAX_DURATION`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
-/// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field, and don't expect
-/// much shorter durations.
+/// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field, and don't
+/// expect much shorter durations.
 const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
 
 /// The holder and the effective duration of a lease.

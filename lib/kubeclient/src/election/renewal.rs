@@ -14,7 +14,8 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// A leader steps down when its renewals have failed for this long or for its lease duration, whichever is longer.
+/// A leader steps down when its renewals have failed for this long or for its lease duration,
+/// whichever is longer.
 const MIN_RENEW_DEADLINE: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(125);
 /// The timeout for releasing the lease at shutdown. If the lease duration is shorter, that is the timeout.
@@ -40,7 +41,8 @@ impl Renewal {
         if stop.run_until_cancelled(self.keep()).await.is_some() {
             return;
         }
-        // The leader stops working before the release is sent, because the next leader may start as soon as it arrives.
+        // The leader stops working before the release is sent, because the next leader may start
+        // as soon as it arrives.
         self.term.lost.cancel();
         let time_limit = lease::LeaseRecord::from_lease(&self.lease)
             .duration
@@ -78,7 +80,8 @@ impl Renewal {
                     let time_limit = lease::LeaseRecord::from_lease(&self.lease)
                         .duration
                         .max(MIN_RENEW_DEADLINE);
-                    // A single failure never ends the term, so that a leader whose process was paused tries again.
+                    // A single failure never ends the term, so that a leader whose process was
+                    // paused tries again.
                     if failing_since.is_some_and(|since: Instant| since.elapsed() >= time_limit) {
                         tracing::warn!(
                             lease = self.requests.name,
@@ -111,8 +114,8 @@ impl Renewal {
         lease::set_report(&mut renewed, &self.report(announced.0));
         match self.requests.write(&renewed).await {
             Ok(reply) => self.adopt(reply),
-            // Either another candidate has the lease, or a hedged copy of this renewal or an earlier renewal was
-            // stored.
+            // Either another candidate has the lease, or a hedged copy of this renewal or an
+            // earlier renewal was stored.
             Err(LeaseError::Conflict | LeaseError::NotFound) => {
                 if !self.refresh_lease().await? {
                     return Ok(None);

@@ -1,8 +1,8 @@
 //! Reads and writes the Lease with hedged requests.
 //!
-//! When a response is overdue, a copy of the request goes to another API server, in case the first server is dead. The
-//! first request isn't cancelled, in case it is only slow. This is safe: all copies of a write have the same
-//! resourceVersion, so at most one succeeds.
+//! When a response is overdue, a copy of the request goes to another API server, in case the first server is
+//! dead. The first request isn't cancelled, in case it is only slow. This is safe: all copies of a write have
+//! the same resourceVersion, so at most one succeeds.
 
 use super::timing::WriteTimes;
 use crate::request_error::RequestError;
@@ -57,7 +57,8 @@ pub(super) enum LeaseError {
 }
 
 impl LeaseError {
-    /// Whether the error comes from the store itself, so that any other API server would return the same error.
+    /// Whether the error comes from the store itself, so that any other API server would return
+    /// the same error.
     pub(super) fn is_definite(&self) -> bool {
         matches!(self, Self::Conflict | Self::NotFound)
     }
@@ -104,7 +105,8 @@ impl LeaseRequests {
         attempts.push(self.attempt(request.clone(), late_after));
         let mut sent = 1;
         loop {
-            // Waiting an extra `late_after / 8` lets the transport switch servers before the next copy is sent.
+            // Waiting an extra `late_after / 8` lets the transport switch servers before the next
+            // copy is sent.
             let pause = late_after * sent + late_after / 8;
             tokio::select! {
                 biased;

@@ -1,12 +1,12 @@
-//! Notices that a component's runtime runs no tasks, while its Lease is renewed in another runtime. The component can't
-//! tell by itself: its informers stand still too, so no work seems to wait.
+//! Notices that a component's runtime runs no tasks, while its Lease is renewed in another runtime.
+//! The component can't tell by itself: its informers stand still too, so no work seems to wait.
 
 use crate::degraded::Degraded;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// A runtime is blocked if a task waits through this many checks. Checks are counted instead of seconds, so that a pause
-/// of the whole process doesn't count.
+/// A runtime is blocked if a task waits through this many checks.
+/// Checks are counted instead of seconds, so that a pause of the whole process doesn't count.
 const CHECKS: u32 = 8;
 
 pub(super) struct RuntimeProbe {

@@ -1,12 +1,12 @@
-//! The timing of an election. It adapts to the measured latency of Lease writes, so a slow webhook or store needs no
-//! configuration.
+//! The timing of an election. It adapts to the measured latency of Lease writes, so a slow webhook or store
+//! needs no configuration.
 
 use crate::term::{Protection, UNFENCED_MARGIN};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The interval between renewals. At this rate, the scheduler and the controller manager together make fewer than three
-/// writes per second.
+/// The interval between renewals. At this rate, the scheduler and the controller manager together make fewer
+/// than three writes per second.
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 /// The duration of a lease while writes are fast.
 const DURATION: Duration = Duration::from_millis(1700);
@@ -29,8 +29,8 @@ impl Protection {
     }
 }
 
-/// The latencies of recent Lease writes. Each is measured from when the write should have started, so it includes any
-/// time that the process was paused.
+/// The latencies of recent Lease writes. Each is measured from when the write should have started, so it
+/// includes any time that the process was paused.
 #[derive(Debug, Default)]
 pub(super) struct WriteTimes(VecDeque<Duration>);
 
@@ -56,8 +56,8 @@ impl WriteTimes {
         (self.slow() * 2).max(MIN_HEDGE_DELAY)
     }
 
-    /// Returns the second-highest recent latency. The highest is ignored, because a single outlier, such as a process
-    /// pause or a raft election, doesn't predict the next write.
+    /// Returns the second-highest recent latency. The highest is ignored, because a single outlier, such as a
+    /// process pause or a raft election, doesn't predict the next write.
     fn slow(&self) -> Duration {
         let mut times = Vec::from(self.0.clone());
         times.sort_unstable();

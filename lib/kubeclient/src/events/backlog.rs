@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Beyond this many waiting events, new ones are dropped, because an event must never delay its sender. There is room for
-/// as many again from namespaces that have fewer than `FEW` waiting.
+/// Beyond this many waiting events, new ones are dropped, because an event must never delay its sender.
+/// There is room for as many again from namespaces that have fewer than `FEW` waiting.
 const CAPACITY: usize = 4096;
 const FEW: usize = 64;
 /// The number of concurrent writes of one namespace.

@@ -1,10 +1,11 @@
 //! Delivers the changes of an informer's store to a subscriber.
 //!
 //! Invariants:
-//! - A subscriber that falls behind may miss intermediate states of an object, but always gets the latest. Its queue
-//!   holds each changed key once, with the object as last delivered, so the queue's size is limited by the number of
-//!   objects.
-//! - `old` of a change equals `new` of the previous change of the same key, except with [`Changes::with_unseen_deletions`].
+//! - A subscriber that falls behind may miss intermediate states of an object, but always gets the latest.
+//!   Its queue holds each changed key once, with the object as last delivered, so the queue's size is limited
+//!   by the number of objects.
+//! - `old` of a change equals `new` of the previous change of the same key, except with
+//!   [`Changes::with_unseen_deletions`].
 
 use super::kind::{Object, typed};
 use super::slots::Slot;
@@ -17,8 +18,8 @@ use tokio::sync::Notify;
 
 /// A change of one object since the subscriber last saw that object.
 ///
-/// `old` is `None` for a new object, `new` is `None` for a deleted one. If an object was deleted and recreated in
-/// between, both are set and have different UIDs.
+/// `old` is `None` for a new object, `new` is `None` for a deleted one.
+/// If an object was deleted and recreated in between, both are set and have different UIDs.
 #[derive(Debug)]
 pub struct Change<K> {
     pub key: ObjectKey,
@@ -37,8 +38,8 @@ impl<K> Changes<K> {
         Self { store, pending }
     }
 
-    /// Also reports the deletion of an object that this subscriber never received, with its last state as `old`. That
-    /// is for subscribers whose work reads the store, and so may have seen the object.
+    /// Also reports the deletion of an object that this subscriber never received, with its last state as
+    /// `old`. That is for subscribers whose work reads the store, and so may have seen the object.
     #[must_use]
     pub fn with_unseen_deletions(self) -> Self {
         self.pending.dirty.lock().reports_unseen = true;
@@ -77,8 +78,8 @@ impl<K: Send + Sync + 'static> Changes<K> {
     }
 }
 
-/// The keys that have changed since the subscriber last received them. The informer's store adds keys as objects
-/// change.
+/// The keys that have changed since the subscriber last received them.
+/// The informer's store adds keys as objects change.
 pub(super) struct Pending {
     dirty: Mutex<Dirty>,
     notify: Notify,

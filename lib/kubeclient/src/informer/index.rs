@@ -7,8 +7,8 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Finds the objects of a [`Store`] by a value that is derived from each, such as its owner or its node. It changes
-/// together with the store. Cheap to clone; see [`Store::index`].
+/// Finds the objects of a [`Store`] by a value that is derived from each, such as its owner or its node.
+/// It changes together with the store. Cheap to clone; see [`Store::index`].
 pub struct Index<K> {
     store: Store<K>,
     entries: Arc<Entries>,

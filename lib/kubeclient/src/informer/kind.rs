@@ -1,4 +1,5 @@
-//! The only part of an informer that depends on the type of its objects. The rest is compiled once for all kinds.
+//! The only part of an informer that depends on the type of its objects.
+//! The rest is compiled once for all kinds.
 
 use crate::adapter::Decoder;
 use kube::core::ObjectMeta;

@@ -27,9 +27,11 @@ impl Namespaces {
 
 pub(super) struct Narrowing {
     pub(super) wanted: watch::Sender<Namespaces>,
-    /// The namespaces whose objects are complete. A namespace enters or leaves the store only under this value's lock.
+    /// The namespaces whose objects are complete. A namespace enters or leaves the store only
+    /// under this value's lock.
     pub(super) held: watch::Sender<Namespaces>,
-    /// The namespaces of the latest lists, set before they are requested. Earlier lists are in `held` or abandoned.
+    /// The namespaces of the latest lists, set before they are requested.
+    /// Earlier lists are in `held` or abandoned.
     pub(super) requested: Mutex<Namespaces>,
 }
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use support::Env;
 use tokio::sync::watch;
 
-/// Holds the objects of the wanted namespaces, which at first are all. Our API servers send only those objects. What
-/// other servers send besides is dropped.
+/// Holds the objects of the wanted namespaces, which at first are all.
+/// Our API servers send only those objects. What other servers send besides is dropped.
 #[derive(Clone)]
 pub struct NarrowInformer<K> {
     store: Store<K>,
@@ -45,7 +45,8 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
         }
     }
 
-    /// The held objects. Unlike [`Self::list_namespace`], the store doesn't tell an unknown namespace from an empty one.
+    /// The held objects. Unlike [`Self::list_namespace`], the store doesn't tell an unknown
+    /// namespace from an empty one.
     pub fn store(&self) -> &Store<K> {
         &self.store
     }
@@ -79,8 +80,8 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
         });
     }
 
-    /// Adds a namespace, and waits until it has every write made before this call. Returns `false` at once if it is
-    /// held or being listed already, because that list may be older.
+    /// Adds a namespace, and waits until it has every write made before this call.
+    /// Returns `false` at once if it is held or being listed already, because that list may be older.
     pub async fn add_fresh(&self, namespace: &str) -> bool {
         let mut held = self.held();
         // A namespace moves from `requested` to `held`, so they are read in this order.

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 /// An outage counts as persistent after this time, which is longer than a restart of an API server.
 const PERSISTENT_THRESHOLD: Duration = Duration::from_secs(15);
-/// A resumed watch produces no event, so a watch is considered recovered after this long without a failure. This is
-/// several times the maximum backoff.
+/// A resumed watch produces no event, so a watch is considered recovered after this long without a failure.
+/// This is several times the maximum backoff.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

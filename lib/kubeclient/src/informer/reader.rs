@@ -72,7 +72,8 @@ impl Reader {
             }
             self.skip(b',').await?;
         }
-        // A body that is dropped before its end resets its stream, which the server counts as a cancelled request.
+        // A body that is dropped before its end resets its stream, which the server counts as a
+        // cancelled request.
         self.fill(usize::MAX).await?;
         version
             .filter(|version| !version.is_empty())

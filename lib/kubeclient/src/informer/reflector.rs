@@ -1,10 +1,11 @@
 //! Lists and watches a resource, and writes what it receives into a store.
 //!
-//! Invariant: the store holds every change up to `revision`. So a refresh only has to learn the current revision, and
-//! to watch until it has reached that.
+//! Invariant: the store holds every change up to `revision`.
+//! So a refresh only has to learn the current revision, and to watch until it has reached that.
 //!
-//! A namespace that is added is listed beside the running watch. The next watch starts at the older of their two
-//! revisions, and each namespace skips the events that it already has. So none misses a change or goes back in time.
+//! A namespace that is added is listed beside the running watch. The next watch starts at the
+//! older of their two revisions, and each namespace skips the events that it already has. So none
+//! misses a change or goes back in time.
 
 use super::error::Error;
 use super::kind::Kind;
@@ -125,7 +126,8 @@ impl Reflector {
             ahead: BTreeMap::new(),
         };
         loop {
-            // The number is read first, so that a list or a refresh only satisfies requests made before it began.
+            // The number is read first, so that a list or a refresh only satisfies requests made
+            // before it began.
             let number = *wanted.borrow_and_update();
             let is_refreshed = *self.progress.done.borrow() >= number;
             let unsettled = self
@@ -220,8 +222,8 @@ impl Reflector {
         (narrowing, narrowing.list_missing(&self.source).await)
     }
 
-    /// Adds the namespaces of `lists`, which were requested after the revision `began`, and drops those that aren't
-    /// wanted. If that can't be done, a list of everything is next.
+    /// Adds the namespaces of `lists`, which were requested after the revision `began`, and drops those that
+    /// aren't wanted. If that can't be done, a list of everything is next.
     fn adapt(
         &self,
         position: &mut Position,
@@ -294,8 +296,8 @@ impl Reflector {
         Ok(())
     }
 
-    /// Applies `first` together with the lines that follow soon. It keeps reading, so the server sees no slow watcher.
-    /// If it is cancelled, the position hasn't moved, and the next watch gets these lines again.
+    /// Applies `first` together with the lines that follow soon. It keeps reading, so the server sees no slow
+    /// watcher. If it is cancelled, the position hasn't moved, and the next watch gets these lines again.
     async fn apply_batch(
         &self,
         position: &mut Position,
@@ -383,7 +385,8 @@ impl Reflector {
             EventKind::Delta => {
                 let delta = serde_json::from_str(object.get())?;
                 let Some(json) = position.texts.as_ref().and_then(|texts| texts.expand(&delta)) else {
-                    // Servers of different releases may encode an object differently. That would happen again.
+                    // Servers of different releases may encode an object differently.
+                    // That would happen again.
                     position.texts = None;
                     return Err(Error::Malformed);
                 };
@@ -428,8 +431,8 @@ impl Reflector {
     }
 }
 
-/// Cuts the object out of an `ADDED` or `MODIFIED` event in its usual form, so that it is scanned only once. If further
-/// members follow the object, the result can't be decoded.
+/// Cuts the object out of an `ADDED` or `MODIFIED` event in its usual form, so that it is scanned only once.
+/// If further members follow the object, the result can't be decoded.
 fn written_object(line: &[u8]) -> Option<&str> {
     let starts = [r#"{"type":"MODIFIED","object":"#, r#"{"type":"ADDED","object":"#];
     let rest = starts

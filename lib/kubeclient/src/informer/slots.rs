@@ -1,4 +1,5 @@
-//! Holds the objects of a store: the recent ones whole, and the others in a compact form if the store has one.
+//! Holds the objects of a store: the recent ones whole, and the others in a compact form if the
+//! store has one.
 //!
 //! Invariants:
 //! - Readers get equal objects from both forms.

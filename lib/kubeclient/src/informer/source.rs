@@ -23,11 +23,12 @@ const DELTAS: &str = "trireme-deltas";
 const NAMESPACES: &str = "trireme-namespaces";
 /// A longer list of namespaces isn't sent, because servers limit the size of headers.
 const MAX_NAMESPACES_BYTES: usize = 8192;
-/// The timeout that lets the server choose how long a watch lasts: by default, a random time between 30 and 60 minutes.
-/// With a fixed time, the watches of nodes that have started together would also restart together.
+/// The timeout that lets the server choose how long a watch lasts: by default, a random time
+/// between 30 and 60 minutes. With a fixed time, the watches of nodes that have started together
+/// would also restart together.
 const SERVER_CHOOSES: u32 = 0;
-/// A watch without an event or a bookmark for this long is started again. Servers send a bookmark every minute, or
-/// every third one for a node's watch of a single object.
+/// A watch without an event or a bookmark for this long is started again.
+/// Servers send a bookmark every minute, or every third one for a node's watch of a single object.
 pub(super) const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How an API server may save work. Other servers than ours ignore these wishes.
@@ -35,8 +36,8 @@ pub(super) const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct Delivery {
     /// The name of a reduced form of the objects. Changes outside it aren't sent.
     pub view: Option<&'static str>,
-    /// Whether changes that follow each other closely may be late if they have many watchers: by up to a second,
-    /// or by four without a view on an overloaded server.
+    /// Whether changes that follow each other closely may be late if they have many watchers: by up to a
+    /// second, or by four without a view on an overloaded server.
     pub is_paced: bool,
     /// Whether a change may arrive as a difference. The informer then also keeps each object's JSON.
     pub has_deltas: bool,
@@ -128,7 +129,8 @@ impl Source {
         Ok(self.send(request).await?.1)
     }
 
-    /// Starts a watch that sends a bookmark as soon as it has caught up. Returns `None` if the server can't do that.
+    /// Starts a watch that sends a bookmark as soon as it has caught up.
+    /// Returns `None` if the server can't do that.
     pub(super) async fn watch_with_bookmark(
         &self,
         after: &str,

@@ -21,7 +21,8 @@ pub struct Store<K> {
     kind: PhantomData<fn() -> K>,
 }
 
-/// The only handle that can change a [`Store`]. An informer owns one; other sources of objects create their own.
+/// The only handle that can change a [`Store`]. An informer owns one; other sources of objects
+/// create their own.
 pub struct Writer<K> {
     store: Store<K>,
 }
@@ -51,8 +52,8 @@ impl<K: Send + Sync + 'static> Store<K> {
         found.into_iter().map(typed).collect()
     }
 
-    /// Reads a namespace in portions of `size` objects, and leaves compact objects compact. The store may change
-    /// between two portions.
+    /// Reads a namespace in portions of `size` objects, and leaves compact objects compact.
+    /// The store may change between two portions.
     pub fn peek_namespace(
         &self,
         namespace: &str,
@@ -72,9 +73,9 @@ impl<K: Send + Sync + 'static> Store<K> {
         })
     }
 
-    /// Keeps only about `limit` recent objects whole. For each of the others, the store keeps what `compact` returns: a
-    /// function that restores an equal object when it is read. An object stays whole if `compact` returns `None`.
-    /// Neither function may use the store. Only the first call has an effect.
+    /// Keeps only about `limit` recent objects whole. For each of the others, the store keeps what `compact`
+    /// returns: a function that restores an equal object when it is read. An object stays whole if `compact`
+    /// returns `None`. Neither function may use the store. Only the first call has an effect.
     pub fn compact_beyond<E>(&self, limit: usize, compact: impl Fn(&K) -> Option<E> + Send + Sync + 'static)
     where
         E: Fn() -> K + Send + 'static,
@@ -121,7 +122,8 @@ impl<K> Store<K> {
         self.len() == 0
     }
 
-    /// Whether the stored object could be decoded only in part. This needs no lookup unless the store has had such an object.
+    /// Whether the stored object could be decoded only in part.
+    /// This needs no lookup unless the store has had such an object.
     pub fn is_unreadable(&self, key: &str) -> bool {
         self.table.is_unreadable(key)
     }

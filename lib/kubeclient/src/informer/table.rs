@@ -88,8 +88,8 @@ impl Stamp {
         self.version.is_some() && self.version == new.version && self.uid == new.uid
     }
 
-    /// Whether to keep this version because `new` is unreadable. An outdated but complete object is safer than a
-    /// partial one.
+    /// Whether to keep this version because `new` is unreadable.
+    /// An outdated but complete object is safer than a partial one.
     fn is_last_readable(self, new: Self) -> bool {
         new.is_unreadable && !self.is_unreadable && self.uid == new.uid
     }
@@ -163,7 +163,8 @@ impl Table {
     }
 
     pub(super) fn subscribe(&self) -> Arc<Pending> {
-        // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
+        // Writers notify while they hold the write lock, so no change falls between this snapshot
+        // and the registration.
         let objects = self.objects.read();
         let pending = Arc::new(Pending::new(&objects));
         let mut subscribers = self.subscribers.lock();
@@ -252,8 +253,9 @@ impl Table {
     }
 }
 
-/// A list that is arriving. The first list is stored in batches. A later list collects only the objects that have
-/// changed, and stores them together, so that readers of a synced store never see a mixture of two revisions.
+/// A list that is arriving. The first list is stored in batches. A later list collects only the
+/// objects that have changed, and stores them together, so that readers of a synced store never
+/// see a mixture of two revisions.
 pub(super) struct Listing<'a> {
     table: &'a Table,
     number: u32,

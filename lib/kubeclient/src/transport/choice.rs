@@ -1,9 +1,12 @@
-//! Decides the order in which a client tries the API servers. This module does no I/O; [`super::prober`] does.
+//! Decides the order in which a client tries the API servers.
+//! This module does no I/O; [`super::prober`] does.
 //!
 //! - Servers that have failed come last, until a probe finds them ready.
-//! - Near servers, those with the lowest round-trip times, come first. Each client ranks them by rendezvous hashing. So
-//!   clients spread evenly, and adding or losing a server moves only that server's share of the clients.
-//! - A server counts as near until it is clearly slower than others, so that jitter doesn't make clients switch.
+//! - Near servers, those with the lowest round-trip times, come first. Each client ranks them by
+//!   rendezvous hashing. So clients spread evenly, and adding or losing a server moves only that
+//!   server's share of the clients.
+//! - A server counts as near until it is clearly slower than others, so that jitter doesn't make
+//!   clients switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -91,8 +94,8 @@ impl Choice {
         self.suspects.insert(server, Suspect { number, is_confirmed });
     }
 
-    /// Records probe results: a round-trip time for each ready server, `None` for the others. Servers that aren't in
-    /// `servers` are forgotten.
+    /// Records probe results: a round-trip time for each ready server, `None` for the others.
+    /// Servers that aren't in `servers` are forgotten.
     pub(super) fn probed(&mut self, servers: &[String], results: Vec<(String, Option<Duration>)>) {
         for (server, result) in results {
             match result {

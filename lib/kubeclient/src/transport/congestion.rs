@@ -1,5 +1,5 @@
-//! Tells a slow control plane from a slow server. When all servers are slow, another connection only adds a handshake
-//! to their work.
+//! Tells a slow control plane from a slow server. When all servers are slow, another connection only adds a
+//! handshake to their work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,8 +28,8 @@ impl Congestion {
         self.handshake = Some((Instant::now(), took));
     }
 
-    /// Records a successful write. A prompt one ends the congestion, so the next failover is as fast as ever. After a slow
-    /// one, the next timeout may mean that the server has died, so it must not be waited out.
+    /// Records a successful write. A prompt one ends the congestion, so the next failover is as fast as ever.
+    /// After a slow one, the next timeout may mean that the server has died, so it must not be waited out.
     pub(super) fn wrote(&mut self, server: &str, took: Duration) {
         self.late.remove(server);
         if took <= SLOW_THRESHOLD {

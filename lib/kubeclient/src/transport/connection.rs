@@ -23,24 +23,27 @@ use support::{BoxedIo, CoalescedStream, Env};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long connecting may take, including the TLS handshake. This is enough for a distant server and one lost packet.
+/// How long connecting may take, including the TLS handshake.
+/// This is enough for a distant server and one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a request for a shortcut has got no response.
 const SHORTCUT_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The interval between HTTP/2 keep-alive pings. Without them, a lost segment or a host that died without a FIN would
-/// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
+/// The interval between HTTP/2 keep-alive pings. Without them, a lost segment or a host that died without a
+/// FIN would block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that
+/// connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval and the timeout for a client that is one of many. The timeout is client-go's. If it were short, an
-/// overloaded server would lose all connections, and their watches would overload the next one.
+/// The interval and the timeout for a client that is one of many. The timeout is client-go's. If it were
+/// short, an overloaded server would lose all connections, and their watches would overload the next one.
 const LARGE_CLUSTER_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
-/// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
-/// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
+/// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait
+/// for round trips. Informers read lists only as fast as they decode them, so the connection's
+/// window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 256 << 20;
 
-/// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
-/// another.
+/// The name of the connection tasks in panic reports.
+/// A panic closes the connection, and the next request opens another.
 const UNIT: &str = "API connection";
 
 /// A live HTTP/2 connection. Cheap to clone.
@@ -55,7 +58,8 @@ pub(super) struct Connection {
     understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
     shortcut: Arc<OnceLock<Shortcut>>,
-    /// The task that asks for a shortcut again. It ends with the last clone, or it would keep the connection open.
+    /// The task that asks for a shortcut again. It ends with the last clone, or it would keep the
+    /// connection open.
     _search: Option<Arc<AbortOnDropHandle<Result<(), Panicked>>>>,
 }
 
@@ -87,8 +91,8 @@ impl Connection {
         Arc::ptr_eq(&self.server, &other.server)
     }
 
-    /// Sends further requests through memory if the server runs in this process. `ping` is a request that no server
-    /// relays. If it gets no response, it is repeated in the background. Any response is final.
+    /// Sends further requests through memory if the server runs in this process. `ping` is a request that no
+    /// server relays. If it gets no response, it is repeated in the background. Any response is final.
     pub(super) async fn seek_shortcut(&mut self, env: &Env, mut ping: Request<Full<Bytes>>) {
         let (Some(shortcuts), Ok(address)) = (&env.shortcuts, self.server.parse::<SocketAddr>()) else {
             return;

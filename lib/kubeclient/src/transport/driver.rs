@@ -1,7 +1,8 @@
 //! Runs all of hyper's futures for one HTTP/2 connection in one task, and sends their output together.
 //!
-//! hyper passes a request's body on only after the connection has written the headers. With a task for each future, a
-//! request would cost two further tasks, two TLS records and two system calls, and would wake the server twice.
+//! hyper passes a request's body on only after the connection has written the headers. With a
+//! task for each future, a request would cost two further tasks, two TLS records and two system
+//! calls, and would wake the server twice.
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -35,7 +36,8 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
 #[derive(Default)]
 struct Alarm {
     has_rung: AtomicBool,
-    /// Whether the executor has sent a job. Most polls only read from the socket, and needn't touch the channel.
+    /// Whether the executor has sent a job. Most polls only read from the socket, and needn't
+    /// touch the channel.
     has_jobs: AtomicBool,
     task: AtomicWaker,
 }
@@ -49,7 +51,8 @@ impl Wake for Alarm {
 
 pub(super) struct Driver {
     new: mpsc::UnboundedReceiver<Job>,
-    /// The future that uses the socket. Every pass polls it, because sending the held output replaces its waker.
+    /// The future that uses the socket. Every pass polls it, because sending the held output
+    /// replaces its waker.
     socket: Vec<Job>,
     others: FuturesUnordered<Job>,
     alarm: Arc<Alarm>,

@@ -1,8 +1,8 @@
 //! Probes the API servers in the background, and moves a client to the nearest one that is ready.
 //!
-//! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a healthy server is probed
-//! rarely, and a failed server is probed with exponential backoff. A client that is one of many sends no probes while
-//! all servers are slow.
+//! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a healthy server
+//! is probed rarely, and a failed server is probed with exponential backoff. A client that is one of many
+//! sends no probes while all servers are slow.
 
 use super::choice::Choice;
 use super::connection::connect_http2;
@@ -20,17 +20,17 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between rounds for a client that is one of many, until a server fails.
 const LARGE_CLUSTER_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// How often the round trip to a working server is measured. Each client adds up to as much again, so that clients
-/// that have started together don't probe together.
+/// How often the round trip to a working server is measured.
+/// Each client adds up to as much again, so that clients that have started together don't probe together.
 const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
-/// How much less often a client that is one of many measures a near server. A distant one may only have been busy, and
-/// must soon get its share of the clients again.
+/// How much less often a client that is one of many measures a near server.
+/// A distant one may only have been busy, and must soon get its share of the clients again.
 const NEAR_SLOWDOWN: u32 = 6;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of pings in a probe. The fastest one gives the round-trip time.
 const PINGS: usize = 3;
-/// The path of the readiness probe. It excludes the check `stored-objects`, because an unreadable object affects all
-/// servers alike.
+/// The path of the readiness probe. It excludes the check `stored-objects`, because an unreadable object
+/// affects all servers alike.
 const READY: &str = "/readyz?exclude=stored-objects";
 
 /// Probes the servers until the client is dropped.
@@ -105,8 +105,8 @@ fn slowdown(choice: &Choice, server: &str, is_one_of_many: bool) -> Option<u32> 
     (!choice.is_suspect(server)).then_some(if is_rare { NEAR_SLOWDOWN } else { 1 })
 }
 
-/// Returns the round-trip time to a server if it is ready. A server that denies this client access to `/readyz` counts
-/// as ready.
+/// Returns the round-trip time to a server if it is ready.
+/// A server that denies this client access to `/readyz` counts as ready.
 async fn probe(transport: &Transport, server: &str) -> Option<Duration> {
     let settings = transport.0.handle.newest().await;
     let connection = connect_http2(&transport.0.env, server, &settings).await.ok()?;

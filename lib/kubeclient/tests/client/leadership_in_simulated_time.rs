@@ -1,4 +1,5 @@
-//! Leaders that are dead, partitioned, slow, stalled or replaced, against an API server in a simulated network.
+//! Leaders that are dead, partitioned, slow, stalled or replaced, against an API server in a
+//! simulated network.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ObjectMeta, PostParams};

@@ -1,5 +1,5 @@
-//! Names outside the cluster's zone that the administrator defines, in the keys `hosts` and `aliases` of the ConfigMap
-//! `kube-system/kube-dns`.
+//! Names outside the cluster's zone that the administrator defines, in the keys `hosts` and `aliases` of the
+//! ConfigMap `kube-system/kube-dns`.
 
 use crate::names::{SUBDOMAIN_MAX, is_dns1123_label};
 use std::collections::BTreeMap;

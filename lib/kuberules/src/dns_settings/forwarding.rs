@@ -1,5 +1,5 @@
-//! Selects the name servers for names outside of the cluster: those in the ConfigMap `kube-system/kube-dns`, in the
-//! format of kube-dns and GKE (`stubDomains`, `upstreamNameservers`), or else the node's own.
+//! Selects the name servers for names outside of the cluster: those in the ConfigMap `kube-system/kube-dns`,
+//! in the format of kube-dns and GKE (`stubDomains`, `upstreamNameservers`), or else the node's own.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -31,8 +31,8 @@ pub enum ForwardingError {
 }
 
 impl Forwarding {
-    /// Applies the ConfigMap's data, and returns its mistakes. An invalid key keeps its previous value, so that names
-    /// still resolve.
+    /// Applies the ConfigMap's data, and returns its mistakes.
+    /// An invalid key keeps its previous value, so that names still resolve.
     #[must_use]
     pub fn update(&mut self, data: &BTreeMap<String, String>) -> Vec<ForwardingError> {
         let text = |field: &str| {
@@ -52,8 +52,8 @@ impl Forwarding {
         mistakes
     }
 
-    /// Returns the resolvers of the longest matching stub domain, or else the upstream ones. An empty result means
-    /// the node's own. `name` holds the labels from left to right.
+    /// Returns the resolvers of the longest matching stub domain, or else the upstream ones.
+    /// An empty result means the node's own. `name` holds the labels from left to right.
     pub fn resolvers(&self, name: &[String]) -> &[SocketAddr] {
         let name: Vec<&String> = name.iter().rev().collect();
         let covers = |domain: &[String]| {

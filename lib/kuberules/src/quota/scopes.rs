@@ -90,7 +90,8 @@ pub fn has_deadline(active_deadline_seconds: Option<i64>) -> bool {
     active_deadline_seconds.is_some_and(|seconds| seconds >= 0)
 }
 
-/// Returns the scope, operator and values of each requirement. An entry of `scopes` has the operator `Exists`.
+/// Returns the scope, operator and values of each requirement.
+/// An entry of `scopes` has the operator `Exists`.
 fn requirements(quota: &ResourceQuotaSpec) -> impl Iterator<Item = (&str, &str, &[String])> {
     let plain = quota.scopes.iter().flatten();
     let plain = plain.map(|scope| (scope.as_str(), "Exists", &[][..]));

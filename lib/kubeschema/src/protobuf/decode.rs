@@ -76,8 +76,8 @@ fn field(table: &Table, field: &Field, item: &Item, depth: usize, out: &mut Map)
     Ok(())
 }
 
-/// Whether `omitempty` drops this value. That applies only to plain scalars: an int-or-string is a Go struct, which is
-/// always written.
+/// Whether `omitempty` drops this value. That applies only to plain scalars: an int-or-string is a Go struct,
+/// which is always written.
 fn zero(ty: &Type, value: &Value) -> bool {
     match value {
         _ if matches!(ty, Type::Scalar(Scalar::IntOrString)) => false,

@@ -133,8 +133,8 @@ pub fn seal(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Encodes one frame of an `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian length,
-/// then a bare `meta.v1.WatchEvent` around the enveloped object.
+/// Encodes one frame of an `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian
+/// length, then a bare `meta.v1.WatchEvent` around the enveloped object.
 pub fn encode_watch_event(event: &str, enveloped: &[u8]) -> Vec<u8> {
     let mut object = Vec::with_capacity(enveloped.len() + 8);
     writer::bytes_field(&mut object, 1, enveloped);

@@ -92,8 +92,8 @@ impl<'b> Reader<'b> {
         Ok(u64::from_le_bytes(bytes))
     }
 
-    /// Skips to the end of a group whose start tag was read. It doesn't recurse, so deep nesting can't overflow the
-    /// stack.
+    /// Skips to the end of a group whose start tag was read.
+    /// It doesn't recurse, so deep nesting can't overflow the stack.
     fn skip_group(&mut self) -> Result<(), ProtobufError> {
         let mut open = 1_usize;
         while open > 0 {

@@ -1,4 +1,5 @@
-//! Converts the values whose JSON form differs from their wire form: times, quantities, int-or-string and durations.
+//! Converts the values whose JSON form differs from their wire form: times, quantities,
+//! int-or-string and durations.
 
 use super::ProtobufError;
 use super::reader::{Item, Reader};

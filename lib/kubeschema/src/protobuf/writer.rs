@@ -18,8 +18,8 @@ pub(super) fn bytes_field(out: &mut Vec<u8>, number: u32, value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// Writes a nested message in place and then inserts its length before it. This moves the bytes once, but needs no
-/// extra buffer.
+/// Writes a nested message in place and then inserts its length before it.
+/// This moves the bytes once, but needs no extra buffer.
 pub(super) fn message_field<E>(
     out: &mut Vec<u8>,
     number: u32,

@@ -31,7 +31,8 @@ pub fn builtin() -> &'static Table {
     TABLE.get_or_init(|| parse(SCHEMA))
 }
 
-/// Parses the embedded table. A malformed line is skipped, because the text is generated and covered by tests.
+/// Parses the embedded table. A malformed line is skipped, because the text is generated and
+/// covered by tests.
 fn parse(text: &'static str) -> Table {
     let ids: BTreeMap<&'static str, TypeId> = text
         .lines()
@@ -179,7 +180,8 @@ fn list(item: Type, wrapped: bool) -> Type {
     }
 }
 
-/// Flattens inlined messages, sorts the JSON and protobuf fields, and adds `apiVersion` and `kind` to each kind.
+/// Flattens inlined messages, sorts the JSON and protobuf fields, and adds `apiVersion` and
+/// `kind` to each kind.
 fn finish(table: &mut Table) {
     for i in 0..table.types.len() {
         let spread = spread_fields(&table.types, i, 0);
@@ -211,8 +213,9 @@ fn finish(table: &mut Table) {
     }
 }
 
-/// Returns a type's own fields, followed by those of its inlined messages. Call this before the fields are sorted.
-/// Fields are found through the protobuf entries in `wire`, so a type that is already flattened yields no duplicates.
+/// Returns a type's own fields, followed by those of its inlined messages. Call this before the fields are
+/// sorted. Fields are found through the protobuf entries in `wire`, so a type that is already flattened
+/// yields no duplicates.
 fn spread_fields(types: &[TypeDef], at: usize, depth: usize) -> Vec<Field> {
     let def = &types[at];
     let own = def.wire.iter().filter_map(|w| match w.target {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use support::BoxedIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-/// Returns the pod's end of a connection, and a dialer for a pod that accepts this one connection on port 8080.
+/// Returns the pod's end of a connection, and a dialer for a pod that accepts this one connection
+/// on port 8080.
 fn pod() -> (DuplexStream, impl Fn(u16) -> Ready<io::Result<BoxedIo>>) {
     let (near, far) = tokio::io::duplex(1024);
     let near = Mutex::new(Some(Box::new(near) as BoxedIo));

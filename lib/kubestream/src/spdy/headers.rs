@@ -1,13 +1,14 @@
 //! Header blocks: name and value pairs, compressed over the life of a connection.
 //!
-//! We send uncompressed deflate blocks, which every peer accepts. The few short headers of a session aren't worth
-//! compressing.
+//! We send uncompressed deflate blocks, which every peer accepts.
+//! The few short headers of a session aren't worth compressing.
 
 use super::dictionary;
 use flate2::{Decompress, FlushDecompress};
 use std::io;
 
-/// The size limit for an inflated header block. Kubernetes clients and runtimes send only a few short headers.
+/// The size limit for an inflated header block. Kubernetes clients and runtimes send only a few
+/// short headers.
 const MAX_BLOCK: usize = 4 << 10;
 
 /// The headers of a stream. Names are in lower case.

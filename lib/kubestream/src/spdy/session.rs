@@ -17,8 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The capacity of the queue of outgoing frames. Senders wait when it is full.
 const WRITE_BACKLOG: usize = 32;
-/// The number of data frames that are buffered for one stream. Beyond it the whole connection waits, because there is
-/// no flow control per stream.
+/// The number of data frames that are buffered for one stream.
+/// Beyond it the whole connection waits, because there is no flow control per stream.
 const READ_BACKLOG: usize = 64;
 /// The number of incoming streams that can wait to be accepted.
 const ACCEPT_BACKLOG: usize = 64;
@@ -41,8 +41,8 @@ type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
 enum Outgoing {
     Frame(Vec<u8>),
-    /// A frame whose headers aren't encoded yet. The writer task encodes them, because compression depends on frame
-    /// order.
+    /// A frame whose headers aren't encoded yet. The writer task encodes them, because
+    /// compression depends on frame order.
     Headers {
         kind: u16,
         prefix: Vec<u8>,
@@ -102,8 +102,8 @@ impl Session {
         })
     }
 
-    /// Returns the next stream that the peer opened, which is already acknowledged. `None` when the connection has
-    /// ended.
+    /// Returns the next stream that the peer opened, which is already acknowledged.
+    /// `None` when the connection has ended.
     pub async fn accept(&mut self) -> Option<Stream> {
         self.incoming.recv().await
     }

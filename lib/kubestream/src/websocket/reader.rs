@@ -1,15 +1,16 @@
 //! Reads the frames of a WebSocket client (RFC 6455) within a shared memory budget.
 //!
-//! The Python client sends all of stdin in one message, and reads no output until it has sent it. So a message is read
-//! whole, as upstream does, while the budget lasts. Otherwise it is passed on in parts, as fast as they are consumed.
+//! The Python client sends all of stdin in one message, and reads no output until it has sent it. So a
+//! message is read whole, as upstream does, while the budget lasts. Otherwise it is passed on in parts, as
+//! fast as they are consumed.
 
 use bytes::Bytes;
 use std::{io, mem};
 use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The bytes that one permit of the budget stands for. A message's first block is free. The size is a multiple of 4, so
-/// that each part of a base64 text can be decoded by itself.
+/// The bytes that one permit of the budget stands for. A message's first block is free.
+/// The size is a multiple of 4, so that each part of a base64 text can be decoded by itself.
 pub(super) const BLOCK: usize = 64 << 10;
 /// The most that is held of one message. It is the largest message in `golang.org/x/net/websocket`.
 const MAX_PART_BYTES: usize = 32 << 20;
@@ -123,7 +124,8 @@ impl Part {
         (1 + self.permits.len()) * BLOCK
     }
 
-    /// Raises the limit by one block if it can. It never waits, because readers that hold permits would block each other.
+    /// Raises the limit by one block if it can. It never waits, because readers that hold permits
+    /// would block each other.
     fn grow(&mut self, budget: &'static Semaphore) -> bool {
         self.limit() < MAX_PART_BYTES
             && budget

@@ -7,8 +7,8 @@ use std::slice::IterMut;
 
 /// Mutable access to the JSON of the API struct `V`. It has a method for each field.
 ///
-/// Getting an editor for an absent struct doesn't change the JSON. Setting a field creates the struct and its parents,
-/// so use [`Edit::present`] where an absent struct must stay absent.
+/// Getting an editor for an absent struct doesn't change the JSON. Setting a field creates the struct and its
+/// parents, so use [`Edit::present`] where an absent struct must stay absent.
 #[derive(Debug)]
 pub struct Edit<'a, V> {
     place: Place<'a>,

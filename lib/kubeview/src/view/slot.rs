@@ -29,8 +29,8 @@ impl<T, V: Fits<T>> Fits<Vec<T>> for Vec<V> {}
 impl<T, V: Fits<T> + Clone> Fits<Vec<T>> for &[V] {}
 impl<T, V: Fits<T>, const N: usize> Fits<Vec<T>> for [V; N] {}
 
-/// A field that holds a scalar, a map, raw JSON or a list of them. Setting it creates its struct. Only maps and raw
-/// JSON take a [`Value`], whose contents aren't checked.
+/// A field that holds a scalar, a map, raw JSON or a list of them. Setting it creates its struct.
+/// Only maps and raw JSON take a [`Value`], whose contents aren't checked.
 ///
 /// ```compile_fail
 /// use kubeview::{View, apps_v1::Deployment};

@@ -1,4 +1,5 @@
-//! Compares with `ip`, `bridge`, `conntrack` and `nft` on the real kernel. Each test has its own network namespaces.
+//! Compares with `ip`, `bridge`, `conntrack` and `nft` on the real kernel.
+//! Each test has its own network namespaces.
 
 use super::{Kernel, call};
 use crate::nftables::{Batch, Data, Field, TableChange, Tuple};

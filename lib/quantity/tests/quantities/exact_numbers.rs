@@ -73,8 +73,8 @@ fn reprinted(text: &str) -> String {
     text.parse::<Quantity>().expect("a quantity").to_string()
 }
 
-/// Upstream's `CanonicalizeBytes` takes only factors of 1024 out of a binary amount. `ParseQuantity` reads a text without
-/// a suffix as decimal, and doesn't keep one that ends in `000`.
+/// Upstream's `CanonicalizeBytes` takes only factors of 1024 out of a binary amount.
+/// `ParseQuantity` reads a text without a suffix as decimal, and doesn't keep one that ends in `000`.
 #[test]
 fn a_binary_amount_that_is_printed_without_a_suffix_reads_as_decimal() {
     assert_eq!(reprinted("62.5Ki"), "64000");

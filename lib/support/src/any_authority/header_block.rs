@@ -1,7 +1,7 @@
 //! Replaces an invalid `:authority` in an HPACK header block (RFC 7541, section 6).
 //!
-//! Other fields are skipped without decoding, and no header table is kept. `loona_hpack::Decoder` isn't used, because
-//! it rebuilds its Huffman tables for each string, and a hostile block can have thousands of strings.
+//! Other fields are skipped without decoding, and no header table is kept. `loona_hpack::Decoder` isn't used,
+//! because it rebuilds its Huffman tables for each string, and a hostile block can have thousands of strings.
 
 use loona_hpack::encoder::encode_integer;
 use loona_hpack::huffman::HuffmanDecoder;
@@ -19,8 +19,8 @@ const HUFFMAN: u8 = 0x80;
 /// The maximum number of continuation bytes in an HPACK integer. This allows values up to 2^21.
 const MAX_INTEGER_BYTES: usize = 3;
 
-/// Returns a copy of `block` whose first `:authority` is made valid. Returns `None` if that header is already valid,
-/// absent or taken from the dynamic table, or if the block is malformed.
+/// Returns a copy of `block` whose first `:authority` is made valid. Returns `None` if that header is already
+/// valid, absent or taken from the dynamic table, or if the block is malformed.
 pub fn with_valid_authority(block: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader(block);
     let (before, adds_entry, value) = loop {
@@ -52,8 +52,8 @@ pub fn with_valid_authority(block: &[u8]) -> Option<Vec<u8>> {
     if http::uri::Authority::try_from(&value[..]).is_ok() {
         return None;
     }
-    // A table entry must keep its length, or client and server would evict different entries. So `http://a:2379`
-    // becomes `http---a-2379`.
+    // A table entry must keep its length, or client and server would evict different entries.
+    // So `http://a:2379` becomes `http---a-2379`.
     let value = if value.is_empty() && adds_entry == 0 {
         b"localhost".to_vec()
     } else {

@@ -16,7 +16,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::BoxError;
 
-/// How many bytes of a response may wait for the client, unless one frame is larger. This is the stream window of our HTTP/2 clients.
+/// How many bytes of a response may wait for the client, unless one frame is larger.
+/// This is the stream window of our HTTP/2 clients.
 pub(super) const WINDOW: usize = 4 << 20;
 /// Frames that are ready are joined up to this size, so that the client wakes once for them.
 const JOINED_BYTES: usize = 64 << 10;
@@ -107,8 +108,9 @@ enum Next {
     Error,
 }
 
-/// Sends the body of a response as fast as the client reads it. A server counts its frames against the client until they
-/// are dropped. So they are held until the window has room, and then copied, as a socket would copy them.
+/// Sends the body of a response as fast as the client reads it. A server counts its frames
+/// against the client until they are dropped. So they are held until the window has room, and
+/// then copied, as a socket would copy them.
 pub(super) async fn send(body: impl http_body::Body<Data = Bytes>, pieces: &UnboundedSender<Piece>) {
     let mut body = pin!(body);
     let window = Arc::new(Semaphore::new(WINDOW));

@@ -14,8 +14,8 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::{BoxError, Service, ServiceExt as _};
 
-/// After a response without a shortcut, calls don't ask for one for this long. It isn't final, because the channel
-/// reconnects unnoticed.
+/// After a response without a shortcut, calls don't ask for one for this long.
+/// It isn't final, because the channel reconnects unnoticed.
 pub(super) const SHORTCUT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// A channel for generated clients. A broken shortcut gives the status `Unavailable`, whose source is a

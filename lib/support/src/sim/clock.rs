@@ -9,8 +9,8 @@ use std::time::Duration;
 /// The start time of every simulation: 2026-01-01T00:00:00Z.
 const EPOCH_SECONDS: i64 = 1_767_225_600;
 
-/// How far a machine's clock is ahead of simulated time in milliseconds; negative if it is behind. All clones belong to
-/// the same machine.
+/// How far a machine's clock is ahead of simulated time in milliseconds; negative if it is behind.
+/// All clones belong to the same machine.
 #[derive(Debug, Clone, Default)]
 pub struct Skew(Arc<AtomicI64>);
 
@@ -26,7 +26,8 @@ impl Skew {
     }
 }
 
-/// A simulated wall clock. It reads a fixed start time, plus the elapsed simulated time, plus the machine's skew.
+/// A simulated wall clock. It reads a fixed start time, plus the elapsed simulated time, plus the
+/// machine's skew.
 #[derive(Debug, Clone, Default)]
 pub struct SimClock {
     skew: Skew,

@@ -48,8 +48,8 @@ impl Network for SimNetwork {
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let asked = tokio::time::Instant::now();
         let stream = TcpStream::connect(address).await.map_err(|error| {
-            // Turmoil also reports a partition as "connection refused". A real refusal takes a round trip, so an
-            // immediate one means that the host is unreachable.
+            // Turmoil also reports a partition as "connection refused".
+            // A real refusal takes a round trip, so an immediate one means that the host is unreachable.
             if error.kind() == io::ErrorKind::ConnectionRefused && asked.elapsed().is_zero() {
                 io::Error::new(io::ErrorKind::HostUnreachable, address.to_owned())
             } else {

@@ -39,8 +39,8 @@ struct Line {
 }
 
 impl Trace {
-    /// Adds an event: simulated time, host, kind and the transferred bytes. It is also logged as `network` at level
-    /// `trace`.
+    /// Adds an event: simulated time, host, kind and the transferred bytes.
+    /// It is also logged as `network` at level `trace`.
     pub fn record(&self, host: &Arc<str>, kind: &'static str, bytes: &[u8]) {
         let at = turmoil::sim_elapsed().unwrap_or(Duration::ZERO);
         tracing::trace!(target: "network", connection = %host, kind, length = bytes.len());

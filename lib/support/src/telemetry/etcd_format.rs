@@ -1,5 +1,5 @@
-//! Formats log lines like etcd's (`client/pkg/logutil/zap.go`): one JSON object with `level`, `ts`, `caller`, `msg`,
-//! then the event's fields.
+//! Formats log lines like etcd's (`client/pkg/logutil/zap.go`): one JSON object with `level`, `ts`, `caller`,
+//! `msg`, then the event's fields.
 
 use serde_json::{Map, Value};
 use std::error::Error;
@@ -70,7 +70,8 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             ("message", value) => self.message = value.to_string(),
-            // A field named like a standard key gets a trailing underscore, so that the line has no duplicate keys.
+            // A field named like a standard key gets a trailing underscore, so that the line has
+            // no duplicate keys.
             (name @ ("level" | "ts" | "caller" | "msg"), value) => {
                 self.others.insert(format!("{name}_"), value);
             }

@@ -10,8 +10,8 @@ const PARTS: [(&str, &str); 3] = [
     ("trireme", "config host local machines roles"),
 ];
 
-/// Repeats each directive for a component's module for the component's parts. The given directives come last, and so
-/// take precedence.
+/// Repeats each directive for a component's module for the component's parts.
+/// The given directives come last, and so take precedence.
 pub(super) fn widen(filter: &str) -> String {
     let mut directives = Vec::new();
     for (component, module) in filter

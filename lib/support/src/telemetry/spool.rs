@@ -1,7 +1,8 @@
-//! Writes log lines on a thread of its own, so that a hung disk or a full pipe doesn't stop every thread that logs.
+//! Writes log lines on a thread of its own, so that a hung disk or a full pipe doesn't stop every
+//! thread that logs.
 //!
-//! A caller waits until its line is written, so an exit or an abort loses none. But once a line is overdue, nobody waits
-//! until the output has caught up.
+//! A caller waits until its line is written, so an exit or an abort loses none.
+//! But once a line is overdue, nobody waits until the output has caught up.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;

@@ -76,8 +76,8 @@ impl CertificateAuthority {
         Self::from_pem(&cert_pem, &key.serialize_pem())
     }
 
-    /// Cross-signs the CA `other`. With this certificate in a server's chain, clients that trust only this CA accept
-    /// certificates that `other` has issued.
+    /// Cross-signs the CA `other`. With this certificate in a server's chain, clients that trust only this CA
+    /// accept certificates that `other` has issued.
     ///
     /// # Errors
     /// When `other` has no common name, or signing fails.
@@ -147,7 +147,8 @@ impl CertificateAuthority {
         })
     }
 
-    /// Issues a certificate for the subject, the names and the key of `request`. It expires no later than the CA.
+    /// Issues a certificate for the subject, the names and the key of `request`.
+    /// It expires no later than the CA.
     ///
     /// # Errors
     /// When the CA has expired, or signing fails.
@@ -172,8 +173,8 @@ impl CertificateAuthority {
         self.certify(params, &request.subject, &request.key, now)
     }
 
-    /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer and the
-    /// subject in the certificate that rcgen builds, and signs it again.
+    /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer
+    /// and the subject in the certificate that rcgen builds, and signs it again.
     fn certify(
         &self,
         mut params: CertificateParams,
@@ -207,8 +208,8 @@ pub fn self_signed(request: &CertificateRequest, now: Timestamp) -> Result<Ident
     })
 }
 
-/// Whether the first certificate in `cert_pem` should be reissued because strict verifiers refuse it: a CA has issued it
-/// without an authority key identifier, as earlier releases did.
+/// Whether the first certificate in `cert_pem` should be reissued because strict verifiers refuse it: a CA
+/// has issued it without an authority key identifier, as earlier releases did.
 pub fn is_outdated(cert_pem: &str) -> bool {
     let chain = certificates(cert_pem).unwrap_or_default();
     let Some(Ok((_, certificate))) = chain.first().map(|der| X509Certificate::from_der(der)) else {

@@ -1,4 +1,5 @@
-//! Checks on a peer's certificate beyond a trusted signature: it must have an allowed name and must not be revoked.
+//! Checks on a peer's certificate beyond a trusted signature: it must have an allowed name and
+//! must not be revoked.
 
 use super::peer_identity;
 use super::policy::Allowed;
@@ -119,8 +120,8 @@ impl ClientCertVerifier for ClientCheck {
     }
 }
 
-/// Verifies server certificates. Without `inner` and its CAs, every certificate is accepted: the connection is
-/// encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
+/// Verifies server certificates. Without `inner` and its CAs, every certificate is accepted: the connection
+/// is encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
 #[derive(Debug)]
 pub struct ServerCheck {
     pub inner: Option<(Arc<dyn ServerCertVerifier>, TrustedCas)>,

@@ -62,7 +62,8 @@ impl ClientTls {
         Self::fixed(Some(ca_pem), identity, alpn)
     }
 
-    /// A client that accepts any certificate. The connection is encrypted, but the server isn't authenticated.
+    /// A client that accepts any certificate. The connection is encrypted, but the server isn't
+    /// authenticated.
     pub fn without_verification(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
         Self::fixed(None, identity, alpn)
     }
@@ -121,7 +122,8 @@ impl ClientTls {
     }
 }
 
-/// A TLS server configuration. Its certificate can be replaced while serving; new connections use the newest one.
+/// A TLS server configuration. Its certificate can be replaced while serving; new connections use
+/// the newest one.
 #[derive(Clone)]
 pub struct ServerTls {
     config: Arc<Reloading<ServerConfig>>,
@@ -131,8 +133,8 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// Presents `identity`, and verifies client certificates against `client_ca`. If `client_required` is set, every
-    /// client must present one.
+    /// Presents `identity`, and verifies client certificates against `client_ca`.
+    /// If `client_required` is set, every client must present one.
     pub fn new(
         identity: &Identity,
         client_ca: Option<&str>,
@@ -157,8 +159,8 @@ impl ServerTls {
         })
     }
 
-    /// Creates a server with the certificate in `files`. If `files` includes trusted CAs, clients must present a
-    /// certificate. The files are reloaded when they change.
+    /// Creates a server with the certificate in `files`. If `files` includes trusted CAs, clients must
+    /// present a certificate. The files are reloaded when they change.
     ///
     /// # Errors
     /// When a file can't be read, or the key doesn't match the certificate.
@@ -180,7 +182,8 @@ impl ServerTls {
         })
     }
 
-    /// Serves new connections with `identity` from now on. Don't use this on a server that was created from files.
+    /// Serves new connections with `identity` from now on.
+    /// Don't use this on a server that was created from files.
     ///
     /// # Errors
     /// When a PEM text can't be parsed; the old certificate stays.

@@ -2,7 +2,8 @@
 
 use x509_parser::der_parser::asn1_rs::{Any, FromDer as _};
 
-/// The positions of the issuer and the subject among the fields of a version 3 certificate (RFC 5280, section 4.1).
+/// The positions of the issuer and the subject among the fields of a version 3 certificate (RFC
+/// 5280, section 4.1).
 pub const ISSUER: usize = 3;
 pub const SUBJECT: usize = 5;
 

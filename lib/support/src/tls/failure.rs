@@ -1,5 +1,5 @@
-//! The reason for a failed handshake, in the words of Go's `crypto/tls` and etcd, because operators search logs for
-//! them.
+//! The reason for a failed handshake, in the words of Go's `crypto/tls` and etcd, because
+//! operators search logs for them.
 
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
@@ -19,7 +19,8 @@ pub fn handshake_failure(error: &io::Error) -> String {
     }
 }
 
-/// Whether a client's handshake failed because the server's certificate isn't from a CA that the client trusts.
+/// Whether a client's handshake failed because the server's certificate isn't from a CA that the
+/// client trusts.
 pub fn is_from_another_ca(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     // A CA with the same name but another key causes `BadSignature`.

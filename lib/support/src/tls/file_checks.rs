@@ -1,4 +1,5 @@
-//! Runs the checks of TLS files on a blocking thread, so that a hung disk holds no thread that serves requests.
+//! Runs the checks of TLS files on a blocking thread, so that a hung disk holds no thread that
+//! serves requests.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ pub struct FileChecks {
 }
 
 impl FileChecks {
-    /// Runs `check`, and waits for it for at most 2 s. While an earlier check is overdue, it is skipped at once.
+    /// Runs `check`, and waits for it for at most 2 s.
+    /// While an earlier check is overdue, it is skipped at once.
     pub async fn run(&self, check: Box<dyn FnOnce() + Send>) {
         let limit = self
             .deadline

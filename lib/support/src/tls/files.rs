@@ -63,7 +63,8 @@ impl Trust {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     pub identity: IdentityFiles,
-    /// The CAs that verify the peer's certificate. If a server has them, every client must present a certificate.
+    /// The CAs that verify the peer's certificate.
+    /// If a server has them, every client must present a certificate.
     pub trust: Option<Trust>,
     /// A certificate revocation list in DER or PEM.
     pub revoked: Option<PathBuf>,

@@ -30,8 +30,8 @@ pub struct TlsPolicy {
     pub min: Option<TlsVersion>,
     /// The highest version; by default the newest.
     pub max: Option<TlsVersion>,
-    /// Cipher suites for TLS 1.2 by their IANA names, in order of preference. An empty list allows all secure suites.
-    /// The suites of TLS 1.3 aren't configurable.
+    /// Cipher suites for TLS 1.2 by their IANA names, in order of preference.
+    /// An empty list allows all secure suites. The suites of TLS 1.3 aren't configurable.
     pub cipher_suites: Vec<String>,
     pub allowed: Allowed,
 }

@@ -1,8 +1,8 @@
 //! A TLS configuration that is reloaded when its files change.
 //!
-//! Files are checked before a handshake and read only if one of them has changed. Certificate and key are two files
-//! that are replaced one after the other. A certificate and a key that don't match are rejected, and the files are read
-//! again after their next change.
+//! Files are checked before a handshake and read only if one of them has changed. Certificate and key are two
+//! files that are replaced one after the other. A certificate and a key that don't match are rejected, and
+//! the files are read again after their next change.
 
 use super::{FileChecks, TlsError};
 use parking_lot::{Mutex, RwLock};

@@ -4,8 +4,8 @@ use super::TlsError;
 use std::collections::BTreeSet;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
-/// The serial numbers in a revocation list. As in etcd's `transport.checkCRL`, the list's signature isn't checked,
-/// because its file is as trusted as the CA's.
+/// The serial numbers in a revocation list. As in etcd's `transport.checkCRL`, the list's signature isn't
+/// checked, because its file is as trusted as the CA's.
 #[derive(Debug, Clone, Default)]
 pub struct Revoked {
     serials: BTreeSet<Vec<u8>>,

@@ -1,5 +1,6 @@
-//! Serial numbers. Those of our certificates begin with the time of issue, which the backdated validity period doesn't show.
-//! A revocation needs that time to tell a holder's old certificates from one that is issued right afterwards.
+//! Serial numbers. Those of our certificates begin with the time of issue, which the backdated validity
+//! period doesn't show. A revocation needs that time to tell a holder's old certificates from one that is
+//! issued right afterwards.
 
 use super::ca::CLOCK_SKEW;
 use jiff::Timestamp;
@@ -19,7 +20,8 @@ pub(super) fn new(public_key: &[u8], now: Timestamp) -> Vec<u8> {
     bytes.take(BYTES).collect()
 }
 
-/// Returns when a certificate was issued. For one of another issuer or an earlier release, that is the start of its validity.
+/// Returns when a certificate was issued. For one of another issuer or an earlier release, that is the start
+/// of its validity.
 pub(super) fn issued_at(certificate: &X509Certificate<'_>) -> Timestamp {
     let from =
         Timestamp::from_second(certificate.validity().not_before.timestamp()).unwrap_or(Timestamp::MIN);

@@ -45,8 +45,8 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Reads the first PEM block. Only the subject, the key and the supported alternative names are kept, as in
-    /// Kubernetes' signer.
+    /// Reads the first PEM block. Only the subject, the key and the supported alternative names are kept, as
+    /// in Kubernetes' signer.
     ///
     /// # Errors
     /// When the request is malformed or ambiguous, or its signature is invalid.

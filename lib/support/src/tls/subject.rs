@@ -10,8 +10,8 @@ const COMMON_NAME: u8 = 3;
 const SERIAL_NUMBER: u8 = 5;
 const COUNTRY: u8 = 6;
 const ORGANIZATION: u8 = 10;
-/// The attribute types that are kept: those of Go's `pkix.Name`. The bare numbers are locality, province, street,
-/// organizational unit and postal code.
+/// The attribute types that are kept: those of Go's `pkix.Name`.
+/// The bare numbers are locality, province, street, organizational unit and postal code.
 const KNOWN: [u8; 9] = [COMMON_NAME, SERIAL_NUMBER, COUNTRY, 7, 8, 9, ORGANIZATION, 11, 17];
 /// The encoded OID 1.3.6.1.4.1.57683.2, which Kubernetes has assigned to a user's ID.
 const UID: [u8; 9] = [0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
@@ -43,7 +43,8 @@ impl Subject {
         Some(Self(attributes))
     }
 
-    /// Returns the common name, which is the user's name. If there are several, the last one counts, as in Go.
+    /// Returns the common name, which is the user's name.
+    /// If there are several, the last one counts, as in Go.
     pub fn common_name(&self) -> Option<&str> {
         self.values(COMMON_NAME).pop()
     }

@@ -1,8 +1,8 @@
 //! The trusted CAs, and peer certificates that are trusted because they are themselves in the CA bundle.
 //!
-//! A certificate made by `openssl req -x509` is marked as a CA, but is often also used as the certificate of a client
-//! or server. Go trusts every certificate in the bundle, whatever its extensions are (`crypto/x509/verify.go`,
-//! `Verify`). webpki rejects a CA certificate as an end entity.
+//! A certificate made by `openssl req -x509` is marked as a CA, but is often also used as the certificate of
+//! a client or server. Go trusts every certificate in the bundle, whatever its extensions are
+//! (`crypto/x509/verify.go`, `Verify`). webpki rejects a CA certificate as an end entity.
 
 use super::TlsError;
 use super::pem_text::certificates;
@@ -59,8 +59,8 @@ impl TrustedCas {
     }
 }
 
-/// Checks a certificate's validity period and purpose. Returns `None` if it can't be parsed, or has an unsupported
-/// critical extension.
+/// Checks a certificate's validity period and purpose.
+/// Returns `None` if it can't be parsed, or has an unsupported critical extension.
 fn is_good(der: &CertificateDer<'_>, purpose: Purpose<'_>, now: UnixTime) -> Option<bool> {
     let copy = readable(der);
     let parsed = ParsedCertificate::try_from(&copy).ok()?;

@@ -1,8 +1,9 @@
 //! X.509 version 1 certificates, which `openssl x509 -req` makes when it is given no extensions.
 //!
-//! Go accepts them at the end of a chain, but webpki reads only version 3. A version 1 certificate means the same as
-//! one of version 3 without extensions. So webpki checks a copy that is converted to version 3, and the issuer's
-//! signature is verified over the original bytes. A version 1 certificate is never accepted as an intermediate CA.
+//! Go accepts them at the end of a chain, but webpki reads only version 3. A version 1 certificate means the
+//! same as one of version 3 without extensions. So webpki checks a copy that is converted to version 3, and
+//! the issuer's signature is verified over the original bytes. A version 1 certificate is never accepted as
+//! an intermediate CA.
 
 use super::der::Parts;
 use rustls::{CertificateError, Error, RootCertStore};
@@ -11,8 +12,8 @@ use rustls_pki_types::{
 };
 use webpki::{EndEntityCert, KeyUsage};
 
-/// The number of fields in version 1: serial number, algorithm, issuer, validity, subject and key. Later versions have
-/// more.
+/// The number of fields in version 1: serial number, algorithm, issuer, validity, subject and key.
+/// Later versions have more.
 const FIELDS: usize = 6;
 /// The version field of a version 3 certificate: `[0] EXPLICIT INTEGER 2`.
 const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
@@ -67,8 +68,8 @@ impl Version1 {
     }
 }
 
-/// Returns the certificate in a form from which rustls can read the key and the names. A version 1 certificate is
-/// converted to version 3, which makes the copy's signature invalid.
+/// Returns the certificate in a form from which rustls can read the key and the names.
+/// A version 1 certificate is converted to version 3, which makes the copy's signature invalid.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     match Version1::parse(certificate) {
         Some(version1) => version1.copy,
@@ -86,8 +87,8 @@ fn to_rustls_error(error: webpki::Error) -> Error {
     })
 }
 
-/// Wraps a signature algorithm. When webpki asks it to verify the version 3 copy of a certificate, it verifies the
-/// bytes of the version 1 original instead.
+/// Wraps a signature algorithm. When webpki asks it to verify the version 3 copy of a certificate, it
+/// verifies the bytes of the version 1 original instead.
 #[derive(Debug)]
 struct OverOriginal<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,

@@ -1,4 +1,5 @@
-//! Sends spans to a collector by OTLP over gRPC. The environment variables are those of OpenTelemetry's specification.
+//! Sends spans to a collector by OTLP over gRPC. The environment variables are those of
+//! OpenTelemetry's specification.
 
 use super::TRACER;
 use crate::tls::{ClientTls, TlsError, Trust};
@@ -46,7 +47,8 @@ pub struct TraceExport {
 }
 
 impl TraceExport {
-    /// Reads the configuration from the `OTEL_*` environment variables. Returns `None` if they name no collector.
+    /// Reads the configuration from the `OTEL_*` environment variables.
+    /// Returns `None` if they name no collector.
     ///
     /// # Errors
     /// When the variables select a protocol other than gRPC.
@@ -78,7 +80,8 @@ impl TraceExport {
         }))
     }
 
-    /// Exports the spans of this process from now on. Must be called inside a tokio runtime that outlives the exporter.
+    /// Exports the spans of this process from now on.
+    /// Must be called inside a tokio runtime that outlives the exporter.
     ///
     /// # Errors
     /// When the configuration is invalid. An unreachable collector isn't an error: its spans are dropped.

@@ -55,7 +55,8 @@ impl Api {
         }
     }
 
-    /// Creates or overwrites an object, including its status. Unlike [`Api::create`], it keeps the object's UID.
+    /// Creates or overwrites an object, including its status.
+    /// Unlike [`Api::create`], it keeps the object's UID.
     ///
     /// # Panics
     /// When the resource is unknown.
@@ -118,8 +119,8 @@ impl Api {
         }
     }
 
-    /// Evicts a ready pod if its budget allows it: uses one disruption, then deletes the pod. Returns whether it was
-    /// allowed. Source: `pkg/registry/core/pod/storage/eviction.go` (1.36).
+    /// Evicts a ready pod if its budget allows it: uses one disruption, then deletes the pod.
+    /// Returns whether it was allowed. Source: `pkg/registry/core/pod/storage/eviction.go` (1.36).
     pub fn evict(&self, namespace: &str, pod: &str, budget: &str) -> bool {
         let key = named("poddisruptionbudgets", namespace, budget);
         let mut state = self.state();

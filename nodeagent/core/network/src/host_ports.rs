@@ -1,6 +1,8 @@
-//! Finds the ports on which the machine itself listens, from the kernel's socket tables such as `/proc/net/tcp`.
+//! Finds the ports on which the machine itself listens, from the kernel's socket tables such as
+//! `/proc/net/tcp`.
 //!
-//! LoadBalancer Services don't get these ports on the node's address, so that a Service can't take over the SSH port.
+//! LoadBalancer Services don't get these ports on the node's address, so that a Service can't
+//! take over the SSH port.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -9,7 +11,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// The maximum number of ports that are reported. It keeps the node annotation that lists them below 100 KB.
 const MAX_RESERVED: usize = 10_000;
-/// The states of a listening socket in `/proc/net`: `TCP_LISTEN` for TCP, and `TCP_CLOSE` for unconnected UDP.
+/// The states of a listening socket in `/proc/net`: `TCP_LISTEN` for TCP, and `TCP_CLOSE` for
+/// unconnected UDP.
 const TCP_LISTENS: &str = "0A";
 const UDP_LISTENS: &str = "07";
 
@@ -24,8 +27,8 @@ pub type HostPort = (SocketTable, u16);
 
 /// Formats the host ports that LoadBalancer Services must not use, such as `tcp/22,udp/8472`.
 ///
-/// A listening TCP socket always belongs to a server. A UDP socket at an ephemeral port may belong to a client, so it
-/// is included only if it is also in `before`, the previous scan.
+/// A listening TCP socket always belongs to a server. A UDP socket at an ephemeral port may belong to a
+/// client, so it is included only if it is also in `before`, the previous scan.
 pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) -> String {
     let names = open.iter().filter_map(|socket| match socket {
         (SocketTable::Tcp, port) => Some(format!("tcp/{port}")),
@@ -66,8 +69,8 @@ pub fn listeners(kind: SocketTable, table: &str) -> impl Iterator<Item = SocketA
     })
 }
 
-/// Parses an address from `/proc/net`. It consists of 32-bit words in host byte order, which is little-endian on all
-/// supported platforms.
+/// Parses an address from `/proc/net`. It consists of 32-bit words in host byte order, which is little-endian
+/// on all supported platforms.
 fn parse_address(hex: &str) -> Option<IpAddr> {
     let words: Option<Vec<[u8; 4]>> = (0..hex.len())
         .step_by(8)

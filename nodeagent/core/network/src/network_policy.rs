@@ -3,12 +3,15 @@
 //! Invariants:
 //! - The addresses of this node's pods come from the container runtime, never from their status.
 //! - A selected pod opens and accepts only the connections that a policy allows. Replies are always accepted.
-//! - The node always reaches its own pods, because probes come from there. Pods always reach the node's DNS server.
+//! - The node always reaches its own pods, because probes come from there.
+//!   Pods always reach the node's DNS server.
 //! - On the built-in bridge, an address that belongs to no known pod neither opens nor accepts connections.
-//! - A policy that is invalid or too large isolates its pods and allows nothing. Only checked values reach `nft`.
+//! - A policy that is invalid or too large isolates its pods and allows nothing.
+//!   Only checked values reach `nft`.
 //! - A cluster without policies has no rules.
 //!
-//! Follows the API's description of `NetworkPolicy` (`networking.k8s.io/v1`). Each address family has its own table.
+//! Follows the API's description of `NetworkPolicy` (`networking.k8s.io/v1`).
+//! Each address family has its own table.
 
 mod allow_rules;
 mod bridge;
@@ -48,7 +51,8 @@ pub struct PolicyInput {
     /// The sandboxes on this node. If two have the same address, the first one owns it.
     pub local: Vec<LocalPod>,
     pub policies: Vec<Arc<NetworkPolicy>>,
-    /// Whether the cluster has policies. If so, `policies` may leave out those that select no pod of this node.
+    /// Whether the cluster has policies. If so, `policies` may leave out those that select no pod
+    /// of this node.
     pub is_enforced: bool,
     /// At least the pods that [`peer_interest`] selects. Those of this node are ignored.
     pub pods: Vec<Arc<Pod>>,
@@ -66,7 +70,8 @@ impl PolicyInput {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalPod {
     pub namespace: String,
-    /// The Pod object, if it is known. An unknown pod is isolated by every policy of its namespace, with no exceptions.
+    /// The Pod object, if it is known. An unknown pod is isolated by every policy of its
+    /// namespace, with no exceptions.
     pub pod: Option<Arc<Pod>>,
     pub addresses: Vec<IpAddr>,
     pub port: Option<BridgePort>,
@@ -118,16 +123,18 @@ fn removal(family: &str) -> String {
     format!("add table {family} {TABLE}\ndelete table {family} {TABLE}\n")
 }
 
-/// Replaces all rules but keeps the chains. If the table were replaced, a packet could pass the new hook just before the
-/// commit and the old hook just after it, and meet no rule in either. Chains are numbered, so unused ones don't pile up.
+/// Replaces all rules but keeps the chains. If the table were replaced, a packet could pass the new hook just
+/// before the commit and the old hook just after it, and meet no rule in either. Chains are numbered, so
+/// unused ones don't pile up.
 fn replacement(family: &str, chains: &str) -> String {
     format!(
         "add table {family} {TABLE}\nflush table {family} {TABLE}\ntable {family} {TABLE} {{\n{chains}}}\n"
     )
 }
 
-/// Generates rules that look up a packet's `field` in a verdict map. While nftables commits a change, the old rule can
-/// still run with an empty map. A second rule drops the packets that would escape their policy in that moment.
+/// Generates rules that look up a packet's `field` in a verdict map. While nftables commits a
+/// change, the old rule can still run with an empty map. A second rule drops the packets that
+/// would escape their policy in that moment.
 fn dispatch(field: &str, verdicts: &BTreeMap<String, String>) -> String {
     if verdicts.is_empty() {
         return String::new();

@@ -1,9 +1,9 @@
-//! The table of who owns each range, address and port. What a Node, Service or pod claims becomes a route, a peer or a
-//! rule only if this table grants it.
+//! The table of who owns each range, address and port.
+//! What a Node, Service or pod claims becomes a route, a peer or a rule only if this table grants it.
 //!
 //! Invariants:
-//! - [`Reservations`] come first. No object gets what the traffic between servers, store members and agents needs,
-//!   unless the operator has given it away.
+//! - [`Reservations`] come first. No object gets what the traffic between servers, store members and agents
+//!   needs, unless the operator has given it away.
 //! - A refused claim costs only the object that makes it.
 
 mod frontends;
@@ -26,7 +26,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The default VXLAN port of Linux and flannel. IANA's 4789 is often used by the underlying network.
 pub const OVERLAY_PORT: u16 = 8472;
-/// The UDP port for WireGuard, the same as Cilium's. The usual port, 51820, is often taken by a VPN on the machine.
+/// The UDP port for WireGuard, the same as Cilium's.
+/// The usual port, 51820, is often taken by a VPN on the machine.
 pub const WIREGUARD_PORT: u16 = 51871;
 const SSH_PORT: u16 = 22;
 const API_PORT: u16 = 6443;
@@ -142,8 +143,8 @@ pub fn protocol_keyword(protocol: Option<&str>) -> &'static str {
 }
 
 impl Reservations {
-    /// Reserves a TCP port on which the machine listens, if it is that of SSH, the API or the store. It stays reserved,
-    /// so that nothing takes it while its program restarts. Returns whether the table has changed.
+    /// Reserves a TCP port on which the machine listens, if it is that of SSH, the API or the store. It stays
+    /// reserved, so that nothing takes it while its program restarts. Returns whether the table has changed.
     pub fn note_listener(&mut self, port: u16) -> bool {
         ([SSH_PORT, API_PORT].contains(&port) || STORE_PORTS.contains(&port)) && self.listeners.insert(port)
     }
@@ -165,7 +166,8 @@ impl Reservations {
 
     /// Returns the TCP destinations that the control plane needs to work, and an agent to reach it.
     pub fn control_plane(&self) -> impl Iterator<Item = SocketAddr> {
-        // The cluster IP of `default/kubernetes` is among the servers' names, but only its Service makes it work.
+        // The cluster IP of `default/kubernetes` is among the servers' names, but only its
+        // Service makes it work.
         let servers = self.servers.iter().chain(&self.published_servers);
         let servers = servers.filter(|server| !contains(&self.services, server.ip()));
         servers.flat_map(|server| {
@@ -182,7 +184,8 @@ impl Reservations {
         entries.any(|entry| entry.ip().is_unspecified() || Some(entry.ip()) == address.or(self.address))
     }
 
-    /// Whether a frontend is a configured address of the API that no known machine has, so that a balancer must serve it.
+    /// Whether a frontend is a configured address of the API that no known machine has, so that a
+    /// balancer must serve it.
     fn is_shared_endpoint(&self, frontend: Frontend) -> bool {
         frontend.address.is_some_and(|address| {
             let is_machine = address.is_loopback()
@@ -253,7 +256,8 @@ impl Reservations {
         self.port_owner(frontend).or(of_unknown_node)
     }
 
-    /// Returns whose traffic a route to the pod CIDR `range` would take. `subnets` are those of the machine's devices.
+    /// Returns whose traffic a route to the pod CIDR `range` would take.
+    /// `subnets` are those of the machine's devices.
     pub(crate) fn range_owner(&self, range: IpNet, subnets: &[IpNet]) -> Option<Owner> {
         let has_server = |net: &IpNet| self.control_plane().any(|server| net.contains(&server.ip()));
         let own = self.address.map(IpNet::from);

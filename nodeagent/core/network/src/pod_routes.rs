@@ -1,9 +1,9 @@
-//! Plans a machine's routes to the pods of every node: directly over a shared link, through a VXLAN overlay, or
-//! through WireGuard.
+//! Plans a machine's routes to the pods of every node: directly over a shared link, through a VXLAN overlay,
+//! or through WireGuard.
 //!
 //! - An unreachable node is skipped and reported with a reason. It never affects the routes to other nodes.
-//! - Nothing is negotiated: a node's identity in the overlay is derived from its address alone. So a machine that
-//!   isn't a node, such as an API server, can take part too.
+//! - Nothing is negotiated: a node's identity in the overlay is derived from its address alone.
+//!   So a machine that isn't a node, such as an API server, can take part too.
 
 mod devices;
 mod leftovers;
@@ -82,8 +82,8 @@ pub struct PodRoutes {
     pub others: BTreeMap<Ipv4Net, PodRoute>,
     /// Nodes whose pods can't be reached, with the reason.
     pub unreachable: BTreeMap<String, String>,
-    /// Nodes that report the address of another Node, with that Node. Their pods are routed all the same, because the
-    /// other Node may be left over from a machine that had the address before.
+    /// Nodes that report the address of another Node, with that Node. Their pods are routed all the same,
+    /// because the other Node may be left over from a machine that had the address before.
     pub shared_addresses: BTreeMap<String, String>,
     /// The addresses of all Nodes.
     pub machines: BTreeSet<IpAddr>,
@@ -120,8 +120,8 @@ impl PodRoutes {
         four.into_iter().chain(six).collect()
     }
 
-    /// Returns the MTU for pod interfaces. The VXLAN overhead isn't subtracted, so that directly routed traffic can use
-    /// the link's full MTU. Pods learn the overlay's smaller MTU through path MTU discovery.
+    /// Returns the MTU for pod interfaces. The VXLAN overhead isn't subtracted, so that directly routed
+    /// traffic can use the link's full MTU. Pods learn the overlay's smaller MTU through path MTU discovery.
     pub fn pod_mtu(&self, origin: &RouteOrigin) -> u32 {
         let carrier = match self.peers {
             Some(_) => Carrier::WireGuard,
@@ -139,8 +139,8 @@ impl RouteOrigin {
             Carrier::Overlay => 50,
             Carrier::WireGuard => 60,
         };
-        // With IPv6, keep the MTU at 1280 or more, even if the encapsulated packets must then be fragmented. The kernel
-        // disables IPv6 on a device with a smaller MTU.
+        // With IPv6, keep the MTU at 1280 or more, even if the encapsulated packets must then be fragmented.
+        // The kernel disables IPv6 on a device with a smaller MTU.
         let has_v6 = self.reserved.pods.iter().any(|range| range.addr().is_ipv6());
         let least = if has_v6 { 1280 } else { 576 };
         self.uplink.mtu.saturating_sub(headers).max(least)

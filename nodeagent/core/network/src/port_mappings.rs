@@ -50,8 +50,8 @@ impl PortMappings {
         })
     }
 
-    /// Whether this sandbox's host port rule exists, along with the jumps that lead to it. `listing` is the output of
-    /// `iptables -t nat -S`.
+    /// Whether this sandbox's host port rule exists, along with the jumps that lead to it.
+    /// `listing` is the output of `iptables -t nat -S`.
     pub fn is_in(&self, listing: &str) -> bool {
         let has_rule = |chain: &str, text: &str| {
             let mut rules = listing.lines().filter_map(|line| line.strip_prefix("-A "));

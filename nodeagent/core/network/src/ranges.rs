@@ -1,4 +1,5 @@
-//! Sets of addresses or ports as sorted ranges that neither overlap nor touch. The kernel rejects ranges that overlap.
+//! Sets of addresses or ports as sorted ranges that neither overlap nor touch.
+//! The kernel rejects ranges that overlap.
 
 use crate::family::Family;
 use ipnet::IpNet;

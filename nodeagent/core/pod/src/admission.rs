@@ -1,8 +1,8 @@
 //! Decides whether a node takes a pod that is bound to it, and whether it grants a resize.
 //!
-//! A pod with `nodeName` has passed no scheduler, and a scheduler's cache may be stale. So the node applies the
-//! scheduler's filters that concern one node, with the same rules from `kuberules`. Follows the admit handlers of
-//! kubelet 1.36: `lifecycle/predicate.go`, `eviction`, `sysctl`, `preemption` and `allocation`.
+//! A pod with `nodeName` has passed no scheduler, and a scheduler's cache may be stale. So the node applies
+//! the scheduler's filters that concern one node, with the same rules from `kuberules`. Follows the admit
+//! handlers of kubelet 1.36: `lifecycle/predicate.go`, `eviction`, `sysctl`, `preemption` and `allocation`.
 
 mod fit;
 mod preemption;
@@ -97,7 +97,8 @@ impl Rejection {
     }
 }
 
-/// Whether the pod needs no room any more: its status shows that an agent has taken it, or it is being deleted.
+/// Whether the pod needs no room any more: its status shows that an agent has taken it, or it is
+/// being deleted.
 pub fn is_past_admission(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
         || pod.status.as_ref().is_some_and(|status| {
@@ -136,8 +137,8 @@ pub fn verdict(pod: &Pod, state: &NodeState) -> Verdict {
     }
 }
 
-/// Rejects a pod of another operating system. Pod Security exempts such pods from its Linux checks, so this also holds
-/// for a pod that runs.
+/// Rejects a pod of another operating system. Pod Security exempts such pods from its Linux checks, so this
+/// also holds for a pod that runs.
 pub fn os_mismatch(pod: &Pod) -> Option<Rejection> {
     let why = "Failed to admit pod as the OS field doesn't match node OS";
     (pod.spec.as_ref()?.os.as_ref()?.name != OS).then(|| Rejection::new("PodOSNotSupported", &why))

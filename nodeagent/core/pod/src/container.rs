@@ -24,7 +24,8 @@ pub(crate) use resources::{has_cgroup_limit, limited, requested};
 pub use security::{has_se_linux_options, has_strict_groups};
 pub use variables::expand;
 
-/// Why a container's configuration can't be built. The text becomes the message of `CreateContainerConfigError`.
+/// Why a container's configuration can't be built.
+/// The text becomes the message of `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error("{kind} \"{name}\" not found")]

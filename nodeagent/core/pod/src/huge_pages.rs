@@ -1,6 +1,7 @@
 //! A machine's pools of huge pages, and the limits of pods and containers on them.
 //!
-//! Follows `GetHugepageLimitsFromResources` in `pkg/kubelet/kuberuntime` and `HugePageLimits` in `pkg/kubelet/cm` (1.36).
+//! Follows `GetHugepageLimitsFromResources` in `pkg/kubelet/kuberuntime` and `HugePageLimits` in
+//! `pkg/kubelet/cm` (1.36).
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kuberules::resources::{self, Amounts, Options, PodResources as _, Side};

@@ -1,8 +1,9 @@
-//! The node agent's rules for one pod: admission, the configuration of its containers, life cycle, probes and status.
+//! The node agent's rules for one pod: admission, the configuration of its containers, life
+//! cycle, probes and status.
 //!
 //! Invariants:
-//! - [`plan`] is a function of (desired pod, observation, state, now). An agent that restarts with an empty state
-//!   plans the same actions, except for back-off counters and probe results.
+//! - [`plan`] is a function of (desired pod, observation, state, now). An agent that restarts with an empty
+//!   state plans the same actions, except for back-off counters and probe results.
 //! - An action isn't planned again while it is in progress ([`PodState`] records this).
 //! - A container that runs as desired is never touched.
 

@@ -1,5 +1,5 @@
-//! The pod state machine. It derives actions and a status from the pod's spec, the runtime's observed state, the
-//! agent's own state and the time.
+//! The pod state machine. It derives actions and a status from the pod's spec, the runtime's observed state,
+//! the agent's own state and the time.
 //!
 //! Follows kubelet `pkg/kubelet/kuberuntime` (`computePodActions`, `computeInitContainerActions`) and
 //! `pkg/kubelet/pod_workers.go` of Kubernetes 1.36.
@@ -111,8 +111,8 @@ pub enum Action {
     ReleaseVolumes,
     /// Gives the persistent CSI volumes back to their drivers before a shutdown. The pod keeps all its data.
     UnmountClaims,
-    /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server. This action is
-    /// planned once the runtime has no container or sandbox of the pod.
+    /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server.
+    /// This action is planned once the runtime has no container or sandbox of the pod.
     Finalize,
 }
 

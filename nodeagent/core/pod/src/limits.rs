@@ -1,4 +1,5 @@
-//! Limits on the data that is generated from a pod's spec. A small spec can refer to a large object many times.
+//! Limits on the data that is generated from a pod's spec.
+//! A small spec can refer to a large object many times.
 
 /// The longest grace period: 100 years. Runtimes in Go count nanoseconds, which overflow after 292 years.
 pub const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;

@@ -29,8 +29,8 @@ pub struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Whether all name servers are on the machine's loopback, as with systemd-resolved and dnsmasq. Pods can't reach
-    /// them.
+    /// Whether all name servers are on the machine's loopback, as with systemd-resolved and dnsmasq.
+    /// Pods can't reach them.
     pub fn is_stub(&self) -> bool {
         let is_local = |server: &String| {
             let address = server.parse::<std::net::IpAddr>();
@@ -68,7 +68,8 @@ impl ResolvConf {
         }
     }
 
-    /// Truncates servers and search domains to the limits of resolvers. Returns a warning for each list that was cut.
+    /// Truncates servers and search domains to the limits of resolvers.
+    /// Returns a warning for each list that was cut.
     fn fit_limits(&mut self) -> Vec<String> {
         let servers = self.servers.len();
         let searches = self.searches.len();
@@ -152,8 +153,8 @@ fn wanted(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
     conf
 }
 
-/// Returns the pod's hostname and, if it has a subdomain, `SUBDOMAIN.NAMESPACE.svc`. With `setHostnameAsFQDN`, the
-/// hostname is fully qualified.
+/// Returns the pod's hostname and, if it has a subdomain, `SUBDOMAIN.NAMESPACE.svc`.
+/// With `setHostnameAsFQDN`, the hostname is fully qualified.
 pub fn hostname(model: &PodModel, node_name: &str, cluster_domain: &str) -> (String, Option<String>) {
     let spec = model.pod.spec.as_ref();
     if let Some(name) = spec.and_then(|s| s.hostname_override.clone()) {

@@ -57,7 +57,8 @@ impl ObservedContainer {
     }
 
     pub fn is_running(&self) -> bool {
-        // A container in an unknown state counts as running, because it must be stopped before it is replaced.
+        // A container in an unknown state counts as running, because it must be stopped before it
+        // is replaced.
         matches!(self.state, ContainerState::Running | ContainerState::Unknown)
     }
 }

@@ -25,7 +25,8 @@ const RESTART_ALL: &str = "RestartAllContainers";
 pub enum ContainerKind {
     /// An init container, which runs to completion before the next container starts.
     Init,
-    /// An init container with `restartPolicy: Always`: it is started in order and keeps running beside the others.
+    /// An init container with `restartPolicy: Always`: it is started in order and keeps running
+    /// beside the others.
     Sidecar,
     Regular,
     Ephemeral,
@@ -50,8 +51,8 @@ pub struct PodContainer {
 #[derive(Debug, Clone)]
 pub struct PodModel {
     pub pod: Arc<Pod>,
-    /// The pod with the resources that the node has granted. It differs from `pod` only while a resize is pending.
-    /// Containers and cgroups follow this one.
+    /// The pod with the resources that the node has granted.
+    /// It differs from `pod` only while a resize is pending. Containers and cgroups follow this one.
     pub allocated: Arc<Pod>,
     pub namespace: String,
     pub name: String,
@@ -67,8 +68,8 @@ impl PodContainer {
         &self.spec.name
     }
 
-    /// Returns a hash that changes when the container must be recreated. Like upstream's `HashContainer`, it covers
-    /// only the name and the image.
+    /// Returns a hash that changes when the container must be recreated.
+    /// Like upstream's `HashContainer`, it covers only the name and the image.
     pub fn hash(&self) -> String {
         let image = self.spec.image.as_deref().unwrap_or_default();
         let mut hash = FnvHasher::default();
@@ -129,8 +130,8 @@ impl PodModel {
         Self::build(Arc::clone(&pod), pod)
     }
 
-    /// Creates the model of a pod with the resources of its version `granted`, which differ while a resize is pending
-    /// (`UpdatePodFromAllocation` in `pkg/kubelet/allocation`).
+    /// Creates the model of a pod with the resources of its version `granted`, which differ while a resize is
+    /// pending (`UpdatePodFromAllocation` in `pkg/kubelet/allocation`).
     pub fn with_resources_of(pod: Arc<Pod>, granted: &Pod) -> Self {
         if pod.spec == granted.spec {
             return Self::new(pod);
@@ -216,8 +217,8 @@ impl PodModel {
         format!("{}_{}({})", self.name, self.namespace, self.uid)
     }
 
-    /// Returns the pod's annotations with those that the kubelet adds. The pod counts as seen since its creation, so that
-    /// a restart of the agent changes no file of a downward API volume.
+    /// Returns the pod's annotations with those that the kubelet adds. The pod counts as seen since its
+    /// creation, so that a restart of the agent changes no file of a downward API volume.
     pub fn annotations(&self) -> BTreeMap<String, String> {
         let meta = &self.pod.metadata;
         let mut all = meta.annotations.clone().unwrap_or_default();
@@ -285,7 +286,8 @@ impl PodModel {
         self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// Returns `deletionGracePeriodSeconds` if it is set, and otherwise the spec's `terminationGracePeriodSeconds`.
+    /// Returns `deletionGracePeriodSeconds` if it is set, and otherwise the spec's
+    /// `terminationGracePeriodSeconds`.
     pub fn grace_period_seconds(&self) -> i64 {
         let of_spec = || self.pod.spec.as_ref()?.termination_grace_period_seconds;
         let seconds = self.pod.metadata.deletion_grace_period_seconds.or_else(of_spec);
@@ -310,8 +312,8 @@ pub fn priority(pod: &Pod) -> i32 {
     pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
 }
 
-/// Whether the pod comes from one of this node's manifests. Unlike pods from the API server, it has no resource
-/// version.
+/// Whether the pod comes from one of this node's manifests.
+/// Unlike pods from the API server, it has no resource version.
 pub fn is_static(pod: &Pod) -> bool {
     let annotations = pod.metadata.annotations.as_ref();
     pod.metadata.resource_version.is_none()
@@ -342,8 +344,9 @@ pub fn is_read_only(volume: &Volume) -> bool {
     has_files(volume) || volume.image.is_some() || stated.contains(&Some(true))
 }
 
-/// Copies each pod-level limit to a container that has no limit of its own for that resource, so that programs in the
-/// container can read the limit. Source: `GetLimits` in `pkg/kubelet/util/util.go` of Kubernetes 1.36.
+/// Copies each pod-level limit to a container that has no limit of its own for that resource, so that
+/// programs in the container can read the limit. Source: `GetLimits` in `pkg/kubelet/util/util.go` of
+/// Kubernetes 1.36.
 fn inherit_limits(container: &mut Container, pod: Option<&BTreeMap<String, Quantity>>) {
     for name in ["cpu", "memory"] {
         if let Some(limit) = pod.and_then(|limits| limits.get(name)) {

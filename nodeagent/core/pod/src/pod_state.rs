@@ -1,4 +1,5 @@
-//! The state of a pod that only the agent has, and not the runtime: actions in flight, failures and probe results.
+//! The state of a pod that only the agent has, and not the runtime: actions in flight, failures
+//! and probe results.
 
 mod backoff;
 mod events;
@@ -59,8 +60,8 @@ pub struct TrackedContainer {
 pub struct TerminationCause {
     pub reason: String,
     pub message: String,
-    /// Whether the termination is caused by the node and isn't the pod's fault. Jobs may count disruptions differently
-    /// from failures.
+    /// Whether the termination is caused by the node and isn't the pod's fault.
+    /// Jobs may count disruptions differently from failures.
     pub is_disruption: bool,
     /// Overrides the pod's termination grace period.
     pub grace_seconds: Option<i64>,
@@ -103,17 +104,20 @@ pub struct PodState {
     pub stopping: BTreeMap<String, Timestamp>,
     /// Runtime IDs of the sidecars whose preStop hook was started, mapped to true once the hook has finished.
     pub hooks: BTreeMap<String, bool>,
-    /// Runtime IDs of the sandboxes and containers that are being removed or stopped. It also holds `"sandbox"` while
-    /// a sandbox is being created.
+    /// Runtime IDs of the sandboxes and containers that are being removed or stopped.
+    /// It also holds `"sandbox"` while a sandbox is being created.
     pub busy: BTreeSet<String>,
-    /// Runtime IDs of the sandboxes that were stopped. One that has died by itself still has its address and host ports.
+    /// Runtime IDs of the sandboxes that were stopped.
+    /// One that has died by itself still has its address and host ports.
     pub stopped_sandboxes: BTreeSet<String>,
     /// The last failure to set up the volumes or to create the sandbox.
     pub sandbox_waiting: Option<Waiting>,
     pub cause: Option<TerminationCause>,
-    /// Set during a node shutdown: containers must stop within this many seconds, and restart after the next boot.
+    /// Set during a node shutdown: containers must stop within this many seconds, and restart
+    /// after the next boot.
     pub shutdown_grace_seconds: Option<i64>,
-    /// Runtime IDs of the containers that a [`Shutdown::Suspension`] has stopped. They restart whatever their exit code.
+    /// Runtime IDs of the containers that a [`Shutdown::Suspension`] has stopped.
+    /// They restart whatever their exit code.
     pub interrupted: BTreeSet<String>,
     /// Whether the release of the terminated pod's volumes has been started.
     pub released: bool,
@@ -124,11 +128,13 @@ pub struct PodState {
     pub terminating_since: Option<Timestamp>,
     pub start_time: Option<Timestamp>,
     pub finalizing: bool,
-    /// The actual resources of running containers, by runtime ID. A new container is assumed to match its spec.
+    /// The actual resources of running containers, by runtime ID.
+    /// A new container is assumed to match its spec.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
     /// The pod's total resources that are applied to its cgroup. `None` while no container runs.
     pub pod_resources: Option<ResourceRequirements>,
-    /// Whether the runtime has recursive read-only mounts. It is known once a container that wants one was created.
+    /// Whether the runtime has recursive read-only mounts.
+    /// It is known once a container that wants one was created.
     pub recursive_read_only: Option<bool>,
     /// Whether a step of a resize is in flight.
     pub is_resizing: bool,
@@ -150,7 +156,8 @@ impl PodState {
         self.containers.entry(name.to_owned()).or_default()
     }
 
-    /// Handles a change of the pod. A container with a new image or new resources doesn't wait out its back-off.
+    /// Handles a change of the pod. A container with a new image or new resources doesn't wait
+    /// out its back-off.
     pub fn respecify(&mut self, old: &PodModel, new: &PodModel) {
         let mut is_resized = old.own_resources() != new.own_resources();
         for container in &new.containers {
@@ -207,8 +214,8 @@ impl PodState {
         first.grace_seconds = first.grace_seconds.into_iter().chain(grace).min();
     }
 
-    /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
-    /// terminated as disrupted. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
+    /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other
+    /// pod is terminated as disrupted. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
     ///
     /// After a suspension, a pod with `OnFailure` restarts too.
     pub fn shut_down(&mut self, model: &PodModel, shutdown: Shutdown, grace_seconds: i64) {
@@ -228,8 +235,9 @@ impl PodState {
         }
     }
 
-    /// Notes the running containers of a suspended `OnFailure` pod, because an exit with 0 on SIGTERM doesn't mean that
-    /// their work is done. Returns whether [`Self::interrupted`] has grown; the next agent then needs it.
+    /// Notes the running containers of a suspended `OnFailure` pod, because an exit with 0 on
+    /// SIGTERM doesn't mean that their work is done. Returns whether [`Self::interrupted`] has
+    /// grown; the next agent then needs it.
     pub fn note_interruptions(&mut self, model: &PodModel, observed: &PodObservation) -> bool {
         let rests = self.shutdown_grace_seconds.is_some() && self.cause.is_none() && !model.is_deleted();
         if !rests || model.restart_policy != RestartPolicy::OnFailure {
@@ -248,8 +256,8 @@ impl PodState {
         self.interrupted.len() > before
     }
 
-    /// Returns the startup, readiness and liveness results of the container with this runtime ID. Unknown results are
-    /// `None`.
+    /// Returns the startup, readiness and liveness results of the container with this runtime ID.
+    /// Unknown results are `None`.
     pub fn probes(&self, name: &str, id: &str) -> (Option<bool>, Option<bool>, Option<bool>) {
         match self.containers.get(name) {
             Some(c) if c.probed_id == id => (c.startup, c.ready, c.live),
@@ -257,8 +265,8 @@ impl PodState {
         }
     }
 
-    /// Returns the last attempt number of a container that is gone from the runtime, from this state or else from the
-    /// pod's status.
+    /// Returns the last attempt number of a container that is gone from the runtime, from this state or else
+    /// from the pod's status.
     pub fn last_attempt(&self, model: &PodModel, name: &str) -> Option<u32> {
         let seen = self.containers.get(name).and_then(|m| m.last_attempt);
         seen.or_else(|| {
@@ -342,7 +350,8 @@ impl PodState {
         if observed.containers.iter().any(ObservedContainer::is_running) {
             self.pod_resources.get_or_insert_with(|| model.totals().clone());
         } else if self.resize_report.started.is_none() || self.terminating_since.is_some() {
-            // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
+            // No container runs. The pod's cgroup gets the current resources when a sandbox or
+            // container next starts.
             self.pod_resources = None;
         }
         for running in observed.containers.iter().filter(|c| c.is_running()) {
@@ -361,7 +370,8 @@ impl PodState {
     /// Takes over from an earlier agent what only the pod's status tells.
     fn resume(&mut self, model: &PodModel, observed: &PodObservation) {
         if model.api_phase_is_terminal() {
-            // Otherwise each start of the agent would call the network plugin for every pod that has ever ended.
+            // Otherwise each start of the agent would call the network plugin for every pod that
+            // has ever ended.
             self.stopped_sandboxes.extend(
                 observed
                     .sandboxes
@@ -405,9 +415,11 @@ impl PodState {
         self.is_complete(model, observed)
     }
 
-    /// Whether all regular containers have exited and won't restart, or an init container has failed permanently.
+    /// Whether all regular containers have exited and won't restart, or an init container has
+    /// failed permanently.
     fn is_complete(&self, model: &PodModel, observed: &PodObservation) -> bool {
-        // A container that ended after the trigger of a restart of the whole pod was stopped for that restart.
+        // A container that ended after the trigger of a restart of the whole pod was stopped for
+        // that restart.
         let is_restarted = |ended: &ObservedContainer| {
             restart_all_triggers(model, observed).any(|trigger| trigger.finished_at <= ended.finished_at)
         };
@@ -429,8 +441,9 @@ impl PodState {
     }
 }
 
-/// Whether a regular container that the runtime doesn't have was last seen running, and wasn't removed for a restart
-/// of the whole pod. It counts as killed, so that a container that must run only once isn't started again.
+/// Whether a regular container that the runtime doesn't have was last seen running, and wasn't
+/// removed for a restart of the whole pod. It counts as killed, so that a container that must run
+/// only once isn't started again.
 pub(crate) fn is_lost(model: &PodModel, container: &PodContainer) -> bool {
     let Some(status) = reported_status(model, |status| status.name == container.name()) else {
         return false;
@@ -458,8 +471,9 @@ pub(crate) fn restart_all_triggers<'a>(
     })
 }
 
-/// Recovers the startup and readiness results of a container from the pod's status after the agent restarts. A ready
-/// container thus stays in its Services until a probe fails. Follows `prober_manager.go` of Kubernetes 1.36.
+/// Recovers the startup and readiness results of a container from the pod's status after the agent restarts.
+/// A ready container thus stays in its Services until a probe fails. Follows `prober_manager.go` of
+/// Kubernetes 1.36.
 fn reported(model: &PodModel, name: &str, id: &str) -> (Option<bool>, Option<bool>) {
     let same = |reported: Option<&str>| {
         let id_only = reported.and_then(|text| text.split_once("://")).map(|(_, id)| id);

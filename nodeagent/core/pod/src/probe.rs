@@ -1,8 +1,9 @@
 //! The settings, targets and thresholds of probes.
 //!
-//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result takes effect after `successThreshold` or `failureThreshold`
-//! equal outcomes in a row. The initial result is failure for readiness, success for liveness, and unknown for startup.
-//! Readiness and liveness probes run only after the startup probe has passed.
+//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result takes effect after `successThreshold`
+//! or `failureThreshold` equal outcomes in a row. The initial result is failure for readiness,
+//! success for liveness, and unknown for startup. Readiness and liveness probes run only after
+//! the startup probe has passed.
 
 use crate::container::expand;
 use crate::limits::{Budget, TooLarge};
@@ -14,8 +15,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The size limit for variables that are expanded in a probe's command, because the command stays in memory while the
-/// container runs. The value is Linux's limit for one argument.
+/// The size limit for variables that are expanded in a probe's command, because the command stays in memory
+/// while the container runs. The value is Linux's limit for one argument.
 const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,9 +1,11 @@
-//! The configurations of sandboxes and containers, in the form of the CRI, with only the fields that the agent sets.
+//! The configurations of sandboxes and containers, in the form of the CRI, with only the fields
+//! that the agent sets.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Labels that the agent puts on all sandboxes and containers, so that it can find them again after a restart.
+/// Labels that the agent puts on all sandboxes and containers, so that it can find them again
+/// after a restart.
 pub mod label {
     pub const POD_NAME: &str = "io.kubernetes.pod.name";
     pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
@@ -40,7 +42,8 @@ pub struct Namespaces {
     pub ipc: NamespaceMode,
     /// The container whose process namespace is joined, by runtime ID.
     pub pid_target: Option<String>,
-    /// The host IDs to which the pod's user namespace is mapped. `None` if the pod uses the host's user namespace.
+    /// The host IDs to which the pod's user namespace is mapped.
+    /// `None` if the pod uses the host's user namespace.
     pub users: Option<UserRange>,
 }
 
@@ -74,8 +77,8 @@ impl From<UserRange> for u32 {
 impl UserRange {
     /// The number of UIDs and GIDs in each pod's range.
     pub const LENGTH: u32 = 1 << 16;
-    /// The exclusive upper bound of range indexes. The last range is unusable, because it contains the invalid ID
-    /// `u32::MAX`.
+    /// The exclusive upper bound of range indexes.
+    /// The last range is unusable, because it contains the invalid ID `u32::MAX`.
     const MAX: u32 = u32::MAX / Self::LENGTH;
 
     /// Reads a process's `uid_map`. Returns `None` if the process has the host's users.
@@ -130,7 +133,8 @@ pub struct SandboxConfig {
     pub namespace: String,
     pub uid: String,
     pub attempt: u32,
-    /// The pod's hostname. It is empty for host-network pods, because the runtime rejects a hostname for them.
+    /// The pod's hostname. It is empty for host-network pods, because the runtime rejects a
+    /// hostname for them.
     pub hostname: String,
     pub log_directory: String,
     pub dns_servers: Vec<String>,
@@ -146,7 +150,8 @@ pub struct SandboxConfig {
     pub run_as_user: Option<i64>,
     pub run_as_group: Option<i64>,
     pub supplemental_groups: Vec<i64>,
-    /// Whether the groups that the image defines for its user are ignored (`supplementalGroupsPolicy: Strict`).
+    /// Whether the groups that the image defines for its user are ignored
+    /// (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     pub seccomp: SecurityProfile,
     pub se_linux: Option<SeLinuxLabel>,
@@ -202,7 +207,8 @@ pub struct SecurityContext {
     pub run_as_user_name: String,
     pub run_as_group: Option<i64>,
     pub supplemental_groups: Vec<i64>,
-    /// Whether the groups that the image defines for its user are ignored (`supplementalGroupsPolicy: Strict`).
+    /// Whether the groups that the image defines for its user are ignored
+    /// (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     pub read_only_root: bool,
     pub no_new_privileges: bool,

@@ -63,7 +63,8 @@ pub(crate) fn pod_status(
     } else if state.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
         "Failed"
     } else {
-        // A pod that was only stopped for a node shutdown hasn't ended, because it restarts after the next boot.
+        // A pod that was only stopped for a node shutdown hasn't ended, because it restarts after
+        // the next boot.
         let rests = state.shutdown_grace_seconds.is_some() && state.cause.is_none() && !model.is_deleted();
         let ended = terminating && !still && !rests;
         phase::phase(model, state, &init, &regular, ended)
@@ -102,8 +103,8 @@ pub(crate) fn pod_status(
         now,
     );
     conditions.retain(|condition| was_admitted || !is_own_condition(&condition.type_));
-    // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last container
-    // (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
+    // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last
+    // container (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
     let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
         true => (model.api_phase(), None),
         false => (phase, cause),
@@ -149,7 +150,8 @@ fn api_time(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
-/// Whether the stored status has the pod's end, and the containers that could add to it are gone or being removed.
+/// Whether the stored status has the pod's end, and the containers that could add to it are gone
+/// or being removed.
 fn is_final(model: &PodModel, observed: &PodObservation, api: &PodStatus) -> bool {
     let mut reported = api
         .init_container_statuses
@@ -185,8 +187,8 @@ fn reported_resources(model: &PodModel, actual: &ResourceRequirements, phase: &s
     resources
 }
 
-/// Returns `Some` while a resize hasn't been applied to a container or to the pod's cgroup yet. The inner value is the
-/// last error, if any.
+/// Returns `Some` while a resize hasn't been applied to a container or to the pod's cgroup yet.
+/// The inner value is the last error, if any.
 pub(crate) fn resizing(
     model: &PodModel,
     observed: &PodObservation,

@@ -4,8 +4,8 @@
 //! specification "Kubernetes DNS-Based Service Discovery" says. `docs/networking.md` lists the differences.
 //!
 //! Invariants:
-//! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for IPv6
-//!   addresses first and would give up.
+//! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for
+//!   IPv6 addresses first and would give up.
 //! - Names outside the cluster's zone are answered here only if the administrator has listed them.
 
 mod cache;

@@ -1,10 +1,11 @@
 //! The service proxy without I/O: generates nftables rules from Services and EndpointSlices.
 //!
-//! The number of chains doesn't depend on the number of Services: there is one for each *count* of endpoints, and
-//! Services and endpoints are map elements. (With a chain for each endpoint, loading takes more than linear time.) A
-//! change of an endpoint changes a few elements in one transaction.
+//! The number of chains doesn't depend on the number of Services: there is one for each *count* of endpoints,
+//! and Services and endpoints are map elements. (With a chain for each endpoint, loading takes more than
+//! linear time.) A change of an endpoint changes a few elements in one transaction.
 //!
-//! Invariant: applying [`Ruleset::change`] to the result of earlier changes has the same result as [`Ruleset::full`].
+//! Invariant: applying [`Ruleset::change`] to the result of earlier changes has the same result as
+//! [`Ruleset::full`].
 //!
 //! Follows `pkg/proxy` (nftables mode) of Kubernetes 1.36.
 

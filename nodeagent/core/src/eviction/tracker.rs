@@ -114,7 +114,8 @@ mod tests {
         Duration, EvictionPolicy, Headroom, Level, PressureCondition, PressureTracker, Signal, Thresholds,
     };
 
-    /// A step has the second, the available amount, the levels that are due, and whether the node has the condition.
+    /// A step has the second, the available amount, the levels that are due, and whether the node
+    /// has the condition.
     fn check(transition_seconds: u64, steps: &[(u64, i64, &[Level], bool)]) {
         let policy = EvictionPolicy {
             hard: &Thresholds::parse(&["nodefs.available<10"]).unwrap(),

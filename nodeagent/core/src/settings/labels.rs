@@ -8,7 +8,8 @@ use kuberules::names::{is_dns1123_subdomain, label_value};
 use std::collections::BTreeMap;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-/// Restricted label domains. In these, a node may set only the labels that `OWN_DOMAINS` and `OWN_LABELS` allow.
+/// Restricted label domains. In these, a node may set only the labels that `OWN_DOMAINS` and
+/// `OWN_LABELS` allow.
 const RESTRICTED: [&str; 2] = ["kubernetes.io", "k8s.io"];
 const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 const OWN_LABELS: [&str; 10] = [

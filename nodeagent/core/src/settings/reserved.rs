@@ -1,6 +1,7 @@
 //! Parses `--system-reserved` and `--kube-reserved`, and computes the node's allocatable resources.
 //!
-//! Follows `parseResourceList` in `cmd/kubelet/app` and `pkg/kubelet/cm/node_container_manager_linux.go` (1.36).
+//! Follows `parseResourceList` in `cmd/kubelet/app` and
+//! `pkg/kubelet/cm/node_container_manager_linux.go` (1.36).
 
 use super::{Problem, SettingError, Signal, Thresholds, each, pair, quantity};
 
@@ -59,8 +60,8 @@ impl NodeResources {
         })
     }
 
-    /// Returns the first resource that the reservations and thresholds use up completely. A capacity of 0 means
-    /// unknown, and is skipped.
+    /// Returns the first resource that the reservations and thresholds use up completely.
+    /// A capacity of 0 means unknown, and is skipped.
     pub fn exhausted_by(self, reserved: Self, eviction: &Thresholds) -> Option<&'static str> {
         let left = self.allocatable(reserved, eviction);
         let amounts = [

@@ -20,7 +20,8 @@ const NAMESPACED_NAMES: [&str; 10] = [
     "kernel.msgmni",
 ];
 
-/// Reads names like `net.core.somaxconn` and patterns like `kernel.msg*`, and returns them with dots as separators.
+/// Reads names like `net.core.somaxconn` and patterns like `kernel.msg*`, and returns them with
+/// dots as separators.
 ///
 /// # Errors
 /// When an entry is malformed, or covers a setting of the whole machine.

@@ -6,8 +6,8 @@ use super::{Problem, SettingError, each, pair, quantity};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would evict pods from large disks that
-/// still have a lot of free space. Upstream has no threshold for PIDs.
+/// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would evict pods from large
+/// disks that still have a lot of free space. Upstream has no threshold for PIDs.
 const DEFAULTS: [&str; 6] = [
     "memory.available<100Mi",
     "nodefs.available<5%",
@@ -28,8 +28,8 @@ pub enum Signal {
     Pids,
 }
 
-/// The observed value of an eviction signal. A capacity of 0 means that there is no limit; btrfs, for example,
-/// doesn't count inodes.
+/// The observed value of an eviction signal. A capacity of 0 means that there is no limit; btrfs, for
+/// example, doesn't count inodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Headroom {
     pub available: i64,
@@ -110,8 +110,8 @@ impl Default for Thresholds {
 impl Thresholds {
     pub const NONE: Self = Self(BTreeMap::new());
 
-    /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Signals that aren't listed get no
-    /// threshold.
+    /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`.
+    /// Signals that aren't listed get no threshold.
     ///
     /// # Errors
     /// When an entry has an unknown signal, or neither a positive quantity nor a percentage.
@@ -125,7 +125,8 @@ impl Thresholds {
         Ok(Self(all))
     }
 
-    /// Reads the entries of `--eviction-minimum-reclaim`, like `imagefs.available=2Gi` and `nodefs.available=5%`.
+    /// Reads the entries of `--eviction-minimum-reclaim`, like `imagefs.available=2Gi` and
+    /// `nodefs.available=5%`.
     ///
     /// # Errors
     /// When an entry has an unknown signal, or neither a quantity nor a percentage.

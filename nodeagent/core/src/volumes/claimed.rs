@@ -30,7 +30,8 @@ pub enum PersistentSource {
     HostPath {
         path: String,
         kind: String,
-        /// The kubelet refuses mount options here. Earlier releases ignored them, so they only cause a warning.
+        /// The kubelet refuses mount options here.
+        /// Earlier releases ignored them, so they only cause a warning.
         has_options: bool,
     },
     Local(LocalVolume),
@@ -56,7 +57,8 @@ impl ClaimedVolume {
         let spec = bound.spec.as_ref().unwrap_or(&empty);
         let is_block = spec.volume_mode.as_deref() == Some("Block");
         check_mode(model, &volume.name, is_block)?;
-        // The volumes of a pod that name one claim share a mount. The runtime restricts the readers among them.
+        // The volumes of a pod that name one claim share a mount.
+        // The runtime restricts the readers among them.
         let claim = claim_name(model, volume);
         let mut sharing = model.volumes().filter(|other| claim_name(model, other) == claim);
         let read_only = sharing.all(is_read_only);

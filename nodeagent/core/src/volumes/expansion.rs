@@ -20,7 +20,8 @@ const PENDING: [&str; 4] = [
 ];
 const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
 
-/// An expansion that is due on this node. The methods that update a claim return whether they have changed it.
+/// An expansion that is due on this node. The methods that update a claim return whether they
+/// have changed it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Expansion {
     size: Quantity,
@@ -81,8 +82,8 @@ impl Expansion {
         true
     }
 
-    /// Records a final error. Once the expansion is infeasible, the resizer may try a smaller size. That is also so if it
-    /// fails again after the user has changed the request.
+    /// Records a final error. Once the expansion is infeasible, the resizer may try a smaller size.
+    /// That is also so if it fails again after the user has changed the request.
     pub fn fail(
         &self,
         claim: &mut PersistentVolumeClaim,

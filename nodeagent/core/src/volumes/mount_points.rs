@@ -1,5 +1,5 @@
-//! Finds the directories of a volume on which containers mount other volumes. The runtime can't create them if the
-//! outer volume is read-only.
+//! Finds the directories of a volume on which containers mount other volumes.
+//! The runtime can't create them if the outer volume is read-only.
 //!
 //! Follows kubelet `pkg/volume/util/nested_volumes.go` of Kubernetes 1.36.
 
@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::VolumeMount;
 use nodeagent_pod_core::PodModel;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Paths relative to the volume's root. They never lead out of it, nor into its versions, whose names start with `..`.
+/// Paths relative to the volume's root. They never lead out of it, nor into its versions, whose
+/// names start with `..`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MountPoints(BTreeSet<String>);
 

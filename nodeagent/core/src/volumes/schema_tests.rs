@@ -1,4 +1,5 @@
-//! Walks the schemas of volumes. A source is refused by its name, or each of its fields changes what the agent does.
+//! Walks the schemas of volumes. A source is refused by its name, or each of its fields changes
+//! what the agent does.
 
 use super::{ClaimedVolume, VolumeError, volume_plan};
 use kubeschema::Schema;
@@ -50,7 +51,8 @@ fn persistent(spec: &Value) -> Result<String, VolumeError> {
     Ok(format!("{volume:?}"))
 }
 
-/// Returns the fields below `path` that have no effect in any sample. Each place is a sample and a pointer into it.
+/// Returns the fields below `path` that have no effect in any sample.
+/// Each place is a sample and a pointer into it.
 fn ignored(schema: Schema<'_>, path: &str, places: &[(&Value, String)], resolve: Resolve) -> Vec<String> {
     let inside = |step: &str| -> Vec<_> {
         let inner = places

@@ -1,8 +1,8 @@
 //! Tracks the state of each volume of a pod: whether it is mounted, and when to retry if it isn't.
 //!
 //! - A volume that can't be set up or updated reports its problem and doesn't delay others.
-//! - The caller persists the volumes and restores them with [`VolumeTable::restored`], so that a restarted agent
-//!   continues with the volumes of running pods.
+//! - The caller persists the volumes and restores them with [`VolumeTable::restored`], so that a restarted
+//!   agent continues with the volumes of running pods.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Volume;
@@ -46,7 +46,8 @@ impl MountedVolume {
     }
 }
 
-/// Returns the volumes that a container uses. The others are never set up (`GetPodVolumeNames` in `pkg/volume/util`).
+/// Returns the volumes that a container uses. The others are never set up (`GetPodVolumeNames` in
+/// `pkg/volume/util`).
 pub fn used_volumes(model: &PodModel) -> impl Iterator<Item = &Volume> {
     let mut names = BTreeSet::new();
     for container in &model.containers {

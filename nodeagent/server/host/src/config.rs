@@ -23,7 +23,8 @@ const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));
 /// The addresses of a /24, without those of the network, the bridge and broadcasts.
 const POD_ADDRESSES: u32 = 253;
 
-/// The names that agents of any release create in their data directory. Anything else there isn't the agent's.
+/// The names that agents of any release create in their data directory.
+/// Anything else there isn't the agent's.
 pub const DATA_ENTRIES: &[&str] = &[
     "containerd",
     "containerd-opt",
@@ -58,13 +59,15 @@ pub struct NodeAgentConfig {
     pub local_server: Option<Arc<dyn LocalServer>>,
     /// Reserved ports that Services and pods may have anyway. An unspecified address stands for all.
     pub unreserved_ports: Vec<SocketAddr>,
-    /// The cluster's CA certificates. With `None`, the agent's client and server use plain HTTP, as in simulations.
+    /// The cluster's CA certificates. With `None`, the agent's client and server use plain HTTP,
+    /// as in simulations.
     pub ca_pem: Option<String>,
     /// The bootstrap token, which authenticates the node until the node has its own certificate.
     pub bootstrap_token: Option<String>,
     /// A bearer token that authenticates the node in simulations without certificates.
     pub token: Option<String>,
-    /// An externally provided client certificate for `system:node:<name>`. If it is set, the agent requests none.
+    /// An externally provided client certificate for `system:node:<name>`.
+    /// If it is set, the agent requests none.
     pub identity: Option<Identity>,
     /// The directory for data that survives a reboot: certificates under `pki/`, pods, images and logs.
     pub data_dir: PathBuf,
@@ -125,9 +128,11 @@ pub struct NodeAgentConfig {
     /// The machine's ID in its cloud.
     pub provider_id: Option<String>,
     pub size: NodeSize,
-    /// The total resources that are reserved for the operating system and for Trireme. Pods can't allocate them.
+    /// The total resources that are reserved for the operating system and for Trireme.
+    /// Pods can't allocate them.
     pub reserved: NodeResources,
-    /// The sysctls that pods may set besides the safe ones. Dots separate their parts, and a final `*` matches any rest.
+    /// The sysctls that pods may set besides the safe ones.
+    /// Dots separate their parts, and a final `*` matches any rest.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// The hard eviction thresholds.
     pub eviction: Thresholds,
@@ -142,25 +147,25 @@ pub struct NodeAgentConfig {
     pub eviction_pressure_transition: Duration,
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
-    /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's `nodeLeaseDurationSeconds`
-    /// is 40 s), so a lost node is detected after about four intervals.
+    /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's
+    /// `nodeLeaseDurationSeconds` is 40 s), so a lost node is detected after about four intervals.
     pub lease_renewal: Duration,
     /// Whether the node renews its Lease less often in a large cluster, down to upstream's 10 s.
     pub lease_renewal_adapts: bool,
-    /// How often the node's status is computed (`nodeStatusUpdateFrequency`). The status is written when it has
-    /// changed, and at least every 5 minutes.
+    /// How often the node's status is computed (`nodeStatusUpdateFrequency`).
+    /// The status is written when it has changed, and at least every 5 minutes.
     pub status_interval: Duration,
     /// The time between two rounds of [`nodeagent_core::PortCheck`]. The diagnosis relies on the default.
     pub port_check_interval: Duration,
-    /// How long a trial sandbox or write may take while nothing else starts, before the node isn't Ready. The runtime
-    /// gets half of this to report its status, like upstream's `maxWaitForContainerRuntime`.
+    /// How long a trial sandbox or write may take while nothing else starts, before the node isn't Ready.
+    /// The runtime gets half of this to report its status, like upstream's `maxWaitForContainerRuntime`.
     pub stall_limit: Duration,
     /// Interval between checks of the containers' state.
     pub observe_interval: Duration,
     /// How often ConfigMaps, Secrets and tokens in volumes are brought up to date.
     pub volume_refresh: Duration,
-    /// How many times less often the agent looks for changes that it hasn't caused: new plugins, lost rules, growing
-    /// logs and the like. It is 1, except on a simulated machine, which has no such changes.
+    /// How many times less often the agent looks for changes that it hasn't caused: new plugins, lost rules,
+    /// growing logs and the like. It is 1, except on a simulated machine, which has no such changes.
     pub recheck_slowdown: u32,
     /// The root of the node's cgroups: an absolute path, different for each node on a machine.
     pub cgroup_root: String,
@@ -214,7 +219,8 @@ pub struct SimulatedNode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRuntime {
     pub socket: PathBuf,
-    /// The CNI configuration directory. If the runtime reports its directories, they override this and `image_dir`.
+    /// The CNI configuration directory. If the runtime reports its directories, they override
+    /// this and `image_dir`.
     pub cni_conf_dir: PathBuf,
     pub image_dir: Option<PathBuf>,
 }
@@ -249,7 +255,8 @@ impl Default for NetworkPlugin {
 #[derive(Debug, Clone)]
 pub struct ContainerdConfig {
     pub program: PathBuf,
-    /// The machine's CNI directories. Without them, the built-in network's configuration is in the run directory.
+    /// The machine's CNI directories. Without them, the built-in network's configuration is in
+    /// the run directory.
     pub shared_cni: Option<NetworkPlugin>,
     /// Whether the network namespaces of pods are in `/run/netns`, and not in the run directory.
     pub shares_namespaces: bool,

@@ -1,7 +1,8 @@
-//! Image credential providers: programs such as `ecr-credential-provider`, which give the node passwords for registries.
+//! Image credential providers: programs such as `ecr-credential-provider`, which give the node
+//! passwords for registries.
 //!
-//! Follows `pkg/credentialprovider/plugin` (1.36), without the tokens of service accounts. Passwords stay in memory, and
-//! no error quotes a response.
+//! Follows `pkg/credentialprovider/plugin` (1.36), without the tokens of service accounts.
+//! Passwords stay in memory, and no error quotes a response.
 
 mod configuration;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Keeps a file that the agent is going to replace, unless its content shows that an agent has written it.
 //!
-//! Such a file is somebody else's, or damaged. It gets a second name, `NAME.replaced-N`. It isn't moved, because a damaged
-//! file must not look absent.
+//! Such a file is somebody else's, or damaged. It gets a second name, `NAME.replaced-N`.
+//! It isn't moved, because a damaged file must not look absent.
 
 use disk::Checkpoint;
 use serde::Serialize;

@@ -1,6 +1,7 @@
 //! Abstracts the machine: files, mounts, cgroups, routes and namespaces.
 //!
-//! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for simulated nodes and tests.
+//! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for
+//! simulated nodes and tests.
 
 #[cfg(test)]
 mod advisories;
@@ -191,7 +192,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn configure_pod_network(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()>;
     fn route_table(&self) -> &dyn RouteTable;
 
-    /// Writes a file that containers mount in place, and creates its parent directories. This isn't for state.
+    /// Writes a file that containers mount in place, and creates its parent directories.
+    /// This isn't for state.
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()>;
     /// Replaces a file atomically and durably. Only the agent can read it.
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()>;
@@ -213,7 +215,8 @@ pub trait NodeHost: Send + Sync + 'static {
         let names = self.list_directory(log.parent().unwrap_or(log)).await?;
         Ok(rotated_logs::among(log, &names))
     }
-    /// Rotates a log that has reached `max_bytes`, and keeps `keep` files in total. Returns the file's new path.
+    /// Rotates a log that has reached `max_bytes`, and keeps `keep` files in total.
+    /// Returns the file's new path.
     async fn rotate_log(&self, _log: &Path, _max_bytes: u64, _keep: usize) -> io::Result<Option<PathBuf>> {
         Ok(None)
     }
@@ -238,7 +241,8 @@ pub trait NodeHost: Send + Sync + 'static {
     ) -> io::Result<()>;
     /// Mounts an NFS share, unless `path` is already a mount point.
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()>;
-    /// Bind-mounts a directory, unless `target` is already a mount point. Options of file systems have no effect.
+    /// Bind-mounts a directory, unless `target` is already a mount point.
+    /// Options of file systems have no effect.
     async fn bind(&self, source: &Path, target: &Path, options: &[String]) -> io::Result<()>;
     /// Whether something is mounted inside a directory. A link at `path` is followed.
     async fn has_inner_mounts(&self, path: &Path) -> io::Result<bool>;
@@ -254,8 +258,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()>;
     /// Follows links. Returns `None` only if there is nothing.
     async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>>;
-    /// Mounts a tmpfs at `path`. A plain directory that already holds a volume's files is left as it is. Returns
-    /// whether `path` is a tmpfs.
+    /// Mounts a tmpfs at `path`. A plain directory that already holds a volume's files is left as it is.
+    /// Returns whether `path` is a tmpfs.
     async fn mount_memory(&self, path: &Path, size_bytes: Option<i64>) -> io::Result<bool>;
     /// Creates an `emptyDir` volume. An existing one is left unchanged.
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()>;
@@ -267,15 +271,15 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn apply_fs_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
     /// Returns the disk usage of everything below `path`, or zero if it doesn't exist.
     async fn directory_usage(&self, path: &Path) -> DiskUsage;
-    /// Returns the usage of the file system that holds `directory`, or `None` if there is no such directory. This
-    /// doesn't return while the file system's server is unreachable. A block device has only a capacity.
+    /// Returns the usage of the file system that holds `directory`, or `None` if there is no such directory.
+    /// This doesn't return while the file system's server is unreachable. A block device has only a capacity.
     async fn file_system(&self, _directory: &Path) -> Option<DiskLoad> {
         None
     }
     /// The names in a directory. Empty if there is no such directory.
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// The size of each file or directory, or why it is unknown. A periodic check of all pods uses it to skip most of
-    /// them, because a call for each would cost more than its work.
+    /// The size of each file or directory, or why it is unknown. A periodic check of all pods uses it to skip
+    /// most of them, because a call for each would cost more than its work.
     async fn sizes(&self, paths: &[PathBuf]) -> Vec<Result<u64, io::ErrorKind>> {
         vec![Err(io::ErrorKind::Unsupported); paths.len()]
     }
@@ -285,8 +289,8 @@ pub trait NodeHost: Send + Sync + 'static {
     }
     /// The sockets in a directory, each with a number that changes when the socket is created again.
     async fn sockets(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>>;
-    /// Creates a directory for sockets, and removes the sockets in it, or `only` that one. Returns false on a fake host
-    /// without sockets.
+    /// Creates a directory for sockets, and removes the sockets in it, or `only` that one.
+    /// Returns false on a fake host without sockets.
     async fn clear_sockets(&self, directory: &Path, only: Option<&str>) -> io::Result<bool>;
     /// Checks that `path` has the hostPath type `kind`, and creates it for the `OrCreate` types.
     async fn check_host_path(&self, path: &Path, kind: &str) -> io::Result<()>;
@@ -299,8 +303,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn unmount(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory or file, unless it has contents. Returns whether it is gone.
     async fn remove_if_empty(&self, path: &Path) -> io::Result<bool>;
-    /// Unmounts and removes a tree of the agent's own, in which no persistent volume has its mount point. Succeeds if
-    /// it doesn't exist.
+    /// Unmounts and removes a tree of the agent's own, in which no persistent volume has its mount point.
+    /// Succeeds if it doesn't exist.
     async fn remove_tree(&self, path: &Path) -> io::Result<()>;
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()>;
@@ -313,8 +317,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String>;
     /// Returns the usage of a cgroup, or zero if it doesn't exist.
     async fn group_usage(&self, group: &str) -> GroupUsage;
-    /// Reads the cgroups that the runtime has made below a pod's cgroup `group` for the containers or sandboxes with
-    /// these IDs. Those that don't exist are left out.
+    /// Reads the cgroups that the runtime has made below a pod's cgroup `group` for the containers or
+    /// sandboxes with these IDs. Those that don't exist are left out.
     async fn cgroup_statistics(&self, _group: &str, _ids: Vec<String>) -> BTreeMap<String, CgroupStatistics> {
         BTreeMap::new()
     }

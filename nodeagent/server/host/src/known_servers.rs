@@ -23,7 +23,8 @@ pub fn load(data_dir: &Path) -> Vec<String> {
     saved.or_else(|| plain(data_dir)).unwrap_or_default()
 }
 
-/// Empties the list. The file of an earlier release has no mark of its owner, so it stays; the empty list hides it.
+/// Empties the list. The file of an earlier release has no mark of its owner, so it stays; the
+/// empty list hides it.
 pub fn forget(data_dir: &Path) -> io::Result<()> {
     let file = file(data_dir);
     crate::foreign_files::keep_state(&file)?;

@@ -1,6 +1,7 @@
 //! The node agent's access to its machine: files, mounts, cgroups and routes, behind [`host::NodeHost`].
 //!
-//! As the lowest part of `nodeagent-server`, it also has the configuration, the metrics and the supervision of tasks.
+//! As the lowest part of `nodeagent-server`, it also has the configuration, the metrics and the
+//! supervision of tasks.
 
 pub mod config;
 pub mod credential_providers;

@@ -1,5 +1,6 @@
 //! The metrics that the agent records while it works, under the names and with the buckets of the kubelet and
-//! kube-proxy (`pkg/kubelet/metrics`, `pkg/volume/util/metrics.go` and `pkg/proxy/metrics` of Kubernetes 1.36).
+//! kube-proxy (`pkg/kubelet/metrics`, `pkg/volume/util/metrics.go` and `pkg/proxy/metrics` of
+//! Kubernetes 1.36).
 //!
 //! They belong to the process, as upstream. What is measured at a scrape is in `endpoints/`.
 

@@ -1,6 +1,7 @@
 //! The programs that a node runs, and where they are. `trireme doctor` and the agent check the same table.
 //!
-//! The table omits the programs that come with the thing that they control, such as `systemctl` and `firewall-cmd`.
+//! The table omits the programs that come with the thing that they control, such as `systemctl`
+//! and `firewall-cmd`.
 
 pub mod command;
 pub(crate) mod launcher;
@@ -141,7 +142,8 @@ pub fn find(program: &str) -> Option<PathBuf> {
     files.find(|file| is_executable(file))
 }
 
-/// Returns the directory with the standard CNI plugins. It is known by `host-local`, because iproute2 has a `bridge` too.
+/// Returns the directory with the standard CNI plugins.
+/// It is known by `host-local`, because iproute2 has a `bridge` too.
 pub fn plugin_directory() -> Option<PathBuf> {
     let mut directories = PLUGIN_DIRECTORIES
         .map(PathBuf::from)

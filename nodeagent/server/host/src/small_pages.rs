@@ -1,6 +1,7 @@
 //! Keeps transparent huge pages (THP) out of the agent's heap, but not out of its pods.
 //!
-//! The heap is small and sparse, and the kernel would fill its gaps. Children inherit the setting, also across `exec`.
+//! The heap is small and sparse, and the kernel would fill its gaps.
+//! Children inherit the setting, also across `exec`.
 
 use parking_lot::Mutex;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
@@ -29,7 +30,8 @@ impl Drop for SmallPages {
     }
 }
 
-/// Lets `spawn` start a child with the setting that this process has inherited. Every ancestor of a pod needs that.
+/// Lets `spawn` start a child with the setting that this process has inherited.
+/// Every ancestor of a pod needs that.
 pub fn as_inherited<T>(spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let is_changed = IS_CHANGED.lock();
     if !*is_changed {

@@ -1,5 +1,5 @@
-//! Runs the cluster's DNS server in the agent. This module assigns the server's addresses to the node, and watches the
-//! ConfigMap with its settings: upstream name servers, hosts and aliases.
+//! Runs the cluster's DNS server in the agent. This module assigns the server's addresses to the node, and
+//! watches the ConfigMap with its settings: upstream name servers, hosts and aliases.
 //!
 //! While the part `dns` is off, the node has neither the addresses nor the sockets.
 
@@ -36,8 +36,8 @@ pub fn serve(context: Arc<Context>, slices: Store<EndpointSlice>) -> BoxFuture<'
     }))
 }
 
-/// Returns the addresses at which the node should answer. While the list of disabled parts is unknown, they are those
-/// that it has.
+/// Returns the addresses at which the node should answer.
+/// While the list of disabled parts is unknown, they are those that it has.
 pub fn own_addresses(context: &Context) -> Vec<IpAddr> {
     let is_on = context.switches.runs(Part::Dns);
     let all = context.config.own_dns.iter().filter_map(|text| text.parse().ok());

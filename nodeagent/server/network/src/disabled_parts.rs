@@ -1,4 +1,5 @@
-//! Follows the cluster's list of the built-in parts that are turned off, and saves it for a start without an API server.
+//! Follows the cluster's list of the built-in parts that are turned off, and saves it for a start
+//! without an API server.
 //!
 //! A list that can't be read changes nothing: the last known one stays in force.
 

@@ -1,11 +1,12 @@
-//! The node-local cluster DNS server. It answers cluster names from memory, and forwards all others to the node's
-//! resolvers or to those configured for the cluster.
+//! The node-local cluster DNS server. It answers cluster names from memory, and forwards all others to the
+//! node's resolvers or to those configured for the cluster.
 //!
-//! Every node serves the cluster DNS address itself, so a lookup needs no network hop and doesn't depend on other
-//! nodes.
+//! Every node serves the cluster DNS address itself, so a lookup needs no network hop and doesn't
+//! depend on other nodes.
 //!
 //! Invariants:
-//! - Until Services and endpoints are synced, cluster names get SERVFAIL and not NXDOMAIN, which clients would cache.
+//! - Until Services and endpoints are synced, cluster names get SERVFAIL and not NXDOMAIN, which
+//!   clients would cache.
 //! - An unresponsive resolver is skipped for a while, so that it doesn't slow down every query.
 
 mod records;
@@ -42,8 +43,8 @@ pub struct DnsServerConfig {
 }
 
 impl DnsServerConfig {
-    /// Configures a server that listens on port 53 of the `cluster_dns` addresses and forwards to `nameservers`. Name
-    /// servers that are among the listen addresses are left out.
+    /// Configures a server that listens on port 53 of the `cluster_dns` addresses and forwards to
+    /// `nameservers`. Name servers that are among the listen addresses are left out.
     pub fn new(cluster_dns: &[String], domain: &str, nameservers: &[String]) -> Self {
         let parse =
             |texts: &[String]| -> Vec<IpAddr> { texts.iter().filter_map(|text| text.parse().ok()).collect() };

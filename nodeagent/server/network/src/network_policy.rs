@@ -1,10 +1,13 @@
-//! Enforces NetworkPolicies with nftables rules, and delays each container until its pod's rules are in the kernel.
+//! Enforces NetworkPolicies with nftables rules, and delays each container until its pod's rules
+//! are in the kernel.
 //!
 //! Invariants:
-//! - One task writes the rules. It lets a container start only based on state read after the container asked to start.
-//! - The rules are replaced only when policies, own pods and sandboxes are all known. Until then, the old rules hold.
-//! - The rules wait for the lists of peers for a bounded time. Then they are written without the missing peers, so they
-//!   allow too little until the lists arrive.
+//! - One task writes the rules. It lets a container start only based on state read after the
+//!   container asked to start.
+//! - The rules are replaced only when policies, own pods and sandboxes are all known.
+//!   Until then, the old rules hold.
+//! - The rules wait for the lists of peers for a bounded time.
+//!   Then they are written without the missing peers, so they allow too little until the lists arrive.
 //! - Rules that another program has changed are written again at once.
 //! - A sandbox in a namespace whose policies are unknown gets no traffic.
 //! - The pods of other nodes are watched only while a policy of a local pod names them.
@@ -39,7 +42,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use watches::Watches;
 
-/// Changes that arrive within this time are applied together. Requests from starting containers skip the delay.
+/// Changes that arrive within this time are applied together.
+/// Requests from starting containers skip the delay.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// If a pod's rules take longer than this, the pod gets an event and its worker retries.
@@ -48,8 +52,8 @@ const GATE_TIMEOUT: Duration = Duration::from_secs(30);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long new rules wait for the lists of their peers.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for an agent's first rules. They wait longer, because they replace rules that allow the peers of all
-/// running pods.
+/// The same for an agent's first rules. They wait longer, because they replace rules that allow the peers of
+/// all running pods.
 const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
 /// While only peers change, the runtime's list of sandboxes is reused for this long.
 const SANDBOX_LIST_TTL: Duration = Duration::from_secs(2);
@@ -61,8 +65,8 @@ pub struct OwnPods {
     pub statics: Store<Pod>,
 }
 
-/// Makes containers wait for their pod's NetworkPolicy rules before they start. Returns a future that enforces the
-/// policies until it is dropped. The rules stay in the kernel afterwards.
+/// Makes containers wait for their pod's NetworkPolicy rules before they start.
+/// Returns a future that enforces the policies until it is dropped. The rules stay in the kernel afterwards.
 pub fn enforce(context: Arc<Context>, sink: Arc<dyn RulesetSink>, own: OwnPods) -> BoxFuture<'static, ()> {
     let (gate, requests) = Gate::new(context.client.clone(), &context.env);
     let policies = context.policy_gate.get_or_init(|| gate).policies().clone();
@@ -291,8 +295,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Lets static pods start while no API server responds, because the API server may itself be a static pod. Returns
-    /// the requests that must keep waiting.
+    /// Lets static pods start while no API server responds, because the API server may itself be a static
+    /// pod. Returns the requests that must keep waiting.
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {

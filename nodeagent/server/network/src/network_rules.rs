@@ -29,8 +29,8 @@ pub fn report(context: &Context, rules: Rules, result: &Result<(), impl Display>
     context.node_event(EventKind::Warning, "NetworkRulesRefused", message);
 }
 
-/// Returns the state of the nftables table after another program may have changed it. If the change is confirmed,
-/// this also logs it and emits an event.
+/// Returns the state of the nftables table after another program may have changed it.
+/// If the change is confirmed, this also logs it and emits an event.
 pub(crate) fn state_after(context: &Context, rules: Rules, interference: Interference) -> TableState {
     if interference == Interference::Possible {
         return TableState::Doubtful;
@@ -50,8 +50,8 @@ fn set(context: &Context, rules: Rules, state: &RuleState) -> bool {
     changed
 }
 
-/// Removes the host ports that the cluster itself needs from a new sandbox. The pod runs without them, because its
-/// controller would replace a rejected pod again and again.
+/// Removes the host ports that the cluster itself needs from a new sandbox.
+/// The pod runs without them, because its controller would replace a rejected pod again and again.
 pub fn drop_reserved_host_ports(context: &Context, model: &PodModel, sandbox: &mut SandboxConfig) {
     sandbox.port_mappings.retain(|mapping| {
         if mapping.host_port == 0 || model.host_network() {
@@ -74,8 +74,8 @@ pub fn drop_reserved_host_ports(context: &Context, model: &PodModel, sandbox: &m
 pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 
 impl RejectionEvents {
-    /// Emits an event for each newly rejected object. `rejected` lists all of them by `namespace/name`, each with the
-    /// reason.
+    /// Emits an event for each newly rejected object.
+    /// `rejected` lists all of them by `namespace/name`, each with the reason.
     pub fn report<K: Resource<DynamicType = ()> + Send + Sync + 'static>(
         &mut self,
         context: &Context,

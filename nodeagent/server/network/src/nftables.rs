@@ -30,7 +30,8 @@ pub trait RulesetSink: Send + Sync + 'static {
         self.apply(&change.text).await
     }
 
-    /// Waits until another program may have changed the watched rules since the last call. This method is cancel safe.
+    /// Waits until another program may have changed the watched rules since the last call.
+    /// This method is cancel safe.
     async fn interference(&self, _watched: Watched) -> Interference {
         std::future::pending().await
     }
@@ -69,7 +70,8 @@ pub trait RulesetSink: Send + Sync + 'static {
     }
 }
 
-/// What a task that writes rules knows about its nftables table. The variants are ordered from least to most certain.
+/// What a task that writes rules knows about its nftables table.
+/// The variants are ordered from least to most certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TableState {
     /// The table must be rewritten in full.

@@ -1,4 +1,5 @@
-//! Maintains routes to pods on a machine that runs an API server, which proxies to pods and calls webhooks in them.
+//! Maintains routes to pods on a machine that runs an API server, which proxies to pods and calls
+//! webhooks in them.
 //!
 //! An agent on the same machine sets the same routes; the two don't disturb each other.
 
@@ -28,8 +29,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How often to check that the nftables table that rejects unknown Services still exists. Subscribing to notifications
-/// instead would slow down the large transactions of an agent on this machine.
+/// How often to check that the nftables table that rejects unknown Services still exists.
+/// Subscribing to notifications instead would slow down the large transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure, which is usually a missing permission.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -50,8 +51,8 @@ pub struct PodRoutesConfig {
     pub peers_file: Option<PathBuf>,
 }
 
-/// Maintains routes to every node's pods until cancelled. Meanwhile, packets to pod and Service addresses without a
-/// route are rejected, instead of leaving by the default route.
+/// Maintains routes to every node's pods until cancelled. Meanwhile, packets to pod and Service addresses
+/// without a route are rejected, instead of leaving by the default route.
 ///
 /// Without permission to change routes, this logs a warning. The rest of the process continues.
 pub fn keep_pod_routes(
@@ -151,8 +152,8 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     }
 }
 
-/// Returns rules that reject packets that still have a Service address after DNAT, because no endpoint will receive
-/// them.
+/// Returns rules that reject packets that still have a Service address after DNAT, because no
+/// endpoint will receive them.
 fn fence(services: Ipv4Net) -> String {
     let reject = format!("ip daddr {services} fib daddr type != local reject");
     format!(

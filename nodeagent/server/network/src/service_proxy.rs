@@ -1,14 +1,16 @@
 //! The service proxy: watches Services and EndpointSlices, and keeps the kernel's rules in sync with them.
 //!
 //! Invariants:
-//! - The first write replaces the whole nftables table. Each later write is one transaction with only the changes.
+//! - The first write replaces the whole nftables table.
+//!   Each later write is one transaction with only the changes.
 //! - A failed transaction changes nothing. The next attempt writes the whole table again.
 //! - A single change is applied at once; those that follow it closely are batched.
 //! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts. Clients keep their
 //!   session affinity.
-//! - While the part `service-proxy` is off, the table has no Service and no port is open. The table keeps what pods need
-//!   with any proxy: the guards of the node's loopback and DNS, and masquerading for the built-in pod network.
+//! - While the part `service-proxy` is off, the table has no Service and no port is open. The table keeps
+//!   what pods need with any proxy: the guards of the node's loopback and DNS, and masquerading for the
+//!   built-in pod network.
 
 mod flows;
 mod health;

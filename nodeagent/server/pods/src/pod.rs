@@ -1,4 +1,5 @@
-//! Runs this node's pods. Each pod has a worker task that reacts to the API server, the runtime and probe results.
+//! Runs this node's pods. Each pod has a worker task that reacts to the API server, the runtime
+//! and probe results.
 
 mod credentials;
 mod directory;

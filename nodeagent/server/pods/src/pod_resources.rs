@@ -1,8 +1,9 @@
-//! Serves the PodResources API on `pod-resources/kubelet.sock`, which tells monitoring agents which containers have
-//! which devices.
+//! Serves the PodResources API on `pod-resources/kubelet.sock`, which tells monitoring agents which
+//! containers have which devices.
 //!
-//! Follows kubelet `pkg/kubelet/apis/podresources` (1.36). Containers never get exclusive CPUs or memory, so the
-//! responses list none. Clients of the first version (`v1alpha1`) are served too: its messages have fewer fields.
+//! Follows kubelet `pkg/kubelet/apis/podresources` (1.36). Containers never get exclusive CPUs or
+//! memory, so the responses list none. Clients of the first version (`v1alpha1`) are served too:
+//! its messages have fewer fields.
 
 use crate::pod::{PodManager, PodView};
 use futures::future::BoxFuture;

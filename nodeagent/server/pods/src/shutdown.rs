@@ -1,10 +1,10 @@
 //! Graceful node shutdown: stops pods with their preStop hooks and grace periods, critical ones last.
 //!
-//! If only the agent stops, pods keep running. The agent learns from systemd, or from `trireme stop`, that the whole
-//! machine is shutting down. Its systemd unit delays the shutdown until all pods have ended, so no inhibitor lock is
-//! needed. Pods with `restartPolicy: Always` resume after the reboot, unless the cluster has replaced them by then.
-//! Other pods are terminated permanently and marked as disrupted. After `trireme stop`, those with `OnFailure`
-//! resume too.
+//! If only the agent stops, pods keep running. The agent learns from systemd, or from `trireme stop`, that
+//! the whole machine is shutting down. Its systemd unit delays the shutdown until all pods have ended, so no
+//! inhibitor lock is needed. Pods with `restartPolicy: Always` resume after the reboot, unless the cluster
+//! has replaced them by then. Other pods are terminated permanently and marked as disrupted. After
+//! `trireme stop`, those with `OnFailure` resume too.
 
 use crate::pod::{PodManager, PodView};
 use nodeagent_core::{SHUT_DOWN, Shutdown, is_critical};

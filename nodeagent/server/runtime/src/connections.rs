@@ -1,7 +1,7 @@
 //! Spreads the watches that pods cause over connections to the API servers.
 //!
-//! A server limits the concurrent requests of a connection, and a watch counts for as long as it is open. At the limit,
-//! all further watches would wait. The limit of kube-apiserver is 100
+//! A server limits the concurrent requests of a connection, and a watch counts for as long as it is open. At
+//! the limit, all further watches would wait. The limit of kube-apiserver is 100
 //! (`pkg/server/secure_serving.go` in `k8s.io/apiserver`), and ours is 250.
 
 use kube::Client;
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use support::Env;
 
-/// The number of watches on the agent's first connection, which also carries the watches that every agent has.
+/// The number of watches on the agent's first connection, which also carries the watches that
+/// every agent has.
 const ON_FIRST: usize = 72;
 /// The number of watches on each further connection.
 const ON_FURTHER: usize = 90;

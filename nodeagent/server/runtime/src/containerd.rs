@@ -52,8 +52,8 @@ pub struct Containerd {
 }
 
 impl Containerd {
-    /// Prepares containerd's directories, and notes in `config` which of the machine's it uses. `may_lower_scores` tells
-    /// whether the agent may lower OOM scores.
+    /// Prepares containerd's directories, and notes in `config` which of the machine's it uses.
+    /// `may_lower_scores` tells whether the agent may lower OOM scores.
     pub fn new(
         config: &mut NodeAgentConfig,
         registries: watch::Receiver<Registries>,
@@ -66,8 +66,8 @@ impl Containerd {
         if configuration::is_of_earlier_release(&previous) {
             disk::remove_file(&config.run_dir.join("containerd.log"))?;
         }
-        // An upgraded node keeps its private places until it boots again. A local node that an earlier release has
-        // started sees the host's directories.
+        // An upgraded node keeps its private places until it boots again.
+        // A local node that an earlier release has started sees the host's directories.
         if configuration::has_private_namespaces(&previous) {
             config.containerd.shared_cni = None;
             config.containerd.shares_namespaces = false;
@@ -86,8 +86,8 @@ impl Containerd {
         })
     }
 
-    /// Runs containerd until cancelled, and restarts it if it exits. `ready` is called once, when it first serves the
-    /// CRI.
+    /// Runs containerd until cancelled, and restarts it if it exits.
+    /// `ready` is called once, when it first serves the CRI.
     ///
     /// # Errors
     /// When it cannot be started at all.
@@ -128,7 +128,8 @@ impl Containerd {
         }
     }
 
-    /// Writes the configuration. The installed version and the drop-in files may have changed since the last start.
+    /// Writes the configuration. The installed version and the drop-in files may have changed
+    /// since the last start.
     async fn configure(&self) -> io::Result<()> {
         let own = &self.config.containerd;
         let printed = tools::run_command(Command::new(&own.program).arg("--version"), "").await?;
@@ -147,13 +148,14 @@ impl Containerd {
         command
             .arg("--config")
             .arg(&self.config_file)
-            // Unset this variable, or systemd would mistake containerd's readiness and stop notifications for the
-            // agent's.
+            // Unset this variable, or systemd would mistake containerd's readiness and stop
+            // notifications for the agent's.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
-            // Use a separate process group, so that a signal to the agent's group doesn't stop containerd first.
+            // Use a separate process group, so that a signal to the agent's group doesn't stop
+            // containerd first.
             .process_group(0);
         let mut child = small_pages::as_inherited(|| command.spawn())?;
         let log = child.stderr.take().expect("it is piped");
@@ -195,8 +197,8 @@ async fn forward(log: ChildStderr) -> String {
     let mut last = String::new();
     while let Ok(Some(line)) = lines.next_segment().await {
         last = String::from_utf8_lossy(&line).into_owned();
-        // Log each line at a lower level than its own, because shims ignore the configured log level, and containerd
-        // warns about every container that exits.
+        // Log each line at a lower level than its own, because shims ignore the configured log level, and
+        // containerd warns about every container that exits.
         if last.split(' ').nth(1) == Some("level=info") {
             tracing::debug!("containerd: {last}");
         } else {

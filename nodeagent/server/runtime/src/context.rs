@@ -38,7 +38,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The maximum number of concurrent image pulls. More would only compete for the registry and the disk.
 pub const PARALLEL_PULLS: usize = 4;
-/// The size at which event messages are truncated. They may quote a pod's spec or output, and thousands are cached.
+/// The size at which event messages are truncated.
+/// They may quote a pod's spec or output, and thousands are cached.
 const MAX_EVENT_BYTES: usize = 4096;
 /// The pods' cgroup limit leaves at least this much memory to the system, because eviction may come too late.
 const MIN_RESERVED_MEMORY_BYTES: i64 = 100 << 20;

@@ -1,7 +1,8 @@
-//! Calls DRA drivers to prepare a pod's ResourceClaims before the pod starts, and to unprepare them after it ends.
+//! Calls DRA drivers to prepare a pod's ResourceClaims before the pod starts, and to unprepare
+//! them after it ends.
 //!
-//! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies. While the
-//! record is damaged, pods with claims neither start nor end. Other pods don't depend on it.
+//! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
+//! While the record is damaged, pods with claims neither start nor end. Other pods don't depend on it.
 
 mod driver;
 
@@ -23,8 +24,8 @@ use std::sync::Arc;
 const FILE: &str = "device-claims.json";
 const REMEDY: &str = "restore it, or remove it and delete this node's pods that have ResourceClaims";
 
-/// Why a ResourceClaim can't be prepared or unprepared. In the variants for a driver's failure, the first field is the
-/// name of the gRPC method.
+/// Why a ResourceClaim can't be prepared or unprepared.
+/// In the variants for a driver's failure, the first field is the name of the gRPC method.
 #[derive(Debug, thiserror::Error)]
 pub enum DraError {
     #[error("fetch ResourceClaim {}: {}", .0, kubeclient::error_message(.1))]
@@ -83,7 +84,8 @@ impl DeviceClaims {
         driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
     }
 
-    /// Runs `change` on the table of prepared claims. A change takes effect only after it has been written to disk.
+    /// Runs `change` on the table of prepared claims.
+    /// A change takes effect only after it has been written to disk.
     async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, DraError> {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
@@ -122,7 +124,8 @@ impl DeviceClaims {
         let _guard = self.locks.lock(uid).await;
         let begin = |table: &mut ClaimTable| {
             table.check_name(found)?;
-            // Only its drivers can end a recorded claim. With one that never comes, the pod couldn't be deleted.
+            // Only its drivers can end a recorded claim.
+            // With one that never comes, the pod couldn't be deleted.
             if table.get(uid).is_none()
                 && let Some(absent) = drivers.iter().find(|name| !self.has(name))
             {

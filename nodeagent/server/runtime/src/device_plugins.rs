@@ -1,15 +1,16 @@
 //! Classic device plugins: each offers the devices of one resource, such as `example.com/gpu`, to containers.
 //!
-//! - A plugin registers by calling the agent's socket, or by creating its own socket in `plugins_registry`. It then
-//!   sends its device list whenever a device changes. A restarted agent recreates its socket, which makes plugins
-//!   register again.
-//! - Devices of a plugin that is gone count as unhealthy. After five minutes, they are removed from the node's
-//!   capacity.
-//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent. If the
-//!   checkpoint can't be loaded, it stays as it is, and no container gets a device.
+//! - A plugin registers by calling the agent's socket, or by creating its own socket in `plugins_registry`.
+//!   It then sends its device list whenever a device changes. A restarted agent recreates its socket, which
+//!   makes plugins register again.
+//! - Devices of a plugin that is gone count as unhealthy.
+//!   After five minutes, they are removed from the node's capacity.
+//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent.
+//!   If the checkpoint can't be loaded, it stays as it is, and no container gets a device.
 //!
-//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike the kubelet, the agent makes a pod wait for an absent
-//! plugin instead of failing the pod. After a reboot, pods often start before the plugins of their devices.
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike the kubelet, the agent makes a
+//! pod wait for an absent plugin instead of failing the pod. After a reboot, pods often start
+//! before the plugins of their devices.
 
 mod offers;
 mod plugin;
@@ -182,7 +183,8 @@ impl DevicePlugins {
         self.write().await.map_err(AllocationError::Checkpoint)
     }
 
-    /// Adds a container's devices to its configuration. Returns the CDI device IDs, which the caller must apply.
+    /// Adds a container's devices to its configuration.
+    /// Returns the CDI device IDs, which the caller must apply.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         self.state.lock().table.add_to(pod, config)
     }
@@ -216,8 +218,8 @@ impl DevicePlugins {
         Ok(())
     }
 
-    /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
-    /// long.
+    /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that
+    /// have been gone for too long.
     pub async fn tidy(&self, is_here: impl Fn(&str) -> bool) {
         let is_new = self.state.lock().tidy(is_here);
         if is_new && let Err(error) = self.write().await {

@@ -46,8 +46,8 @@ impl From<Status> for DriverError {
     }
 }
 
-/// Whether the connection broke during a call. grpc-go reports that as `Unavailable`, tonic as `Unknown` or `Internal`.
-/// A status that the server sent has no source.
+/// Whether the connection broke during a call. grpc-go reports that as `Unavailable`, tonic as `Unknown` or
+/// `Internal`. A status that the server sent has no source.
 pub(crate) fn is_connection_broken(status: &Status) -> bool {
     matches!(status.code(), Code::Unknown | Code::Internal) && std::error::Error::source(status).is_some()
 }

@@ -35,7 +35,8 @@ struct State {
     access: ImageAccess,
     /// The records as they are on disk. `None` if the last write may have failed.
     saved: Option<ImageAccess>,
-    /// The pulls in progress. A pull's weak reference can't be upgraded once the pull has finished or was cancelled.
+    /// The pulls in progress. A pull's weak reference can't be upgraded once the pull has
+    /// finished or was cancelled.
     running: BTreeMap<PullId, Weak<()>>,
 }
 
@@ -89,7 +90,8 @@ impl ImageRecords {
             .await
         {
             Ok(id) => Ok(self.pulled(&id, reference).await?),
-            // The pull may have succeeded anyway, so leave it recorded as pending. `tidy` determines its outcome later.
+            // The pull may have succeeded anyway, so leave it recorded as pending.
+            // `tidy` determines its outcome later.
             Err(error @ (RuntimeError::Unavailable(_) | RuntimeError::TimedOut)) => return Err(error),
             Err(error) => Err(error),
         };

@@ -1,7 +1,7 @@
 //! ConfigMaps, Secrets and other objects to which pods refer.
 //!
-//! The Node authorizer only lets an agent read the objects of its own pods, one by one. ConfigMaps and Secrets can also
-//! be watched by name, and the others can't.
+//! The Node authorizer only lets an agent read the objects of its own pods, one by one.
+//! ConfigMaps and Secrets can also be watched by name, and the others can't.
 
 mod by_name;
 
@@ -39,7 +39,8 @@ impl Objects {
         }
     }
 
-    /// Pins the objects of the pod's volumes. Those of variables and image pulls are only read when a container starts.
+    /// Pins the objects of the pod's volumes. Those of variables and image pulls are only read when a
+    /// container starts.
     pub fn pin(&self, model: &PodModel) -> Pins {
         let mut pins = Pins::default();
         let namespace = model.namespace.as_str();
@@ -100,7 +101,8 @@ impl Objects {
     }
 }
 
-/// Whether an object can have this name. The references in a pod aren't validated, and go into URLs as they are.
+/// Whether an object can have this name. The references in a pod aren't validated, and go into
+/// URLs as they are.
 fn may_exist(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name

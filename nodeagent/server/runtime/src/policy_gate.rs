@@ -1,8 +1,8 @@
 //! Delays the start of each container until its pod's NetworkPolicy rules are in the kernel.
 //!
-//! Policies and pods arrive through separate watches, so the agent can see a pod before a policy that was created
-//! earlier. It therefore lists the policies of the pod's namespace, and waits until the watch has delivered them. For a
-//! namespace that is new to the node, the informer's own list is enough.
+//! Policies and pods arrive through separate watches, so the agent can see a pod before a policy that was
+//! created earlier. It therefore lists the policies of the pod's namespace, and waits until the watch has
+//! delivered them. For a namespace that is new to the node, the informer's own list is enough.
 
 use crate::runtime::RuntimeError;
 use k8s_openapi::api::core::v1::Pod;
@@ -19,12 +19,13 @@ use support::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// The capacity of the request queue of the task that writes the rules. When it is full, further containers wait.
+/// The capacity of the request queue of the task that writes the rules.
+/// When it is full, further containers wait.
 pub const BACKLOG: usize = 256;
 /// How long static pods and restarting pods wait for an API server. They can start without one.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
-/// The policy watch is restarted if it doesn't catch up within this time, plus twice the time of the list. Without
-/// that allowance, an overloaded server would get more requests for each pod.
+/// The policy watch is restarted if it doesn't catch up within this time, plus twice the time of the list.
+/// Without that allowance, an overloaded server would get more requests for each pod.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Gate {
@@ -70,8 +71,8 @@ pub enum NotIsolated {
 }
 
 impl Gate {
-    /// Creates a `Gate` and the receiver of its requests. Each container starts only after its request has been
-    /// answered.
+    /// Creates a `Gate` and the receiver of its requests.
+    /// Each container starts only after its request has been answered.
     pub fn new(client: Client, env: &Env) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
         let policies = NarrowInformer::new(Api::all(client.clone()), env);
@@ -124,7 +125,8 @@ impl Gate {
             .map_err(NotIsolated::Rules)
     }
 
-    /// Waits until the informer cache has every change that was made to the namespace's policies before this call.
+    /// Waits until the informer cache has every change that was made to the namespace's policies
+    /// before this call.
     async fn catch_up(&self, namespace: &str) -> kube::Result<()> {
         if timeout(WATCH_TIMEOUT, self.policies.add_fresh(namespace)).await == Ok(true) {
             return Ok(());

@@ -25,7 +25,8 @@ pub enum RuleState {
     Failed(String),
 }
 
-/// The state of each group of network rules. It stays empty in an agent that writes no rules, as in simulations.
+/// The state of each group of network rules. It stays empty in an agent that writes no rules, as
+/// in simulations.
 #[derive(Default)]
 pub struct RuleStates {
     states: watch::Sender<BTreeMap<Rules, RuleState>>,
@@ -50,8 +51,8 @@ impl RuleStates {
             })
     }
 
-    /// Waits until each group of rules has had its first write attempt. Reporting the node's status earlier would mark
-    /// the node as not ready at each restart of the agent.
+    /// Waits until each group of rules has had its first write attempt.
+    /// Reporting the node's status earlier would mark the node as not ready at each restart of the agent.
     pub async fn attempted(&self) {
         let mut states = self.states.subscribe();
         let attempted = states.wait_for(|states| states.values().all(|state| *state != RuleState::Pending));

@@ -1,7 +1,7 @@
 //! Abstracts the container runtime with a trait whose methods mirror the CRI's calls.
 //!
-//! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in
-//! memory and behaves deterministically for a given seed, for simulated nodes and tests.
+//! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps
+//! everything in memory and behaves deterministically for a given seed, for simulated nodes and tests.
 
 mod convert;
 mod cri;
@@ -65,7 +65,8 @@ pub struct RuntimeHealth {
     pub network_ready: bool,
     /// Why the runtime isn't ready, as a message for users.
     pub message: String,
-    /// The handlers that run containers, by the name that RuntimeClasses use. The default handler has an empty name.
+    /// The handlers that run containers, by the name that RuntimeClasses use.
+    /// The default handler has an empty name.
     pub handlers: BTreeMap<String, HandlerFeatures>,
     /// Whether the runtime supports `supplementalGroupsPolicy: Strict`.
     pub strict_groups: bool,
@@ -148,7 +149,8 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Returns a summary of each of the agent's pods in the runtime, by UID.
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>>;
-    /// Returns a number that changes whenever the result of [`Self::list_pods`] does, if the runtime can tell.
+    /// Returns a number that changes whenever the result of [`Self::list_pods`] does, if the
+    /// runtime can tell.
     fn revision(&self) -> Option<u64> {
         None
     }
@@ -197,8 +199,8 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> Result<String>;
     async fn list_images(&self) -> Result<Vec<ImageInfo>>;
     async fn remove_image(&self, id: &str) -> Result<()>;
-    /// Mounts an image's files read-only at `dir`, unless they are mounted. The image must be kept for as long as it
-    /// is mounted.
+    /// Mounts an image's files read-only at `dir`, unless they are mounted.
+    /// The image must be kept for as long as it is mounted.
     async fn mount_image(&self, id: &str, dir: &Path) -> Result<()>;
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>>;

@@ -21,7 +21,8 @@ impl Switches {
         self.0.borrow().map(|disabled| !disabled.contains(part))
     }
 
-    /// Waits until [`Self::runs`] is known and differs from `seen`, and returns it. This method is cancel safe.
+    /// Waits until [`Self::runs`] is known and differs from `seen`, and returns it.
+    /// This method is cancel safe.
     pub async fn changed(&self, part: Part, seen: Option<bool>) -> bool {
         let mut changes = self.0.subscribe();
         loop {

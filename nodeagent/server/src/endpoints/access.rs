@@ -1,9 +1,9 @@
-//! Authenticates and authorizes requests. API servers are recognized by their client certificate. For all other
-//! clients, the agent asks the API server.
+//! Authenticates and authorizes requests. API servers are recognized by their client certificate.
+//! For all other clients, the agent asks the API server.
 //!
-//! A bearer token is checked with a `TokenReview`, and the request with a `SubjectAccessReview` on `nodes/NAME/…`, as
-//! in kubelet `pkg/kubelet/server/auth.go`. Results are cached, so access keeps working during a short outage of the
-//! API server.
+//! A bearer token is checked with a `TokenReview`, and the request with a `SubjectAccessReview` on
+//! `nodes/NAME/…`, as in kubelet `pkg/kubelet/server/auth.go`. Results are cached, so access keeps working
+//! during a short outage of the API server.
 
 use super::response::{self, Response};
 use super::revocations::Revocations;

@@ -102,7 +102,8 @@ pub(super) async fn remove(endpoints: &Endpoints, name: &str) -> Response {
     }
 }
 
-/// Returns the path of an uploaded archive. Files with other names were put there by the user, for this node only.
+/// Returns the path of an uploaded archive. Files with other names were put there by the user,
+/// for this node only.
 fn uploaded(endpoints: &Endpoints, file: &str) -> Option<PathBuf> {
     hex::decode(file.strip_suffix(".tar")?)
         .ok()
@@ -143,8 +144,8 @@ pub(super) async fn download(endpoints: &Endpoints, file: &str) -> Response {
     response::stream(body)
 }
 
-/// Syncs the imported images to disk, and lets all pods use them. This includes an image that was private because it
-/// had been pulled with credentials.
+/// Syncs the imported images to disk, and lets all pods use them.
+/// This includes an image that was private because it had been pulled with credentials.
 async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
     sync_images(&context.config).await?;
     for name in names {
@@ -170,7 +171,8 @@ pub(super) async fn archives(endpoints: &Endpoints) -> Response {
     response::json(&names)
 }
 
-/// Saves an upload under its digest, so that identical archives are stored once. Returns the file, and whether it is new.
+/// Saves an upload under its digest, so that identical archives are stored once.
+/// Returns the file, and whether it is new.
 async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<(PathBuf, bool)> {
     fs::create_dir_all(dir).await?;
     let fresh = dir.join(format!(".upload-{upload}"));

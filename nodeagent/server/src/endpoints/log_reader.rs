@@ -74,7 +74,8 @@ impl LogReader {
         }
         let files = self.files().await;
         for (index, path) in files.iter().enumerate() {
-            // The runtime writes to the old file until the new one exists, so look for that before the last read.
+            // The runtime writes to the old file until the new one exists, so look for that
+            // before the last read.
             let newer = self.inode(files.get(index + 1)).await;
             match (self.lines_of(path).await, newer) {
                 (None, _) => {}

@@ -74,7 +74,8 @@ pub(super) async fn handle(
     response::stream(receiver)
 }
 
-/// Returns the container ID from `lastState`. While a container waits for a restart, that ID is its most recent run.
+/// Returns the container ID from `lastState`. While a container waits for a restart, that ID is
+/// its most recent run.
 fn last_ended<'a>(status: &'a PodStatus, container: &str) -> Option<&'a str> {
     let found = statuses(status).find(|s| s.name == container)?;
     let ended = found.last_state.as_ref()?.terminated.as_ref()?;

@@ -1,5 +1,5 @@
-//! Serves `/portForward`, which connects a client to a pod's ports: over SPDY, over SPDY inside a WebSocket, or over
-//! WebSocket channels.
+//! Serves `/portForward`, which connects a client to a pod's ports: over SPDY, over SPDY inside a WebSocket,
+//! or over WebSocket channels.
 
 use super::Endpoints;
 use super::response::{self, Response};

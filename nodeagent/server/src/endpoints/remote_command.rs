@@ -1,7 +1,7 @@
 //! Serves `/exec` and `/attach`.
 //!
-//! Clients use WebSocket or SPDY. The connection to the runtime always uses SPDY, because containerd 1.6 has no
-//! WebSocket subprotocol that can close stdin. A SPDY client's bytes are passed through unchanged.
+//! Clients use WebSocket or SPDY. The connection to the runtime always uses SPDY, because containerd 1.6 has
+//! no WebSocket subprotocol that can close stdin. A SPDY client's bytes are passed through unchanged.
 
 use super::Endpoints;
 use super::response::{self, Response};

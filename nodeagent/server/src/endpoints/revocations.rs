@@ -1,7 +1,8 @@
 //! Refuses revoked client certificates.
 //!
-//! Servers copy their list to a ConfigMap. An agent reads it only when a client other than an API server presents a
-//! certificate. While no API server responds, the last known list applies, so an administrator can still reach the node.
+//! Servers copy their list to a ConfigMap. An agent reads it only when a client other than an API server
+//! presents a certificate. While no API server responds, the last known list applies, so an administrator can
+//! still reach the node.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;

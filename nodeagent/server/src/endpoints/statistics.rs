@@ -39,8 +39,8 @@ struct RunningPod {
 /// The statistics of a pod's cgroups, by the ID of the container or sandbox.
 struct PodCgroupStatistics(BTreeMap<String, CgroupStatistics>);
 
-/// Returns the usage of all running containers. The runtime also lists containers that have ended, whose labels are
-/// the same as those of their successors.
+/// Returns the usage of all running containers. The runtime also lists containers that have ended, whose
+/// labels are the same as those of their successors.
 async fn running_pods(endpoints: &Endpoints) -> Result<Vec<RunningPod>, Response> {
     let usage = endpoints.context.runtime.usage().await;
     let usage =
@@ -98,7 +98,8 @@ impl RunningPod {
 }
 
 impl PodCgroupStatistics {
-    /// Returns a cgroup with a process in the pod's network namespace. With CRI-O, most sandboxes have no process.
+    /// Returns a cgroup with a process in the pod's network namespace.
+    /// With CRI-O, most sandboxes have no process.
     fn of_network(&self, sandbox_id: &str) -> Option<&CgroupStatistics> {
         let mut candidates = self.0.get(sandbox_id).into_iter().chain(self.0.values());
         candidates.find(|cgroup| !cgroup.interfaces.is_empty())

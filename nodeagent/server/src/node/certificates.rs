@@ -1,8 +1,8 @@
 //! The node's certificates: requested from the cluster, stored on disk, and renewed before they expire.
 //!
-//! Follows kubelet `pkg/kubelet/certificate`: keys are generated on the node and never leave it; renewal starts at a
-//! random point between 70 and 90 % of a certificate's life, or at once when the cluster has a new CA. A
-//! damaged file is replaced only when the cluster has issued a new certificate.
+//! Follows kubelet `pkg/kubelet/certificate`: keys are generated on the node and never leave it; renewal
+//! starts at a random point between 70 and 90 % of a certificate's life, or at once when the cluster has a
+//! new CA. A damaged file is replaced only when the cluster has issued a new certificate.
 //!
 //! The wall clock may be wrong for a while, so decisions that depend on it are checked again later.
 
@@ -34,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// The initial delay before requesting another certificate if the last one didn't come from the current CA. The delay
-/// doubles before each request.
+/// The initial delay before requesting another certificate if the last one didn't come from the current CA.
+/// The delay doubles before each request.
 const INITIAL_REISSUE_BACKOFF: Duration = Duration::from_secs(2);
 /// How often the wall clock is checked while waiting for the renewal time.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -149,8 +149,9 @@ impl Certificates {
         }
     }
 
-    /// Loads the stored certificate. Returns `None` if it is damaged, expired or for another address. One that
-    /// isn't valid yet is accepted, because the clock must be behind (`isClientConfigStillValid` in the kubelet).
+    /// Loads the stored certificate. Returns `None` if it is damaged, expired or for another
+    /// address. One that isn't valid yet is accepted, because the clock must be behind
+    /// (`isClientConfigStillValid` in the kubelet).
     pub fn load(&self) -> Option<Identity> {
         let read = self
             .read()
@@ -189,8 +190,8 @@ impl Certificates {
         }
     }
 
-    /// Requests a new certificate with a CSR, passes it to `use_it`, and then stores it. Commands take the file as the
-    /// sign that the certificate is in use.
+    /// Requests a new certificate with a CSR, passes it to `use_it`, and then stores it.
+    /// Commands take the file as the sign that the certificate is in use.
     ///
     /// # Errors
     /// When the CSR is denied or times out, or the certificate can't be stored.
@@ -259,8 +260,8 @@ impl Certificates {
         Ok(disk::write(&self.path, text.as_bytes(), 0o600)?)
     }
 
-    /// Renews the certificate before it expires and calls `use_it` with each new one. If `current` is `None`, one is
-    /// requested at once.
+    /// Renews the certificate before it expires and calls `use_it` with each new one.
+    /// If `current` is `None`, one is requested at once.
     pub async fn rotate(
         &self,
         client: &Client,
@@ -269,8 +270,8 @@ impl Certificates {
     ) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, self.env.random.fork());
         let mut again = INITIAL_REISSUE_BACKOFF;
-        // An outdated certificate is replaced once at each start. Its successor is kept even if it is outdated too,
-        // because the signer may not be upgraded yet.
+        // An outdated certificate is replaced once at each start.
+        // Its successor is kept even if it is outdated too, because the signer may not be upgraded yet.
         let is_current =
             |current: &Identity| self.is_from_current_ca(current) && !is_outdated(&current.cert_pem);
         if let Some(current) = current.filter(is_current) {
@@ -284,8 +285,8 @@ impl Certificates {
                     if self.is_from_current_ca(&identity) {
                         self.until_due(&identity).await;
                     } else {
-                        // The certificate isn't from the current CA: some servers still use the previous CA, or an
-                        // external signer issued it. Request another one after a growing delay.
+                        // The certificate isn't from the current CA: some servers still use the previous CA,
+                        // or an external signer issued it. Request another one after a growing delay.
                         again *= 2;
                         let _elapsed = timeout(again, self.until_due(&identity)).await;
                     }
@@ -405,8 +406,8 @@ fn has_matching_key(identity: &Identity) -> bool {
     rustls::sign::CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).is_ok()
 }
 
-/// Whether the certificate names a CA in `ca_pem` as its issuer, but no such CA has signed it. The certificates of
-/// external signers can't be checked.
+/// Whether the certificate names a CA in `ca_pem` as its issuer, but no such CA has signed it.
+/// The certificates of external signers can't be checked.
 fn has_wrong_signature(cert_pem: &str, ca_pem: &str) -> bool {
     let check = || {
         let (_, pem) = x509_parser::pem::parse_x509_pem(cert_pem.as_bytes()).ok()?;

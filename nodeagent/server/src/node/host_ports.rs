@@ -14,7 +14,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// The annotation that lists the machine's ports for the load balancer controller, such as `tcp/22,tcp/10250`.
+/// The annotation that lists the machine's ports for the load balancer controller, such as
+/// `tcp/22,tcp/10250`.
 pub(super) const HOST_PORTS: &str = "trireme.io/host-ports";
 
 /// Keeps the node's host ports annotation up to date, until dropped.

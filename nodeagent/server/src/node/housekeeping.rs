@@ -1,5 +1,5 @@
-//! Keeps the node from running out of memory, disk space, inodes and process IDs: first removes unused containers and
-//! images, then evicts pods. Follows `pkg/kubelet/eviction/eviction_manager.go` (1.36).
+//! Keeps the node from running out of memory, disk space, inodes and process IDs: first removes unused
+//! containers and images, then evicts pods. Follows `pkg/kubelet/eviction/eviction_manager.go` (1.36).
 
 mod usage;
 
@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use usage::PodFiles;
 
-/// The number of rounds between checks of images and of pods' disk limits. Both checks are too expensive for each
-/// round.
+/// The number of rounds between checks of images and of pods' disk limits.
+/// Both checks are too expensive for each round.
 const THOROUGH_CHECKS: u32 = 6;
 /// How long an evicted pod may take beyond its grace period to free its resources, before evictions go on.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,8 +109,8 @@ impl Housekeeper {
         }
     }
 
-    /// Removes the containers and logs of terminated pods. Those of an evicted pod are often the cause of disk
-    /// pressure.
+    /// Removes the containers and logs of terminated pods.
+    /// Those of an evicted pod are often the cause of disk pressure.
     async fn remove_ended_containers(&self) {
         let context = &self.context;
         for view in self.pods.views() {
@@ -177,7 +177,8 @@ impl Housekeeper {
     async fn evict(&mut self, shortage: &Shortage, load: &HostLoad) {
         let context = &self.context;
         let scarce = shortage.signal;
-        // Query the runtime only under disk pressure. Under memory or PID pressure, the runtime may not respond.
+        // Query the runtime only under disk pressure.
+        // Under memory or PID pressure, the runtime may not respond.
         let mut containers = Vec::new();
         if scarce.is_of_disk() {
             let Ok(usage) = context.runtime.usage().await else {
@@ -245,8 +246,8 @@ impl Housekeeper {
         });
     }
 
-    /// Returns the pods that haven't terminated. This includes pods that wait for a restart or are being deleted,
-    /// because they still use disk space.
+    /// Returns the pods that haven't terminated. This includes pods that wait for a restart or are being
+    /// deleted, because they still use disk space.
     fn active(&self) -> Vec<PodView> {
         self.pods
             .views()
@@ -256,8 +257,8 @@ impl Housekeeper {
     }
 }
 
-/// Whether the API server has the final status of the pod's containers. Removing the containers before that would lose
-/// the status.
+/// Whether the API server has the final status of the pod's containers.
+/// Removing the containers before that would lose the status.
 fn is_reported_as_ended(view: &PodView) -> bool {
     let status = view.model.pod.status.iter();
     let lists = status.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);

@@ -1,8 +1,10 @@
 //! The node's lease: a small object whose renewal shows that the node is alive.
 //!
 //! In a large cluster, nodes renew less often. Invariants:
-//! - A node waits longer only after it has stored a longer duration, which the node controller uses as its grace period.
-//! - The duration shrinks in small steps, so that a controller may compare a new duration with an older renewal.
+//! - A node waits longer only after it has stored a longer duration, which the node controller
+//!   uses as its grace period.
+//! - The duration shrinks in small steps, so that a controller may compare a new duration with an
+//!   older renewal.
 //! - The interval stays below the 12 s after which earlier releases give up a node, whatever its lease says.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -19,7 +21,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const NAMESPACE: &str = "kube-node-lease";
 /// The number of renewals within a lease's duration, as upstream (`nodeLeaseRenewIntervalFraction`).
 const RENEWALS: u32 = 4;
-/// The maximum timeout of a renewal, in renewal intervals. By default, this exceeds the 30 s that a webhook may take.
+/// The maximum timeout of a renewal, in renewal intervals.
+/// By default, this exceeds the 30 s that a webhook may take.
 const LONGEST: u32 = 12;
 
 /// The rate of renewals that all nodes together aim not to exceed, for each second.
@@ -28,7 +31,8 @@ const CLUSTER_RATE: u32 = 100;
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 /// How much one renewal may shorten the interval.
 const MAX_INTERVAL_STEP: Duration = Duration::from_secs(1);
-/// The number of intervals between two counts of the nodes: at first and after a change, and once the size is steady.
+/// The number of intervals between two counts of the nodes: at first and after a change, and once
+/// the size is steady.
 const RECOUNT_SOON: u32 = 8;
 const RECOUNT_RARELY: u32 = 64;
 
@@ -68,7 +72,8 @@ async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
     }
 }
 
-/// Counts the cluster's nodes now and then, and sets the intervals of renewals and pings that suit their number.
+/// Counts the cluster's nodes now and then, and sets the intervals of renewals and pings that
+/// suit their number.
 async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
     let shortest = context.config.lease_renewal;
     if !context.config.lease_renewal_adapts || shortest >= MAX_INTERVAL {
@@ -115,15 +120,17 @@ fn next_interval(wanted: Duration, stored: i32) -> Duration {
     wanted.max(stored.min(MAX_INTERVAL).saturating_sub(MAX_INTERVAL_STEP))
 }
 
-/// Returns the timeout for the first renewal. The time that the `registration` took shows how slow the servers are.
+/// Returns the timeout for the first renewal. The time that the `registration` took shows how
+/// slow the servers are.
 fn first_limit(every: Duration, registration: Duration) -> Duration {
     (registration * 2).min(MAX_INTERVAL).max(every)
 }
 
 /// Returns the timeout for the next renewal, given that the previous one took `last`.
 ///
-/// The timeout should be short, so that a hung renewal doesn't delay the next attempt, which may reach another server.
-/// But a retry must also connect and read the lease, so a fixed short timeout might never suffice for a slow server.
+/// The timeout should be short, so that a hung renewal doesn't delay the next attempt, which may reach
+/// another server. But a retry must also connect and read the lease, so a fixed short timeout might never
+/// suffice for a slow server.
 fn next_limit(every: Duration, last: Duration) -> Duration {
     (last * 2).clamp(every, every * LONGEST)
 }

@@ -1,5 +1,5 @@
-//! Reconciles the host settings that pods need besides rules and routes: IP forwarding, the DNS address and firewall
-//! exceptions. Other programs may change any of them.
+//! Reconciles the host settings that pods need besides rules and routes: IP forwarding, the DNS address and
+//! firewall exceptions. Other programs may change any of them.
 
 use kubeclient::EventKind;
 use nodeagent_core::{AllowedTraffic, Watched};
@@ -23,8 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after a firewall change, because firewalls are reloaded in many steps.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// How long checks may fail before the node becomes unready. A single failure may just be a race with a firewall
-/// reload.
+/// How long checks may fail before the node becomes unready.
+/// A single failure may just be a race with a firewall reload.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Reconciles the machine's network settings until dropped. The node isn't ready before the first check.
@@ -56,7 +56,8 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= FULL_CHECK_INTERVAL);
         match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(mut repaired) => {
-                // Only log a failure here, because one pod's broken host port shouldn't make the node unready.
+                // Only log a failure here, because one pod's broken host port shouldn't make the
+                // node unready.
                 match repair_host_ports(&mut host_ports, is_thorough).await {
                     Ok(is_changed) => repaired.extend(is_changed.then_some("host ports")),
                     Err(error) => tracing::warn!(%error, "failed to restore the rules of host ports"),

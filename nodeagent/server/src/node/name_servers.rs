@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reads the name servers that pods can reach. If `resolv.conf` points to the systemd-resolved stub, returns the
-/// servers behind it. `None` if the file is missing or empty, as it is while some programs replace it.
+/// Reads the name servers that pods can reach. If `resolv.conf` points to the systemd-resolved stub, returns
+/// the servers behind it. `None` if the file is missing or empty, as it is while some programs replace it.
 pub(crate) async fn name_servers(config: &NodeAgentConfig, host: &dyn NodeHost) -> Option<ResolvConf> {
     let read = async |path: &str| {
         let text = host

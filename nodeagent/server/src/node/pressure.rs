@@ -21,8 +21,8 @@ impl Pressure {
         let all_pods = PodCgroups::new(&config.cgroup_root, QosClass::Guaranteed, "").qos_parent;
         let used = context.host.group_usage(&all_pods).await.working_set_bytes;
         let capacity = context.host_facts.memory_bytes;
-        // Also compute the memory left for pods (`allocatableMemory.available`), because pods can reach their combined
-        // limit while the memory reserved for the system is still free.
+        // Also compute the memory left for pods (`allocatableMemory.available`), because pods can reach their
+        // combined limit while the memory reserved for the system is still free.
         let left_for_pods = capacity.saturating_sub(config.reserved.memory_bytes) - used;
         let state = |signal, level| match signal {
             Signal::Memory => Headroom {

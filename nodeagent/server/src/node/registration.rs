@@ -70,8 +70,9 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             ..ObjectMeta::default()
         },
         spec: Some(NodeSpec {
-            // The not-ready taint prevents scheduling until the node first reports that it is ready. Upstream's API
-            // server adds this taint in admission (`TaintNodesByCondition`). Adding it here too does no harm.
+            // The not-ready taint prevents scheduling until the node first reports that it is ready.
+            // Upstream's API server adds this taint in admission (`TaintNodesByCondition`). Adding it here
+            // too does no harm.
             taints: Some(taints(context)),
             provider_id: config.provider_id.clone(),
             ..NodeSpec::default()

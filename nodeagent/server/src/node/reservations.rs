@@ -18,8 +18,8 @@ use tokio::sync::watch;
 /// How often the servers' names and the machine's list of store members are read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Returns what is reserved before any API server has responded. On a real machine, which has `nft`, this also clears
-/// the way to the servers of the routes and rules that an earlier process has left.
+/// Returns what is reserved before any API server has responded. On a real machine, which has `nft`, this
+/// also clears the way to the servers of the routes and rules that an earlier process has left.
 pub(crate) async fn reserve(
     config: &NodeAgentConfig,
     host: &dyn NodeHost,
@@ -59,8 +59,8 @@ async fn bypass_old_rules(config: &NodeAgentConfig, reserved: &Reservations, nft
     }
 }
 
-/// Reserves the addresses of new servers and store members, until dropped. None is given up, because a name that doesn't
-/// resolve may still be in use.
+/// Reserves the addresses of new servers and store members, until dropped.
+/// None is given up, because a name that doesn't resolve may still be in use.
 pub(crate) async fn reserve_new_servers(context: Arc<Context>) {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those of other nodes.
+//! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those
+//! of other nodes.
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
@@ -22,7 +23,8 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
         if config.network_plugin.is_none() {
             network_rules::report(&context, Rules::PodRoutes, &Err("nodes need an IPv4 address"));
         }
-        // A third-party plugin sets up the network. Don't return, because the agent ends with any of its tasks.
+        // A third-party plugin sets up the network.
+        // Don't return, because the agent ends with any of its tasks.
         return std::future::pending().await;
     };
     let is_simulated = config.labels.contains_key(SIMULATED_LABEL);

@@ -1,7 +1,7 @@
 //! Starts a sandbox as for a pod: before the node is first Ready, and again when a pod's start fails.
 //!
-//! No user chooses anything about this sandbox, so its failure is the node's. What pods can use up doesn't count:
-//! addresses, and the resources that eviction recovers.
+//! No user chooses anything about this sandbox, so its failure is the node's.
+//! What pods can use up doesn't count: addresses, and the resources that eviction recovers.
 
 use super::pressure::Pressure;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
@@ -20,7 +20,8 @@ use std::io;
 use std::sync::Arc;
 use tokio::time::sleep;
 
-/// With a broken network plugin, containerd keeps each failed sandbox and refuses to remove it. No more are made.
+/// With a broken network plugin, containerd keeps each failed sandbox and refuses to remove it.
+/// No more are made.
 const MAX_LEFTOVERS: usize = 8;
 /// For how many status intervals trials pause once one has cleared the node of a pod's failure.
 const REST: u32 = 12;
@@ -37,7 +38,8 @@ enum TrialError {
     Runtime(#[from] RuntimeError),
 }
 
-/// Accepts the trial of an earlier agent, so that a restart doesn't make the node unready. `stored` is the Node.
+/// Accepts the trial of an earlier agent, so that a restart doesn't make the node unready.
+/// `stored` is the Node.
 pub(super) async fn inherit(context: &Context, stored: &Node) {
     let info = stored
         .status
@@ -115,7 +117,8 @@ async fn report_stall(context: &Context) {
 async fn start(context: &Context) -> Result<(), TrialError> {
     context.preloaded(Preload::BuiltIn).await;
     remove_sandboxes(context).await?;
-    // Third-party plugins look the pod up in the API, and their own pods must start before there is a network.
+    // Third-party plugins look the pod up in the API, and their own pods must start before there
+    // is a network.
     let host_network = cni::has_third_party(&context.config, context.host.as_ref()).await;
     let model = pod(host_network);
     let host = &context.host;
@@ -134,8 +137,8 @@ async fn start(context: &Context) -> Result<(), TrialError> {
     if host_network {
         return Ok(run(context, &model).await?);
     }
-    // Neither CNI nor the CRI has an error code for a used-up range. The reset comes before the count, so that no pod
-    // takes an address unnoticed.
+    // Neither CNI nor the CRI has an error code for a used-up range.
+    // The reset comes before the count, so that no pod takes an address unnoticed.
     let claims = &context.trials.addresses;
     claims.reset();
     let free = count_free_addresses(context).await?;

@@ -1,8 +1,8 @@
 //! The node's status: conditions, capacity, addresses, images.
 //!
-//! Follows kubelet `pkg/kubelet/nodestatus/setters.go`. The status is written when it has changed, and at least every
-//! five minutes. It is also written when the stored status differs, as after the node controller has set it to
-//! `Unknown`.
+//! Follows kubelet `pkg/kubelet/nodestatus/setters.go`. The status is written when it has changed, and at
+//! least every five minutes. It is also written when the stored status differs, as after the node controller
+//! has set it to `Unknown`.
 
 use super::pressure::Pressure;
 use super::transitions;
@@ -33,8 +33,8 @@ pub(crate) const KUBELET_VERSION: &str = "v1.36.0";
 const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(300);
 /// The interval between checks while the node isn't ready or its status hasn't been written.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(250);
-/// The node's declared features, which schedulers and API servers check, in alphabetical order. They say that a
-/// container's exit can restart its whole pod, and that init containers and whole pods can be resized.
+/// The node's declared features, which schedulers and API servers check, in alphabetical order. They say that
+/// a container's exit can restart its whole pod, and that init containers and whole pods can be resized.
 const FEATURES: [&str; 4] = [
     "ExtendWebSocketsToKubelet",
     "InPlacePodLevelResourcesVerticalScaling",
@@ -157,7 +157,8 @@ fn note_zone(context: &Context, node: Option<&Node>) {
     });
 }
 
-/// Writes the node's status, and retries on conflicts. Conditions and resources that others have set are kept.
+/// Writes the node's status, and retries on conflicts.
+/// Conditions and resources that others have set are kept.
 async fn write(context: &Context, status: &NodeStatus, cached: Option<Arc<Node>>) -> kube::Result<()> {
     let mut cached = cached.filter(|node| !is_unreadable(&node.metadata));
     let mut attempts = 0;
@@ -234,8 +235,8 @@ fn merged(mut next: NodeStatus, old: NodeStatus) -> NodeStatus {
     next
 }
 
-/// Returns the extended resources that others advertise in the node's capacity, such as `example.com/dongle`. They
-/// are fully allocatable. Resources in `own` are excluded, because they come from device plugins.
+/// Returns the extended resources that others advertise in the node's capacity, such as `example.com/dongle`.
+/// They are fully allocatable. Resources in `own` are excluded, because they come from device plugins.
 fn foreign_resources(status: &NodeStatus, own: &NodeStatus) -> BTreeMap<String, Quantity> {
     let capacity = status.capacity.iter().flatten();
     capacity
@@ -249,7 +250,8 @@ fn is_foreign(resource: &str, own: &NodeStatus) -> bool {
     resource.contains('/') && !own.any(|own| own.contains_key(resource))
 }
 
-/// Whether another client has changed an extended resource in the node's capacity, and `allocatable` doesn't match yet.
+/// Whether another client has changed an extended resource in the node's capacity, and
+/// `allocatable` doesn't match yet.
 fn has_new_resources(node: &Node, own: &NodeStatus) -> bool {
     node.status.as_ref().is_some_and(|status| {
         let allocatable = status.allocatable.iter().flatten();
@@ -292,7 +294,8 @@ fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
 
 const OWNED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
-/// Waits until the disk is slow, and then returns the last status with that fact. A new status would wait for the disk.
+/// Waits until the disk is slow, and then returns the last status with that fact.
+/// A new status would wait for the disk.
 async fn without_disk(context: &Context, old: Option<&NodeStatus>) -> Option<NodeStatus> {
     let old = old?;
     context.trials.wait_for(|state| state.is_disk_slow).await;
@@ -439,8 +442,8 @@ fn runtime_handlers(health: &RuntimeHealth) -> Vec<NodeRuntimeHandler> {
     handlers.map(handler).collect()
 }
 
-/// Returns a problem of the machine, apart from the runtime, that prevents it from running pods. `None` if there is
-/// none.
+/// Returns a problem of the machine, apart from the runtime, that prevents it from running pods.
+/// `None` if there is none.
 async fn machine_problem(context: &Context) -> Option<String> {
     let address = context.config.node_ip;
     if !context.config.has_cloud_provider && !context.host.has_address(address).await {

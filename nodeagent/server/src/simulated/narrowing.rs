@@ -1,12 +1,12 @@
 //! Keeps a simulated node's memory and CPU time independent of the cluster's size.
 //!
-//! An agent lists and watches some collections that grow with the cluster. A thousand copies of them don't fit into
-//! one process. So each such request is sent twice:
+//! An agent lists and watches some collections that grow with the cluster.
+//! A thousand copies of them don't fit into one process. So each such request is sent twice:
 //! - as it is, so that the API server does a real node's work. The response is received and dropped;
 //! - with a selector for the few objects that a node without containers needs. The agent gets that response.
 //!
-//! A node has many watches of other nodes' pods, and needs none of those pods. Such a watch or list is sent only
-//! once, and the agent gets only its revisions and errors.
+//! A node has many watches of other nodes' pods, and needs none of those pods.
+//! Such a watch or list is sent only once, and the agent gets only its revisions and errors.
 
 use bytes::{Bytes, BytesMut};
 use http::{Method, Request, Response, Uri};

@@ -109,7 +109,8 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     eventually("the second pod", || runs("b")).await;
     assert_eq!(devices(&node, "b"), wanted);
 
-    // A rolling update: the old instance goes after the new one has come. A third driver shows that this was seen.
+    // A rolling update: the old instance goes after the new one has come.
+    // A third driver shows that this was seen.
     let successor = DeviceDriver::new("gpu.example.com");
     let third = DeviceDriver::new("nic.example.com");
     for (instance, name) in [(&successor, "gpu-next.sock"), (&third, "nic.sock")] {

@@ -210,8 +210,8 @@ impl World {
         self.api.put("pods", "default", "p", pod);
     }
 
-    /// Deletes the pod, and waits until the agent has cleaned up and confirmed. An API server wouldn't wait for that if
-    /// the pod has ended.
+    /// Deletes the pod, and waits until the agent has cleaned up and confirmed.
+    /// An API server wouldn't wait for that if the pod has ended.
     async fn delete_pod(&self, grace_seconds: i64) {
         let deleted =
             json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace_seconds});
@@ -369,8 +369,8 @@ async fn endpoints_respond() {
     );
 }
 
-/// Volumes are independent: a missing ConfigMap doesn't stop the updates of others, a restarted agent continues with all
-/// of them, and a container that crashed gets them back unchanged.
+/// Volumes are independent: a missing ConfigMap doesn't stop the updates of others, a restarted agent
+/// continues with all of them, and a container that crashed gets them back unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     if ran_in_a_namespace() {
@@ -547,7 +547,8 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
             .lines()
             .map(|line| line.split_whitespace().collect())
             .collect();
-        // After the time, stream and flag, a line has the first ID inside, the first ID outside, and the count.
+        // After the time, stream and flag, a line has the first ID inside, the first ID outside,
+        // and the count.
         for map in &fields[..2] {
             assert_eq!(map[3..], ["0", "65536", "65536"], "{log}");
         }

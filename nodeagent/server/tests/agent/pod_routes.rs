@@ -1,7 +1,8 @@
-//! Routes to pods with the real kernel: machines in two subnets with a router between them that knows no pods.
+//! Routes to pods with the real kernel: machines in two subnets with a router between them that
+//! knows no pods.
 //!
-//! Needs root, iproute2, nftables, curl and busybox-static, and wireguard-tools with wireguard-go or the kernel's
-//! module; says so when something is missing.
+//! Needs root, iproute2, nftables, curl and busybox-static, and wireguard-tools with wireguard-go or the
+//! kernel's module; says so when something is missing.
 
 // These tests use real processes and packets, and so the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -218,8 +219,8 @@ fn set(namespace: &str, setting: &str) {
     ));
 }
 
-/// Keeps the routes of one machine until it is killed. Each machine has an API of its own, so they exchange their keys
-/// through files.
+/// Keeps the routes of one machine until it is killed.
+/// Each machine has an API of its own, so they exchange their keys through files.
 async fn keep(address: &str, encrypts_pods: bool) {
     let env = Env::production();
     let api = Api::with_events(&env);

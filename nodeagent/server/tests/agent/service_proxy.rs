@@ -1,4 +1,5 @@
-//! The service proxy with the real kernel: a "node" namespace with two "pods" behind a bridge, real TCP through it.
+//! The service proxy with the real kernel: a "node" namespace with two "pods" behind a bridge,
+//! real TCP through it.
 //!
 //! Needs root, iproute2, nftables and busybox-static; says so when something is missing.
 
@@ -45,8 +46,8 @@ impl World {
         };
         for namespace in &world.names {
             run(&format!("ip netns add {namespace}"));
-            // A link can't ask for IPv6 neighbours until its own address is known to be unique, a second or two after
-            // it is up.
+            // A link can't ask for IPv6 neighbours until its own address is known to be unique, a second or
+            // two after it is up.
             run(&format!(
                 "nsenter --net=/run/netns/{namespace} sysctl -qw net.ipv6.conf.default.accept_dad=0"
             ));
@@ -292,7 +293,8 @@ fn services_carry_real_traffic() {
         }
     }
 
-    // Connections to a Service that doesn't exist are refused on the node. Nothing leaves by the default route.
+    // Connections to a Service that doesn't exist are refused on the node.
+    // Nothing leaves by the default route.
     for from in [P1, NODE] {
         assert!(world.is_refused(from, "10.96.7.7"), "sent on for {from}");
     }
@@ -372,7 +374,8 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
                 assert_eq!(response().as_deref(), Some(wanted), "{endpoints:?}");
             }
         }
-        // It also stays when the timeout is raised, and when the table is rewritten, as after a restart of the agent.
+        // It also stays when the timeout is raised, and when the table is rewritten, as after a
+        // restart of the agent.
         let day = serde_json::from_value(json!({"clientIP": {"timeoutSeconds": 86_400}})).ok();
         service.spec.as_mut().expect("a spec").session_affinity_config = day;
         rules.set_service("ns/web", Some(Arc::new(service)));

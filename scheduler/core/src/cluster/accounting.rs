@@ -30,7 +30,8 @@ impl Cluster {
         Some(nominate.node)
     }
 
-    /// Runs `decide` without the nominations that don't apply to `pod`: its own, and those of lower-priority pods.
+    /// Runs `decide` without the nominations that don't apply to `pod`: its own, and those of
+    /// lower-priority pods.
     pub(crate) fn with_other_nominations<T>(
         &mut self,
         pod: &PodInfo,
@@ -58,8 +59,8 @@ impl Cluster {
         seen
     }
 
-    /// Temporarily removes a pod from its node. The cluster must not change otherwise until the pod is put back.
-    /// Returns whether the pod was on a node.
+    /// Temporarily removes a pod from its node. The cluster must not change otherwise until the pod is put
+    /// back. Returns whether the pod was on a node.
     pub(crate) fn lift(&mut self, slot: PodSlot) -> bool {
         let Some(placed) = &self.pods[slot] else {
             return false;

@@ -1,7 +1,7 @@
 //! Equivalence classes of pods: pods with the same namespace, labels and inter-pod affinity terms.
 //!
-//! The pods of a controller are alike, so selectors are matched once per class instead of once per pod. A plugin then
-//! only adds up the matching classes' pod counts for each node.
+//! The pods of a controller are alike, so selectors are matched once per class instead of once per pod.
+//! A plugin then only adds up the matching classes' pod counts for each node.
 
 use super::NodeSlot;
 use crate::pod_info::{AffinityTerm, PodAffinity, PodInfo};
@@ -37,8 +37,8 @@ pub(crate) struct ClassKey {
 #[derive(Debug, Default)]
 pub(crate) struct PodClass {
     pub(crate) key: Arc<ClassKey>,
-    /// The class's pod count on each node, sorted by node slot. An entry is kept, even with a count of zero, while its
-    /// pods are temporarily removed.
+    /// The class's pod count on each node, sorted by node slot.
+    /// An entry is kept, even with a count of zero, while its pods are temporarily removed.
     nodes: Vec<OnNode>,
 }
 
@@ -104,7 +104,8 @@ impl PodClasses {
         }
     }
 
-    /// Removes the class's entry for `node` if it has no pods left, and the class itself if that was its last entry.
+    /// Removes the class's entry for `node` if it has no pods left, and the class itself if that
+    /// was its last entry.
     pub(super) fn clean_up(&mut self, id: ClassId, node: NodeSlot) {
         let nodes = &mut self.classes[id].nodes;
         if let Ok(index) = nodes.binary_search_by_key(&node, |on| on.node)
@@ -155,7 +156,8 @@ impl PodClasses {
         ids.map(|&id| &self.classes[id])
     }
 
-    /// The classes that have the rarest of the labels that `selector` requires. `None` if it requires no single value.
+    /// The classes that have the rarest of the labels that `selector` requires.
+    /// `None` if it requires no single value.
     fn with_rarest_label(&self, selector: &Selector) -> Option<&BTreeSet<ClassId>> {
         let sets = selector.requirements.iter().filter_map(|required| {
             let (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) =

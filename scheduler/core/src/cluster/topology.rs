@@ -1,4 +1,5 @@
-//! Maps the values of one topology label to small integer ids, so that counts per domain can be kept in arrays.
+//! Maps the values of one topology label to small integer ids, so that counts per domain can be
+//! kept in arrays.
 
 use super::NodeSlot;
 use std::collections::BTreeMap;

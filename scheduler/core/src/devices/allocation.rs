@@ -28,7 +28,8 @@ pub(super) fn result(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Alloc
     }
 }
 
-/// Collects the device configuration: first that of each class, then the claim's entries for the chosen requests.
+/// Collects the device configuration: first that of each class, then the claim's entries for the
+/// chosen requests.
 fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<DeviceAllocationConfiguration> {
     let mut alternatives: Vec<&Alternative<'_>> = Vec::new();
     for chosen in chosen {
@@ -79,7 +80,8 @@ fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<Devi
     all
 }
 
-/// Selects the nodes that can access all chosen devices; `None` if every node can. Source: `createNodeSelector` (1.36).
+/// Selects the nodes that can access all chosen devices; `None` if every node can.
+/// Source: `createNodeSelector` (1.36).
 fn node_selector(chosen: &[Chosen<'_>]) -> Option<NodeSelector> {
     let mut term = NodeSelectorTerm::default();
     for chosen in chosen {

@@ -143,8 +143,8 @@ impl<'a> PendingClaim<'a> {
 }
 
 impl<'a> Alternative<'a> {
-    /// Returns the CEL selectors of the device class, then those of the request. For error messages, each selector
-    /// comes with its index and, if it belongs to the class, with that class.
+    /// Returns the CEL selectors of the device class, then those of the request. For error messages, each
+    /// selector comes with its index and, if it belongs to the class, with that class.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (Option<&'a DeviceClass>, usize, &'a str)> {
         let class = self.class;
         let of_class = class.spec.selectors.iter().flatten().enumerate();

@@ -1,8 +1,8 @@
 //! Finds devices of one node for all claims of a pod.
 //!
-//! Claims, requests, alternatives and devices are tried in their order, and the first solution is taken. A device
-//! that was chosen for one request isn't available to later ones. If too few devices are left for a request, their
-//! combinations aren't tried.
+//! Claims, requests, alternatives and devices are tried in their order, and the first solution is taken. A
+//! device that was chosen for one request isn't available to later ones. If too few devices are left for a
+//! request, their combinations aren't tried.
 
 use super::allocation;
 use super::pools::{Candidate, NodePool, PoolState, Slice};
@@ -22,10 +22,11 @@ use std::collections::BTreeMap;
 const MAX_DEVICES: usize = 32;
 /// The most devices for all claims of a pod. It bounds the recursion depth of the search.
 const MAX_POD_DEVICES: usize = 256;
-/// How many devices and alternatives are tried on one node before the search fails. Upstream times out after 10 s.
+/// How many devices and alternatives are tried on one node before the search fails.
+/// Upstream times out after 10 s.
 const MAX_STEPS: u32 = 20_000;
-/// The number of search steps per node that don't count against the budget that all nodes share. A node with an easy
-/// solution is then found even if long searches on other nodes have used up the budget.
+/// The number of search steps per node that don't count against the budget that all nodes share.
+/// A node with an easy solution is then found even if long searches on other nodes have used up the budget.
 const FREE_STEPS: u32 = 64;
 /// The search budget that all nodes share, counted in devices examined.
 pub(super) const SHARED_EFFORT: usize = 2_000_000;
@@ -138,7 +139,8 @@ impl<'a> Search<'a> {
         own.count().saturating_add(count) <= MAX_DEVICES && self.chosen.len() + count <= MAX_POD_DEVICES
     }
 
-    /// Chooses `left` more devices from the candidates at index `from` and later, then continues with the next request.
+    /// Chooses `left` more devices from the candidates at index `from` and later, then continues
+    /// with the next request.
     fn pick(
         &mut self,
         at: At,

@@ -9,14 +9,15 @@ use kubecel::{Attribute, CompileError, Device, Env, EvalError, Program, Run, SEL
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// The most expressions that are cached. Clusters normally have a handful; the limit guards against generated ones.
+/// The most expressions that are cached. Clusters normally have a handful; the limit guards
+/// against generated ones.
 const MAX_EXPRESSIONS: usize = 500;
 /// The CEL cost budget of one scheduling attempt. The next attempt continues with the remaining devices.
 const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
 /// The fixed cost that is charged for each evaluation on a device.
 const DEVICE_COST: u64 = 20;
-/// The steps of regular expressions that count as a cost of 1. An evaluation that reaches its own limit on steps then
-/// uses up the attempt's budget.
+/// The steps of regular expressions that count as a cost of 1.
+/// An evaluation that reaches its own limit on steps then uses up the attempt's budget.
 const REGEX_STEPS_PER_COST: u64 = 50;
 
 /// The reason why a selector has no result for a device. The text appears in the pod's events.

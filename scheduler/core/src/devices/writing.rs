@@ -1,7 +1,7 @@
 //! Computes the writes that allocate and reserve a claim, which may have changed since the decision.
 //!
-//! Each write is computed from the claim's current state. A write whose response was lost is therefore recognized as
-//! done, and a claim that another client has allocated or deleted is left alone.
+//! Each write is computed from the claim's current state. A write whose response was lost is therefore
+//! recognized as done, and a claim that another client has allocated or deleted is left alone.
 
 use super::{DEVICE_FINALIZER, allocation_of};
 use crate::pod_info::PodInfo;
@@ -29,7 +29,8 @@ pub enum ClaimWrite {
     Status(Box<ResourceClaim>),
 }
 
-/// Somebody else has changed a claim, so the decision no longer holds. Each variant has the claim's `namespace/name`.
+/// Somebody else has changed a claim, so the decision no longer holds.
+/// Each variant has the claim's `namespace/name`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimConflict {
     #[error("claim {0} got deleted in the meantime")]
@@ -85,7 +86,8 @@ impl ClaimAction {
         Ok(ClaimWrite::Status(next))
     }
 
-    /// Returns the write that unreserves the claim after a failed binding. The allocation stays for the next attempt.
+    /// Returns the write that unreserves the claim after a failed binding.
+    /// The allocation stays for the next attempt.
     pub fn undo(&self, current: &ResourceClaim, pod: &PodInfo) -> ClaimWrite {
         if !users(current).any(|user| user.uid == pod.uid) {
             return ClaimWrite::Done;

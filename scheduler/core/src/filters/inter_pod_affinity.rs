@@ -11,11 +11,14 @@ use std::collections::BTreeMap;
 pub(crate) struct AffinityState {
     /// For each topology key, the domains from which an existing pod's anti-affinity excludes the new pod.
     rejected: BTreeMap<String, Vec<bool>>,
-    /// For each required affinity term, its topology key and, per domain, the number of pods that match all terms.
+    /// For each required affinity term, its topology key and, per domain, the number of pods that
+    /// match all terms.
     required: Vec<(String, Vec<i64>)>,
-    /// For each required anti-affinity term, its topology key and, per domain, whether a matching pod is there.
+    /// For each required anti-affinity term, its topology key and, per domain, whether a matching
+    /// pod is there.
     anti: Vec<(String, Vec<bool>)>,
-    /// Whether this is the first pod of a group with affinity to each other. Such a pod may run in any domain.
+    /// Whether this is the first pod of a group with affinity to each other.
+    /// Such a pod may run in any domain.
     starts_group: bool,
 }
 
@@ -94,7 +97,8 @@ fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
         return counts;
     };
     for class in cluster.classes().candidates_for(first) {
-        // An existing pod is counted only if it matches all terms. It is then counted in each term's topology.
+        // An existing pod is counted only if it matches all terms.
+        // It is then counted in each term's topology.
         let shared = &class.key;
         if !matches_all(cluster, terms, &shared.namespace, &shared.labels) {
             continue;

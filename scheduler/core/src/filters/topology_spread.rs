@@ -96,7 +96,8 @@ impl SpreadState {
     }
 }
 
-/// Whether the pods on `node` are included in the counts of `constraint`, given its node affinity and taints policies.
+/// Whether the pods on `node` are included in the counts of `constraint`, given its node affinity
+/// and taints policies.
 pub(crate) fn counts_node(
     cluster: &Cluster,
     constraint: &SpreadConstraint,

@@ -3,7 +3,8 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use kuberules::selector::{Labels, Operator, Selector};
 
-/// Whether node affinity or taints limit the nodes that a constraint counts (`nodeAffinityPolicy`, `nodeTaintsPolicy`).
+/// Whether node affinity or taints limit the nodes that a constraint counts (`nodeAffinityPolicy`,
+/// `nodeTaintsPolicy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodePolicy {
     Honor,

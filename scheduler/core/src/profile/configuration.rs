@@ -1,5 +1,5 @@
-//! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler can't
-//! follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
+//! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler
+//! can't follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
 
 use super::defaults::{UNWEIGHTED, are_default_arguments};
 use super::{DEFAULT_SCHEDULER, Profile, Profiles, Resource, SCORES, Strategy};

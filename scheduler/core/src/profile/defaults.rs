@@ -1,4 +1,5 @@
-//! Upstream's default plugins and arguments, which a configuration may spell out, as `--write-config-to` does.
+//! Upstream's default plugins and arguments, which a configuration may spell out, as
+//! `--write-config-to` does.
 //!
 //! Follows `default_plugins.go` and `defaults.go` in `pkg/scheduler/apis/config/v1` (1.36).
 

@@ -1,5 +1,5 @@
-//! The order of ready pods. The highest priority goes first. Within a priority, namespaces take turns, each with the pod
-//! that has waited longest.
+//! The order of ready pods. The highest priority goes first.
+//! Within a priority, namespaces take turns, each with the pod that has waited longest.
 
 use crate::pod_info::PodInfo;
 use std::cmp::Reverse;

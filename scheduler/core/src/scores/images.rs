@@ -15,8 +15,9 @@ pub(super) fn locality(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> 
     let mut present: Vec<i64> = Vec::new();
     for image in &pod.images {
         let holders = cluster.nodes_with_image(image);
-        // Scale the size by the fraction of nodes that have the image. Otherwise, all pods would go to the few nodes
-        // that have a rare image. Nodes mostly agree on the size, so it is scaled only when it differs.
+        // Scale the size by the fraction of nodes that have the image. Otherwise, all pods would
+        // go to the few nodes that have a rare image. Nodes mostly agree on the size, so it is
+        // scaled only when it differs.
         let mut size = 0;
         let mut scaled = 0;
         for &(slot, size_here) in holders {

@@ -25,7 +25,8 @@ pub(super) fn score(
     }
     let value =
         |constraint: &SpreadConstraint, slot: NodeSlot| cluster.domain(&constraint.topology_key, slot);
-    // With explicit constraints, nodes that lack a topology label are ignored. With default constraints, they aren't.
+    // With explicit constraints, nodes that lack a topology label are ignored.
+    // With default constraints, they aren't.
     let ignored: Vec<bool> = nodes
         .iter()
         .map(|&slot| !uses_defaults && constraints.iter().any(|c| value(c, slot) == NO_VALUE))

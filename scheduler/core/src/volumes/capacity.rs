@@ -1,4 +1,5 @@
-//! Where a CSI driver has room for a new volume. Source: `hasEnoughCapacity` in `volumebinding/binder.go` (1.36).
+//! Where a CSI driver has room for a new volume. Source: `hasEnoughCapacity` in
+//! `volumebinding/binder.go` (1.36).
 
 use super::{Claim, Class, Volumes};
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;

@@ -23,7 +23,8 @@ impl Limits {
 }
 
 impl Volumes {
-    /// Whether adding the pod's volumes to the node would exceed a driver's limit. Volumes already there count once.
+    /// Whether adding the pod's volumes to the node would exceed a driver's limit.
+    /// Volumes already there count once.
     pub(crate) fn exceed_limits(&self, cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> bool {
         let limits = self.limits.get(cluster.node_name(slot));
         let Some(Limits(limits)) = limits.filter(|limits| !limits.0.is_empty()) else {
@@ -42,7 +43,8 @@ impl Volumes {
         })
     }
 
-    /// The drivers and volumes of the pod's claims. A volume that doesn't exist yet is identified by its claim.
+    /// The drivers and volumes of the pod's claims.
+    /// A volume that doesn't exist yet is identified by its claim.
     fn of_drivers(&self, pod: &PodInfo) -> impl Iterator<Item = (&str, String)> {
         pod.claims.iter().filter_map(|name| {
             let key = format!("{}/{name}", pod.namespace);

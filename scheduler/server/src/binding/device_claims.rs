@@ -47,8 +47,8 @@ impl Binder {
         }
     }
 
-    /// Updates the claim until `next` returns no further write, and returns the final claim. If the response to a write
-    /// is lost, the claim is read again to learn the outcome.
+    /// Updates the claim until `next` returns no further write, and returns the final claim.
+    /// If the response to a write is lost, the claim is read again to learn the outcome.
     async fn write_claim(
         &self,
         action: &ClaimAction,
@@ -56,8 +56,8 @@ impl Binder {
     ) -> Result<Arc<ResourceClaim>, BindError> {
         let (namespace, name) = action.claim.split_once('/').unwrap_or(("", &action.claim));
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), namespace);
-        // A write that is based on a stale copy conflicts. But only the API server can tell that none is needed: the cache
-        // may still show a reservation that an earlier attempt has released.
+        // A write that is based on a stale copy conflicts. But only the API server can tell that none is
+        // needed: the cache may still show a reservation that an earlier attempt has released.
         let cached = self.device_claims.get(&action.claim);
         let mut current = cached.filter(|claim| !matches!(next(claim), Ok(ClaimWrite::Done)));
         loop {

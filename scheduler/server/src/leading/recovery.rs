@@ -12,7 +12,8 @@ pub(crate) async fn lead(mut view: View, start: impl Fn(View) -> Leading, progre
         let mut leading = start(view);
         // The loop only ends with a panic, in itself or in one of its bindings.
         let _panicked = panics::contained(UNIT, leading.run(progress)).await;
-        // Wait for in-flight bindings before the caches are refreshed, or their resources could be assigned twice.
+        // Wait for in-flight bindings before the caches are refreshed, or their resources could
+        // be assigned twice.
         let permits = leading.permits.clone();
         let _all = tokio::time::timeout(BIND_TIMEOUT, permits.acquire_many(MAX_BINDINGS as u32)).await;
         view = leading.into_view();

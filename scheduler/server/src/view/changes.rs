@@ -71,8 +71,8 @@ impl Subscriptions {
 }
 
 impl View {
-    /// Applies pending watch events, and returns whether none is left. Nodes and volumes come before the pods that may
-    /// need them.
+    /// Applies pending watch events, and returns whether none is left.
+    /// Nodes and volumes come before the pods that may need them.
     pub(super) fn apply_changes(&mut self) -> bool {
         while let Some(change) = self.suspects.next(&mut self.changes.namespaces) {
             let labels = change

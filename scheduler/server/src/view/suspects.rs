@@ -1,4 +1,5 @@
-//! Tracks the objects that made the scheduler panic. They are skipped, so that other pods are still scheduled.
+//! Tracks the objects that made the scheduler panic.
+//! They are skipped, so that other pods are still scheduled.
 
 use kubeclient::{Change, Changes};
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ pub(crate) struct Suspects {
 }
 
 impl Suspects {
-    /// Returns the next change that isn't known to cause a panic, and records its object as the one being processed.
+    /// Returns the next change that isn't known to cause a panic, and records its object as the
+    /// one being processed.
     pub(crate) fn next<K: Send + Sync + 'static>(&mut self, changes: &mut Changes<K>) -> Option<Change<K>> {
         self.current = None;
         loop {

@@ -1,5 +1,6 @@
-//! Runs two schedulers with stale caches, crashes between decision and binding, lost responses and partitions, on an
-//! in-memory API server (see `test_api`). No node is overcommitted, no pod moves, and in the end every pod is bound.
+//! Runs two schedulers with stale caches, crashes between decision and binding, lost responses and
+//! partitions, on an in-memory API server (see `test_api`). No node is overcommitted, no pod moves, and in
+//! the end every pod is bound.
 //!
 //! A seed determines everything: `TRIREME_SEEDS=60..600` runs other seeds than the first 60.
 
@@ -68,8 +69,8 @@ async fn agents(world: World) {
     }
 }
 
-/// Keeps the cluster full, and some pods waiting; pods come and go, under names that were there before. Leaves no more
-/// than there is room for.
+/// Keeps the cluster full, and some pods waiting; pods come and go, under names that were there before.
+/// Leaves no more than there is room for.
 async fn users(world: &World, priorities: u64) {
     for step in 0_u64..64 {
         sleep(Duration::from_millis(world.random.below(0..400))).await;

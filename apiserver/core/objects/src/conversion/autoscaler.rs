@@ -276,7 +276,8 @@ pub(super) fn to_v1(object: &mut Value) {
     }
 }
 
-/// Converts a list of metrics in place. A source that is in the format of v2, as earlier releases wrote it, is kept.
+/// Converts a list of metrics in place. A source that is in the format of v2, as earlier releases
+/// wrote it, is kept.
 fn metrics_to_v2(metrics: &mut Value, sources: &Sources) {
     for metric in tree::list_mut(metrics, &[]) {
         for (kind, fields) in sources {
@@ -349,7 +350,8 @@ pub(super) fn to_v2(object: &mut Value) {
         convert(&mut value);
         let mut holder = Value::Null;
         tree::set(&mut holder, &path, value);
-        // Ignore a value of the wrong type, as upstream does: a typed client would fail to decode the whole list.
+        // Ignore a value of the wrong type, as upstream does: a typed client would fail to decode
+        // the whole list.
         let schema = kubeschema::schema_for("autoscaling", "v2", "HorizontalPodAutoscaler")?;
         crate::field_validation::normalize(&mut holder, schema).ok()?;
         tree::remove(&mut holder, &path).filter(|value| !tree::is_empty(value))

@@ -1,4 +1,5 @@
-//! Prints custom resources with their CRD's printer columns (`pkg/registry/customresource/tableconvertor`, 1.36).
+//! Prints custom resources with their CRD's printer columns
+//! (`pkg/registry/customresource/tableconvertor`, 1.36).
 
 use jsontree::{Value, json};
 use serde::Deserialize;

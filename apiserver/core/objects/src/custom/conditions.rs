@@ -26,8 +26,8 @@ pub struct UsedNames {
     pub(super) kinds: BTreeSet<String>,
 }
 
-/// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are accepted. The
-/// function is idempotent. `now` is in RFC 3339 format.
+/// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are
+/// accepted. The function is idempotent. `now` is in RFC 3339 format.
 pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     let requested = Crd::new(crd).spec().names();
     let accepted = Crd::new(crd).status().accepted_names();

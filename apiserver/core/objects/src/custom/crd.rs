@@ -145,7 +145,8 @@ struct Compiled {
 pub struct Crd {
     header: Header,
     source: Source,
-    /// The lazily compiled schema of each version, shared with later revisions of the CRD that have the same spec.
+    /// The lazily compiled schema of each version, shared with later revisions of the CRD that
+    /// have the same spec.
     compiled: Arc<[OnceLock<Compiled>]>,
 }
 
@@ -156,8 +157,8 @@ impl fmt::Debug for Crd {
 }
 
 impl Crd {
-    /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is unchanged.
-    /// Returns `None` if `source` isn't a CRD.
+    /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is
+    /// unchanged. Returns `None` if `source` isn't a CRD.
     pub fn read(source: Source, before: Option<&Crd>) -> Option<Self> {
         let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
         let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
@@ -200,7 +201,8 @@ impl Crd {
         self.condition("Established")
     }
 
-    /// Whether the CRD is established and all names in its spec are accepted, so that its status needs no update.
+    /// Whether the CRD is established and all names in its spec are accepted, so that its status
+    /// needs no update.
     pub fn is_settled(&self) -> bool {
         self.is_established()
             && self.condition("NamesAccepted")
@@ -308,8 +310,8 @@ impl Crd {
         FieldRule::custom(self.is_namespaced(), fields)
     }
 
-    /// Prunes and defaults a stored object according to the current schema. Also converts it to the storage version,
-    /// unless the CRD has a conversion webhook. Returns whether the object changed.
+    /// Prunes and defaults a stored object according to the current schema. Also converts it to the storage
+    /// version, unless the CRD has a conversion webhook. Returns whether the object changed.
     pub fn complete(&self, object: &mut Value) -> bool {
         let stored = crate::tree::text(object, &["apiVersion"])
             .rsplit('/')

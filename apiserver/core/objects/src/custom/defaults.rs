@@ -1,4 +1,5 @@
-//! Checks the defaults in a CRD's schema against that schema (`pkg/apiserver/schema/defaulting/validation.go`, 1.36).
+//! Checks the defaults in a CRD's schema against that schema
+//! (`pkg/apiserver/schema/defaulting/validation.go`, 1.36).
 
 use jsontree::{Value, json};
 use kubeview::View;
@@ -27,7 +28,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// Inside one of [`OWN_FIELDS`], `steps` lead from the resource to the value. `None` is a step into a list.
+    /// Inside one of [`OWN_FIELDS`], `steps` lead from the resource to the value.
+    /// `None` is a step into a list.
     fn schema(&mut self, schema: Props<'_>, is_root: bool, steps: &[Option<&str>], path: &FieldPath) {
         let is_resource = is_root || schema.x_kubernetes_embedded_resource();
         let steps = if is_resource { &[] } else { steps };
@@ -100,7 +102,8 @@ fn in_resource(value: &Value, steps: &[Option<&str>], path: &FieldPath) -> Optio
     (!errors.is_empty()).then(|| FieldError::invalid(path, value.clone(), why()))
 }
 
-/// Whether pruning would change the value. `preserved` is true for the items of a list that preserves unknown fields.
+/// Whether pruning would change the value. `preserved` is true for the items of a list that
+/// preserves unknown fields.
 fn has_unknown_fields(value: &Value, node: &Node, preserved: bool) -> bool {
     let preserved = preserved || node.preserves_unknown;
     match value {

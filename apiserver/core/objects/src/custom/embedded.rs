@@ -66,7 +66,8 @@ fn metadata(given: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Follows `ValidateManagedFields`. The entries of the outer object need no check, because the server rewrites them.
+/// Follows `ValidateManagedFields`. The entries of the outer object need no check, because the
+/// server rewrites them.
 fn managed_fields(entry: ManagedFieldsEntry<'_>, path: &FieldPath, errors: &mut ErrorList) {
     const MAX_MANAGER: usize = 128;
     const MAX_SUBRESOURCE: usize = 256;

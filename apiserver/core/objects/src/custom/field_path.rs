@@ -21,7 +21,8 @@ pub enum PathError {
     Step(String),
 }
 
-/// Returns the field that `text` names below `schema`, and its schema. `brackets` allows steps such as `['a.b']`.
+/// Returns the field that `text` names below `schema`, and its schema.
+/// `brackets` allows steps such as `['a.b']`.
 pub fn resolve<'a>(
     text: &str,
     mut schema: Props<'a>,

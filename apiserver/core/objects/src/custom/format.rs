@@ -112,7 +112,8 @@ fn is_email(text: &str) -> bool {
     ))(address)
 }
 
-/// A name without dots may only have a dash as its second character. The last of several labels has only letters.
+/// A name without dots may only have a dash as its second character.
+/// The last of several labels has only letters.
 fn is_hostname(text: &str) -> bool {
     text.len() <= 255
         && text.split('.').all(|label| label.len() <= 63)

@@ -1,7 +1,8 @@
-//! The JSONPath of printer columns and selectable fields: `.spec.ports[0].name`, `.metadata.labels['a\.b/c']`,
-//! `.status.conditions[?(@.type=="Ready")].status`.
+//! The JSONPath of printer columns and selectable fields: `.spec.ports[0].name`,
+//! `.metadata.labels['a\.b/c']`, `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! Follows `client-go/util/jsonpath` (1.36) for simple paths. Unions, steps in slices and recursive descent aren't supported.
+//! Follows `client-go/util/jsonpath` (1.36) for simple paths.
+//! Unions, steps in slices and recursive descent aren't supported.
 
 use jsontree::Value;
 

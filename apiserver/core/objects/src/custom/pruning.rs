@@ -1,6 +1,7 @@
 //! Prunes unknown fields and disallowed nulls from custom resources, and applies their schema's defaults.
 //!
-//! Each function returns whether it changed anything. Follows `pkg/apiserver/schema/{pruning,defaulting}` (1.36).
+//! Each function returns whether it changed anything.
+//! Follows `pkg/apiserver/schema/{pruning,defaulting}` (1.36).
 
 use jsontree::Value;
 use kubeschema::{Schema, Shape, Type};
@@ -36,8 +37,8 @@ pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
     }
 }
 
-/// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`). Also turns
-/// `1.0` into `1`, as Go's encoder does.
+/// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`).
+/// Also turns `1.0` into `1`, as Go's encoder does.
 pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     match value {
         Value::Object(map) => {

@@ -93,8 +93,8 @@ fn compile(rule: ValidationRule<'_>, schema: Props<'_>, decl: &Decl) -> Rule {
     }
 }
 
-/// Which rules are evaluated. An update may keep a value that violates a rule, unless that is a transition rule
-/// (`CRDValidationRatcheting`).
+/// Which rules are evaluated. An update may keep a value that violates a rule, unless that is a transition
+/// rule (`CRDValidationRatcheting`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Selection {
     All,

@@ -18,8 +18,8 @@ pub(super) struct CustomStrategy {
 }
 
 impl CustomStrategy {
-    /// Runs the checks that follow schema validation, whose result is `errors`: replica counts, embedded resources,
-    /// duplicate list items and, unless the object is malformed, the CEL validation rules.
+    /// Runs the checks that follow schema validation, whose result is `errors`: replica counts, embedded
+    /// resources, duplicate list items and, unless the object is malformed, the CEL validation rules.
     fn check_rest(
         &self,
         new: &Value,

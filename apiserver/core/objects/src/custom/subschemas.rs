@@ -1,8 +1,8 @@
 //! Checks the types in the parts of a CRD's schema that may have several forms, such as `items`
 //! (`apiextensions-apiserver/pkg/apis/apiextensions/v1/marshal.go`, 1.36).
 //!
-//! Upstream does so when it decodes. Here it is a step of its own that knows the old object, because a stored CRD may
-//! have such a flaw and must stay writable.
+//! Upstream does so when it decodes. Here it is a step of its own that knows the old object, because a stored
+//! CRD may have such a flaw and must stay writable.
 
 use jsontree::Value;
 use kubeview::View;

@@ -1,8 +1,8 @@
-//! Validates custom resources against their schema, with upstream's messages (`kube-openapi/pkg/validation/validate`,
-//! 1.36).
+//! Validates custom resources against their schema, with upstream's messages
+//! (`kube-openapi/pkg/validation/validate`, 1.36).
 //!
-//! On update, only changed values are validated, so an unchanged value may stay even if the schema has become stricter
-//! (`CRDValidationRatcheting`).
+//! On update, only changed values are validated, so an unchanged value may stay even if the schema has become
+//! stricter (`CRDValidationRatcheting`).
 
 use jsontree::Value;
 use kubecel::Steps;
@@ -88,8 +88,8 @@ impl Walk {
             .push(FieldError::invalid(&path, value, format!("{name} in body {why}")));
     }
 
-    /// Reports an `anyOf`, `oneOf`, `allOf` or `not` error. As in upstream, the field is named in the message, not in
-    /// the path.
+    /// Reports an `anyOf`, `oneOf`, `allOf` or `not` error.
+    /// As in upstream, the field is named in the message, not in the path.
     fn about_choice(&mut self, name: &str, why: &str) {
         self.errors.push(FieldError::invalid(
             &self.at,
@@ -213,8 +213,8 @@ impl Walk {
         match value {
             Value::String(text) => self.text(checks, text, name),
             Value::Number(found) => {
-                // Upstream compares an integer with the whole part of a limit. A value passes if it meets the limit
-                // in either form, so that this doesn't refuse what the schema allows.
+                // Upstream compares an integer with the whole part of a limit. A value passes if it meets the
+                // limit in either form, so that this doesn't refuse what the schema allows.
                 let truncates = found.is_i64() && node.types != ["integer"];
                 let forms = |limit: f64| [limit, if truncates { limit.trunc() } else { limit }].into_iter();
                 let found = found.as_f64().unwrap_or_default();
@@ -354,7 +354,8 @@ impl Walk {
     }
 }
 
-/// Finds the item of the old list with the same keys as `item`, which is at `index`. Only lists of type `map` have keys.
+/// Finds the item of the old list with the same keys as `item`, which is at `index`.
+/// Only lists of type `map` have keys.
 pub(super) fn same_item<'a>(
     list: &ListType,
     item: &Value,

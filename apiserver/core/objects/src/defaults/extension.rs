@@ -19,7 +19,8 @@ pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
     }
 }
 
-/// Defaults a kind of `admissionregistration.k8s.io`. The mutating and validating kinds share the fields used here.
+/// Defaults a kind of `admissionregistration.k8s.io`.
+/// The mutating and validating kinds share the fields used here.
 fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
@@ -93,8 +94,8 @@ fn crd(object: &mut Value) {
     }
 }
 
-/// Normalizes the schemas in `items` and `additionalProperties`, which the decoder takes as any JSON. One with a value
-/// of the wrong type stays as it is, and validation reports it.
+/// Normalizes the schemas in `items` and `additionalProperties`, which the decoder takes as any JSON.
+/// One with a value of the wrong type stays as it is, and validation reports it.
 fn subschemas(schema: &mut Value) {
     let Some(keywords) = schema.as_object_mut() else {
         return;

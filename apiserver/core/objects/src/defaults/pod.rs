@@ -24,7 +24,8 @@ pub(super) fn pod(object: &mut Value) {
     let host_network = spec.view().host_network();
     let finish = |mut container: Edit<'_, Container<'static>>| {
         requests_from_limits(container.resources());
-        // Pod templates don't get default host ports, because those would remain after `hostNetwork` is turned off.
+        // Pod templates don't get default host ports, because those would remain after
+        // `hostNetwork` is turned off.
         for mut port in container.ports().filter(|_| host_network) {
             if let Some(number) = port.view().get_as::<Option<i64>>(ContainerPort::CONTAINER_PORT) {
                 port.host_port().set_if_zero(number);
@@ -47,7 +48,8 @@ pub(super) fn status(new: &mut Value, old: &Value) {
     }
 }
 
-/// Defaults pod-level resources from those of the containers (`defaultHugePagePodLimits`, `defaultPodRequests`).
+/// Defaults pod-level resources from those of the containers (`defaultHugePagePodLimits`,
+/// `defaultPodRequests`).
 fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
     let given = spec.view().resources();
     if given.limits().is_empty() && given.requests().is_empty() {
@@ -87,7 +89,8 @@ fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
     }
 }
 
-/// Keeps `podIP` equal to the first of `podIPs`. If they differ, `podIP` wins, because old clients know only that.
+/// Keeps `podIP` equal to the first of `podIPs`. If they differ, `podIP` wins, because old
+/// clients know only that.
 fn pod_ips(mut status: Edit<'_, PodStatus<'static>>) {
     let single = status.view().pod_ip();
     let first = status.view().pod_ips().first().unwrap_or_default().ip();
@@ -172,7 +175,8 @@ fn container(mut container: Edit<'_, Container<'static>>) {
     }
 }
 
-/// A valid image reference that has the tag `latest`, or neither a tag nor a digest (`github.com/distribution/reference`).
+/// A valid image reference that has the tag `latest`, or neither a tag nor a digest
+/// (`github.com/distribution/reference`).
 static LATEST: LazyLock<Regex> = LazyLock::new(|| {
     let label = "[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?";
     let registry = format!(r"({label}(\.{label})*|\[[a-fA-F0-9:]+\])(:[0-9]+)?");
@@ -217,7 +221,8 @@ fn http_get(get: Edit<'_, HTTPGetAction<'static>>) {
     }
 }
 
-/// Defaults the `fieldRef` and `resourceFieldRef` of a downward API file or of an environment variable's source.
+/// Defaults the `fieldRef` and `resourceFieldRef` of a downward API file or of an environment
+/// variable's source.
 fn field_selectors(mut holder: Edit<'_, DownwardAPIVolumeFile<'static>>) {
     if let Some(mut field) = holder.field_ref().present() {
         field.api_version().set_if_zero("v1");

@@ -1,4 +1,5 @@
-//! Defaults of PersistentVolumes, PVCs, StorageClasses and CSIDrivers (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
+//! Defaults of PersistentVolumes, PVCs, StorageClasses and CSIDrivers
+//! (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
 
 use jsontree::Value;
 use kubeview::core_v1::{
@@ -62,8 +63,8 @@ pub(super) fn claim_object(object: &mut Value) {
     object.status().phase().set_if_zero("Pending");
 }
 
-/// Copies `dataSource` to `dataSourceRef` or back, if only one is set (`NormalizeDataSources`). A reference to another
-/// namespace doesn't fit into `dataSource`.
+/// Copies `dataSource` to `dataSourceRef` or back, if only one is set (`NormalizeDataSources`).
+/// A reference to another namespace doesn't fit into `dataSource`.
 pub fn copy_data_source(mut spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
     let given = spec.view();
     let (mut source, target) = match (given.data_source().raw(), given.data_source_ref().raw()) {

@@ -1,7 +1,7 @@
 //! The empty values of a request that have an owner, although they aren't stored.
 //!
-//! Upstream compares the decoded request with the stored object. There, `[]` differs from absent if the field has no
-//! `omitempty`, or lies within an atomic value, which `structured-merge-diff/v6/value` compares with
+//! Upstream compares the decoded request with the stored object. There, `[]` differs from absent if the field
+//! has no `omitempty`, or lies within an atomic value, which `structured-merge-diff/v6/value` compares with
 //! `reflect.DeepEqual`. A pointer to the zero time differs from absent too.
 
 use std::collections::BTreeMap;

@@ -24,8 +24,8 @@ pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError>
     normalize_change(value, &Value::Null, schema)
 }
 
-/// Like [`normalize`], for an edited copy of the stored object `old`. It skips what both share at the same path.
-/// That a part comes from `old` isn't enough: a JSON patch can move it to a field of another type.
+/// Like [`normalize`], for an edited copy of the stored object `old`. It skips what both share at the same
+/// path. That a part comes from `old` isn't enough: a JSON patch can move it to a field of another type.
 ///
 /// # Errors
 /// The same as [`normalize`].
@@ -33,8 +33,8 @@ pub fn normalize_change(value: &mut Value, old: &Value, schema: Schema<'_>) -> R
     Normalizer::default().value(value, in_normal_form(old, schema), schema)
 }
 
-/// Returns `old` if it is known to be in normal form, or else `null`. A custom resource may have been converted from a
-/// version with other fields.
+/// Returns `old` if it is known to be in normal form, or else `null`.
+/// A custom resource may have been converted from a version with other fields.
 pub fn in_normal_form<'a>(old: &'a Value, schema: Schema<'_>) -> &'a Value {
     if is_custom(schema) { &Value::Null } else { old }
 }
@@ -234,7 +234,8 @@ fn describe(found: &Value, expected: &str) -> String {
     }
 }
 
-/// Whether validation rejects a list or map that is empty, but not one that is absent. It stays, so that it is reported.
+/// Whether validation rejects a list or map that is empty, but not one that is absent.
+/// It stays, so that it is reported.
 fn is_invalid_if_empty(object: ObjectRef<'_>, field: &str) -> bool {
     matches!(
         (object.def.name.as_ref(), field),
@@ -275,8 +276,9 @@ fn zero_of(schema: Schema<'_>) -> Value {
     }
 }
 
-/// Whether upstream would omit the value. It omits zero scalars that aren't pointers, and empty lists and maps, which
-/// the store doesn't distinguish from absent ones. Empty structs, quantities and int-or-strings are kept.
+/// Whether upstream would omit the value. It omits zero scalars that aren't pointers, and empty
+/// lists and maps, which the store doesn't distinguish from absent ones. Empty structs,
+/// quantities and int-or-strings are kept.
 fn is_zero(value: &Value, schema: Schema<'_>, presence: Presence) -> bool {
     match (schema.shape(), value) {
         (_, Value::Null) => true,

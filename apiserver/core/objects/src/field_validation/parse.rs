@@ -13,11 +13,11 @@ const MAX_PROBLEMS: usize = 100;
 /// A parsed document, and the unknown and duplicate fields that it had.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed {
-    /// The document without unknown fields. For a duplicate field, the last value wins, except that the structs and
-    /// maps of built-in types are merged.
+    /// The document without unknown fields. For a duplicate field, the last value wins, except that the
+    /// structs and maps of built-in types are merged.
     pub value: Value,
-    /// Messages such as `unknown field "spec.foo"` and `duplicate field "spec.bar"`. All duplicate keys of a YAML
-    /// document form one multi-line message that starts with [`YAML_ERRORS`].
+    /// Messages such as `unknown field "spec.foo"` and `duplicate field "spec.bar"`.
+    /// All duplicate keys of a YAML document form one multi-line message that starts with [`YAML_ERRORS`].
     pub problems: Vec<String>,
 }
 
@@ -46,8 +46,8 @@ pub fn parse_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, Syn
     })
 }
 
-/// Replaces invalid UTF-8 and the escapes of lone surrogates with U+FFFD, as Go's decoder does. Returns `None` if there
-/// are none.
+/// Replaces invalid UTF-8 and the escapes of lone surrogates with U+FFFD, as Go's decoder does.
+/// Returns `None` if there are none.
 pub fn with_valid_unicode(json: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(json);
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
@@ -164,7 +164,8 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
     }
 }
 
-/// Sets a field of `map`, whose schema is `holder`. Go decodes a repeated field of a struct into its earlier value.
+/// Sets a field of `map`, whose schema is `holder`.
+/// Go decodes a repeated field of a struct into its earlier value.
 fn set_field(map: &mut Map, key: String, value: Value, holder: Option<Schema<'_>>) {
     let mergeable = || {
         let holder = holder.filter(|holder| std::ptr::eq(holder.table(), kubeschema::builtin()))?;

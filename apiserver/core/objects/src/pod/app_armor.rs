@@ -9,8 +9,8 @@ pub const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 /// The longest name of a profile on the node, which is the longest file path.
 pub const MAX_NAME: usize = 4095;
 
-/// Returns the container's annotation, unless the container has an `appArmorProfile`, or the pod has one that is equal
-/// to the annotation (`applyAppArmorVersionSkew`).
+/// Returns the container's annotation, unless the container has an `appArmorProfile`, or the pod has one that
+/// is equal to the annotation (`applyAppArmorVersionSkew`).
 pub fn deciding_annotation<'a>(pod: PodTemplateSpec<'a>, container: Container<'_>) -> Option<&'a str> {
     let annotations = pod.metadata().annotations();
     if annotations.is_empty() || container.security_context().app_armor_profile().is_set() {

@@ -1,8 +1,9 @@
 //! Lists the API objects that a pod references.
 //!
-//! The node authorizer grants access by this list, and admission rejects mirror pods by the same list, so a mirror pod
-//! can't reference anything that would grant access. An unknown volume source counts as a reference.
-//! Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of Kubernetes 1.36.
+//! The node authorizer grants access by this list, and admission rejects mirror pods by the same list, so a
+//! mirror pod can't reference anything that would grant access. An unknown volume source counts as a
+//! reference. Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of
+//! Kubernetes 1.36.
 
 use jsontree::Value;
 use kubeview::core_v1::{
@@ -20,7 +21,8 @@ pub struct Reference<'a> {
     pub location: Location<'a>,
 }
 
-/// The kind of a referenced object. If a pod references several kinds, errors report the first one in this order.
+/// The kind of a referenced object. If a pod references several kinds, errors report the first
+/// one in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     ServiceAccount,
@@ -45,8 +47,8 @@ pub enum Location<'a> {
     PullSecret {
         index: usize,
     },
-    /// In a container's environment. `list` is the spec field that lists the container. `variable` is `None` for
-    /// `envFrom`.
+    /// In a container's environment. `list` is the spec field that lists the container.
+    /// `variable` is `None` for `envFrom`.
     Environment {
         list: &'static str,
         container: &'a str,
@@ -130,7 +132,8 @@ impl<'a> Collector<'a> {
     }
 
     fn environment(&mut self, list: &'static str, container: Container<'a>) {
-        // The name of each field that is read below has one of these words. Most stored containers stay unparsed.
+        // The name of each field that is read below has one of these words.
+        // Most stored containers stay unparsed.
         let json = container.raw().unwrap_or_default();
         if !json.may_mention("secret") && !json.may_mention("configMap") {
             return;
@@ -229,8 +232,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Collects the pod's ResourceClaims. A generated claim that the pod's status names is included only if the spec
-    /// has a matching entry with a claim template.
+    /// Collects the pod's ResourceClaims. A generated claim that the pod's status names is included only if
+    /// the spec has a matching entry with a claim template.
     fn resource_claims(&mut self, pod: Pod<'a>) {
         let location = Location::Elsewhere;
         let mut generated = BTreeSet::new();

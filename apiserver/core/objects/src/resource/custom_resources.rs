@@ -16,7 +16,8 @@ impl Crd {
             .collect()
     }
 
-    /// Returns the resource of the storage version, even if it isn't served, or `None` until the CRD is established.
+    /// Returns the resource of the storage version, even if it isn't served, or `None` until the
+    /// CRD is established.
     pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
         self.established_versions()
             .find(|version| version.kind() == version.storage_kind())
@@ -28,7 +29,8 @@ fn resource(version: CustomVersion) -> Resource {
     let crd = &version.definition;
     let kind = version.kind();
     let names = crd.names();
-    // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
+    // While the CRD is terminating, only `create` is disabled: clients must still be able to
+    // remove finalizers.
     let verbs = [
         "delete",
         "deletecollection",

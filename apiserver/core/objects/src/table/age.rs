@@ -5,7 +5,8 @@ use jiff::Timestamp;
 use jsontree::Value;
 use kubeview::{Object, View};
 
-/// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`. Longer durations are less precise.
+/// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`.
+/// Longer durations are less precise.
 pub fn human_duration(seconds: i64) -> String {
     let minutes = seconds / 60;
     let hours = seconds / 3600;

@@ -1,7 +1,7 @@
 //! Adds the structs that always exist in Go to an object that lacks them.
 //!
-//! This runs several times in each write. Few fields lead to such a struct, so they are found once for each kind, and
-//! the rest of an object isn't visited.
+//! This runs several times in each write. Few fields lead to such a struct, so they are found once for each
+//! kind, and the rest of an object isn't visited.
 
 use super::{is_plain_struct, zero};
 use jsontree::Value;
@@ -80,8 +80,8 @@ fn completed(value: &Value, old: &Value, steps: &[Step]) -> Option<Value> {
     copy
 }
 
-/// `above` names the types that contain `object`. The only type that contains itself is the JSON schema of a CRD, which
-/// has no non-pointer struct.
+/// `above` names the types that contain `object`. The only type that contains itself is the JSON schema of a
+/// CRD, which has no non-pointer struct.
 fn steps(object: ObjectRef<'static>, above: &mut Vec<&'static str>) -> Vec<Step> {
     if above.contains(&object.def.name.as_ref()) {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! A node may create mirror pods that reference no API objects, and may evict, delete and update the status of its own
-//! pods.
+//! A node may create mirror pods that reference no API objects, and may evict, delete and update the status
+//! of its own pods.
 
 use super::{Write, unexpected};
 use crate::admission::Operation;
@@ -35,8 +35,8 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects a pod status update that changes labels or ResourceClaim statuses. New labels could add the pod to Services
-/// and policies, and new claim statuses would let the node read the claims that they name.
+/// Rejects a pod status update that changes labels or ResourceClaim statuses. New labels could add the pod to
+/// Services and policies, and new claim statuses would let the node read the claims that they name.
 fn status(write: &Write<'_>) -> Result<(), ApiError> {
     let new = Pod::new(write.new);
     let old = Pod::new(write.old);
@@ -86,8 +86,8 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// Requires the Node to be the mirror pod's controller. Otherwise, a workload controller could adopt the mirror pod and
-/// count it as one of its replicas.
+/// Requires the Node to be the mirror pod's controller.
+/// Otherwise, a workload controller could adopt the mirror pod and count it as one of its replicas.
 fn owner(write: &Write<'_>) -> Result<(), ApiError> {
     let node = write.node;
     let is_node =

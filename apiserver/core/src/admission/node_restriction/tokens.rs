@@ -1,4 +1,5 @@
-//! A node may request only tokens that are bound to its own pods, and only for audiences that the pods' volumes need.
+//! A node may request only tokens that are bound to its own pods, and only for audiences that the
+//! pods' volumes need.
 
 use super::Write;
 use crate::authorization::Attributes;
@@ -11,8 +12,8 @@ use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kubeview::storage_v1::CSIDriver;
 use kubeview::{Field, View};
 
-/// The RBAC verb that lets a node request tokens for further audiences. In such a rule, `resources` lists the audiences
-/// and `resourceNames` lists the service accounts.
+/// The RBAC verb that lets a node request tokens for further audiences.
+/// In such a rule, `resources` lists the audiences and `resourceNames` lists the service accounts.
 const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
 /// The CSI drivers to which in-tree volume sources have been migrated (`k8s.io/csi-translation-lib`).
 const MIGRATED: [(Field<Volume>, &str); 7] = [

@@ -1,7 +1,8 @@
-//! The individual checks of the baseline and restricted levels, each with the versions of the standard that contain
-//! it.
+//! The individual checks of the baseline and restricted levels, each with the versions of the
+//! standard that contain it.
 //!
-//! Names, order and texts are upstream's (`policy/check_*.go`), because users search the documentation for them.
+//! Names, order and texts are upstream's (`policy/check_*.go`), because users search the
+//! documentation for them.
 
 use super::policy::{LATEST, Level, Policy};
 use jsontree::Value;
@@ -122,15 +123,17 @@ pub(super) fn violations(pod: PodTemplateSpec<'_>, policy: Policy) -> Vec<Violat
 }
 
 impl<'a> Subject<'a> {
-    /// Formats the names of the containers for which `fails` is true: `container "a"` or `containers "a", "b"`.
+    /// Formats the names of the containers for which `fails` is true: `container "a"` or
+    /// `containers "a", "b"`.
     fn failing(&self, mut fails: impl FnMut(Container<'a>) -> bool) -> Option<String> {
         let failing = self.spec.all_containers().filter(|container| fails(*container));
         let names: Vec<&str> = failing.map(|container| container.name()).collect();
         (!names.is_empty()).then(|| format!("{} {}", plural("container", names.len()), quoted(&names)))
     }
 
-    /// Formats the pod and containers for whose security context `sets` is true, such as `pod and container "a"`.
-    /// `sets` may read only the fields that the security contexts of pods and containers share.
+    /// Formats the pod and containers for whose security context `sets` is true, such as
+    /// `pod and container "a"`. `sets` may read only the fields that the security contexts of pods and
+    /// containers share.
     fn setters(&self, mut sets: impl FnMut(SecurityContext<'a>) -> bool) -> Option<String> {
         let pod = sets(self.spec.security_context().cast()).then(|| "pod".to_owned());
         let containers = self.failing(|container| sets(container.security_context()));
@@ -215,7 +218,8 @@ fn added_capabilities(subject: &Subject<'_>) -> Option<Violation> {
     )
 }
 
-/// Returns the containers that add capabilities outside `allowed`, and those capabilities, formatted for a message.
+/// Returns the containers that add capabilities outside `allowed`, and those capabilities,
+/// formatted for a message.
 fn capabilities_beyond(subject: &Subject<'_>, allowed: &[&str]) -> Option<(String, String)> {
     let mut bad = BTreeSet::new();
     let who = subject.failing(|container| {

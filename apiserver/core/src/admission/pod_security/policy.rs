@@ -105,7 +105,8 @@ pub(super) fn from_namespace(namespace: &Value, defaults: Policies) -> (Policies
     let (enforce, enforced, _) = read("enforce", defaults.enforce);
     read("audit", NONE);
     let (mut warn, warned, has_version) = read("warn", defaults.warn);
-    // `warn` defaults to the enforced level, so users hear at once about Deployments whose pods will be rejected.
+    // `warn` defaults to the enforced level, so users hear at once about Deployments whose pods
+    // will be rejected.
     if warned.is_none() && enforced.and_then(Level::read).is_some() && enforce.level > warn.level {
         warn.level = enforce.level;
         if !has_version {

@@ -1,4 +1,5 @@
-//! Type-checks a policy's expressions against the kinds that it matches. The warnings go into the policy's status.
+//! Type-checks a policy's expressions against the kinds that it matches.
+//! The warnings go into the policy's status.
 //!
 //! A policy also works without type checking, because the types of values are checked at run time. Follows
 //! `admission/plugin/policy/validating/typechecking.go` of `k8s.io/apiserver` 1.36.
@@ -93,8 +94,8 @@ fn decl_of(kind: &GroupVersionKind, registry: &Registry) -> Option<Decl> {
     Some(decl(schema, &mut Vec::new(), 0))
 }
 
-/// Converts a schema to a CEL declaration. `within` lists the enclosing object types. A recursive type is declared with
-/// its fields only once; nested occurrences refer to it by name.
+/// Converts a schema to a CEL declaration. `within` lists the enclosing object types.
+/// A recursive type is declared with its fields only once; nested occurrences refer to it by name.
 fn decl(schema: Schema<'_>, within: &mut Vec<String>, depth: u32) -> Decl {
     if depth > MAX_DEPTH {
         return Type::Dyn.into();

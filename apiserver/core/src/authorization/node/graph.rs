@@ -75,7 +75,8 @@ impl NodeGraph {
         let spec = PersistentVolume::new(volume).spec();
         let claim = spec.claim_ref();
         let csi = spec.csi();
-        // Several in-tree volume sources have a `secretRef` field, so read each source as if it were an RBD source.
+        // Several in-tree volume sources have a `secretRef` field, so read each source as if it
+        // were an RBD source.
         let sources = spec.raw().and_then(Value::as_object).into_iter().flatten();
         let secrets: BTreeSet<_> = sources
             .map(|(_, source)| RBDPersistentVolumeSource::new(source).secret_ref())

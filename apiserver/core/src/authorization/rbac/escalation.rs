@@ -1,16 +1,18 @@
-//! Prevents users from granting permissions that they don't have. Follows `rbac/validation/policy_comparator.go`.
+//! Prevents users from granting permissions that they don't have.
+//! Follows `rbac/validation/policy_comparator.go`.
 //!
-//! A rule grants the cross product of its lists. The check iterates over that product in nested loops without storing
-//! it. Each loop keeps only the user's rules that cover the values chosen so far. Both the work and the size of the
-//! result are limited.
+//! A rule grants the cross product of its lists. The check iterates over that product in nested loops without
+//! storing it. Each loop keeps only the user's rules that cover the values chosen so far. Both the work and
+//! the size of the result are limited.
 
 use super::Rule;
 use super::rule::{has, url_matches};
 
-/// The most combinations of verb, group, resource and name in one role. The default role `admin` has fewer than 1,000.
+/// The most combinations of verb, group, resource and name in one role.
+/// The default role `admin` has fewer than 1,000.
 const MAX_PERMISSIONS: usize = 1_000_000;
-/// The maximum number of string comparisons in one escalation check, where every 64 bytes count as one comparison. This
-/// bounds the work if the user's own rules are large.
+/// The maximum number of string comparisons in one escalation check, where every 64 bytes count as one
+/// comparison. This bounds the work if the user's own rules are large.
 const MAX_COMPARISONS: usize = 50_000_000;
 /// The search stops once the list of missing permissions reaches about this many bytes.
 const MAX_REPORT_BYTES: usize = 32 * 1024;

@@ -93,7 +93,8 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
     errors
 }
 
-/// Checks the lists against the policy. Changing the policy to `SingleStack` shortens the lists that are unchanged.
+/// Checks the lists against the policy. Changing the policy to `SingleStack` shortens the lists
+/// that are unchanged.
 fn apply_policy(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
     let is_single = edit.view().ip_family_policy() == Some(SINGLE);

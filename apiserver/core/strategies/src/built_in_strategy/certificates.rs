@@ -11,8 +11,8 @@ use kubeview::{Edit, View};
 
 use super::hooks::reset;
 
-/// Clears the requester's identity in a new CSR, so that it can't be forged. The server then fills in `username`,
-/// `uid`, `groups` and `extra` from the authenticated user.
+/// Clears the requester's identity in a new CSR, so that it can't be forged.
+/// The server then fills in `username`, `uid`, `groups` and `extra` from the authenticated user.
 pub(super) fn prepare_create(csr: &mut Value) {
     for field in [CsrSpec::USERNAME, CsrSpec::UID, CsrSpec::GROUPS, CsrSpec::EXTRA] {
         Csr::edit(csr).spec().remove(field);
@@ -31,8 +31,8 @@ pub(super) fn prepare_subresource(subresource: &str, new: &mut Value, old: &Valu
     }
 }
 
-/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them. Validation rejects adding or
-/// removing them.
+/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them.
+/// Validation rejects adding or removing them.
 fn keep_decisions(mut new: Edit<'_, CsrStatus<'static>>, old: CsrStatus<'_>) {
     for kind in ["Approved", "Denied"] {
         let stored = old
@@ -52,7 +52,8 @@ fn keep_decisions(mut new: Edit<'_, CsrStatus<'static>>, old: CsrStatus<'_>) {
 pub(super) fn set_condition_times(new: &mut Value, old: Option<&Value>, now: &str) {
     let old = old.map(Csr::new).unwrap_or_default().status();
     let mut csr = Csr::edit(new);
-    // An update that leaves the conditions alone must stay a no-op, even if stored conditions lack their times.
+    // An update that leaves the conditions alone must stay a no-op, even if stored conditions
+    // lack their times.
     if csr.view().status().conditions().as_slice() == old.conditions().as_slice() {
         return;
     }

@@ -1,5 +1,6 @@
-//! Drops the fields of features that upstream has removed, or whose feature gate is off by default. An object that
-//! already has such a field keeps it. Follows `dropDisabledFields` in `pkg/registry/*/*/strategy.go` (1.36).
+//! Drops the fields of features that upstream has removed, or whose feature gate is off by
+//! default. An object that already has such a field keeps it. Follows `dropDisabledFields` in
+//! `pkg/registry/*/*/strategy.go` (1.36).
 
 use jsontree::Value;
 use kubeview::coordination_v1::{Lease, LeaseSpec};

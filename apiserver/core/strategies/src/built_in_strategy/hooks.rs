@@ -20,7 +20,8 @@ pub(super) const ALL_METADATA: MetadataFields = &[
 ];
 
 pub(super) trait Hooks: Sync {
-    /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
+    /// Whether only the status subresource may write `status`.
+    /// It is then cleared on create and preserved on update.
     fn has_status(&self, resource: Resource<'_>) -> bool;
 
     /// Whether the server maintains `metadata.generation`.
@@ -35,8 +36,9 @@ pub(super) trait Hooks: Sync {
     /// Restores the fields that an update of a subresource may not change, except the metadata.
     fn prepare_subresource(&self, resource: Resource<'_>, subresource: &str, new: &mut Value, old: &Value);
 
-    /// Returns the metadata fields that an update of a subresource may not change. Most kinds have none: agents, CSI
-    /// drivers and cloud controllers label nodes through `status`. Follows `PrepareForUpdate` of the status strategies.
+    /// Returns the metadata fields that an update of a subresource may not change. Most kinds have none:
+    /// agents, CSI drivers and cloud controllers label nodes through `status`. Follows `PrepareForUpdate` of
+    /// the status strategies.
     fn kept_metadata(&self, resource: Resource<'_>, subresource: &str) -> MetadataFields;
 
     /// Returns the reasons why `name` is invalid, if any. `prefix` is true for a `generateName`.
@@ -55,7 +57,8 @@ pub(super) fn keep_all_but_status(new: &mut Value, old: &Value) {
     }
 }
 
-/// Resets everything in `new` except the metadata to the values in `old`. Returns the previous contents of `new`.
+/// Resets everything in `new` except the metadata to the values in `old`.
+/// Returns the previous contents of `new`.
 pub(super) fn reset(new: &mut Value, old: &Value) -> Value {
     let mut wanted = std::mem::replace(new, old.clone());
     if let Some(metadata) = Object::edit(&mut wanted).remove(Object::METADATA) {

@@ -20,8 +20,8 @@ use crate::validation;
 pub(super) struct Infrastructure;
 
 impl Hooks for Infrastructure {
-    /// This is false for Nodes, because node agents register them with a status. An update of a Node still preserves
-    /// its status.
+    /// This is false for Nodes, because node agents register them with a status.
+    /// An update of a Node still preserves its status.
     fn has_status(&self, resource: Resource<'_>) -> bool {
         matches!(
             resource,
@@ -146,7 +146,8 @@ fn create_volume(volume: &mut Value) {
         .set(json!({"phase": "Pending"}));
 }
 
-/// Sets the time of the last phase transition, unless the request contains it (`persistentvolume/strategy.go`).
+/// Sets the time of the last phase transition, unless the request contains it
+/// (`persistentvolume/strategy.go`).
 pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, now: &str) {
     let old = old.map(PersistentVolume::new).unwrap_or_default().status();
     let mut volume = PersistentVolume::edit(new);

@@ -8,7 +8,8 @@ use jsontree::{Value, json};
 use kubeview::core_v1::{Service, ServicePort, ServiceSpec};
 use kubeview::{Edit, Field, View};
 
-/// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
+/// Keeps the allocated IPs and ports, unless the user requests others or the new Service type
+/// doesn't use them.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     let mut service = Service::edit(new);
     let old = Service::new(old).spec();
@@ -40,10 +41,11 @@ fn has_health_port(spec: ServiceSpec<'_>) -> bool {
     is_load_balancer(spec) && spec.external_traffic_policy() == "Local"
 }
 
-/// Removes each field that only the old Service type supports, unless the user changed that field. The server set most
-/// of these fields itself, so users can't remove them by editing a manifest.
+/// Removes each field that only the old Service type supports, unless the user changed that field.
+/// The server set most of these fields itself, so users can't remove them by editing a manifest.
 fn drop_type_dependent_fields(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
-    // Evaluate all conditions before removing any field, because the health check port depends on the traffic policy.
+    // Evaluate all conditions before removing any field, because the health check port depends on
+    // the traffic policy.
     let lost = |has: fn(ServiceSpec<'_>) -> bool| has(old) && !has(spec.view());
     let fields = [
         (ServiceSpec::HEALTH_CHECK_NODE_PORT, lost(has_health_port)),
@@ -72,7 +74,8 @@ fn remove_if_unchanged(
     }
 }
 
-/// Keeps `clusterIP` and `clusterIPs` in step, for clients that only know or change the first (`normalizeClusterIPs`).
+/// Keeps `clusterIP` and `clusterIPs` in step, for clients that only know or change the first
+/// (`normalizeClusterIPs`).
 fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
     let is_kept = has_cluster_ip(old) && has_cluster_ip(spec.view());
     if is_kept && spec.view().cluster_ip().is_empty() {
@@ -99,7 +102,8 @@ fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_
     }
 }
 
-/// A port without a node port gets that of the old port with its name, unless another port requests that number.
+/// A port without a node port gets that of the old port with its name, unless another port
+/// requests that number.
 fn keep_node_ports(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
     let numbers = |spec: ServiceSpec<'_>| -> BTreeSet<i64> {
         spec.ports()

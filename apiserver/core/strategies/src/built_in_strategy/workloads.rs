@@ -103,8 +103,8 @@ impl Hooks for Workloads {
     }
 }
 
-/// Generates a Job's selector and pod labels from its UID (`generateSelector` in `job/strategy.go`). Validation rejects
-/// other values that the request has for them.
+/// Generates a Job's selector and pod labels from its UID (`generateSelector` in `job/strategy.go`).
+/// Validation rejects other values that the request has for them.
 fn generate_selector(job: &mut Value) {
     const UID_LABEL: &str = "batch.kubernetes.io/controller-uid";
     let uid = Value::from(tree::uid(job));

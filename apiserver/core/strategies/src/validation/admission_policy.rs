@@ -1,5 +1,5 @@
-//! Validates admission policies and bindings (`pkg/apis/admissionregistration/validation`). Expressions are compiled,
-//! so that errors in a policy are reported when it is written.
+//! Validates admission policies and bindings (`pkg/apis/admissionregistration/validation`).
+//! Expressions are compiled, so that errors in a policy are reported when it is written.
 
 use std::collections::BTreeSet;
 
@@ -163,8 +163,8 @@ fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates the fields that validating and mutating policies share. Also returns the CEL environment with the policy's
-/// variables.
+/// Validates the fields that validating and mutating policies share.
+/// Also returns the CEL environment with the policy's variables.
 fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorList, Env) {
     let field = ValidatingAdmissionPolicySpec::FAILURE_POLICY;
     let mut errors = Vec::from_iter(check::optional_one_of(spec, field, path, &["Fail", "Ignore"]));

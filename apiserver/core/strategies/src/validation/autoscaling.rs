@@ -139,8 +139,8 @@ fn metric_spec(metric: MetricSpec<'_>, path: &FieldPath) -> ErrorList {
 /// Validates the source of a metric of the type `kind`.
 fn metric_source(source: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     use ContainerResourceMetricSource as Resource;
-    // Read every metric source as an object source or a resource source: these two types cover the other three's
-    // fields.
+    // Read every metric source as an object source or a resource source: these two types cover
+    // the other three's fields.
     let object = ObjectMetricSource::new(source);
     let resource = Resource::new(source);
     let mut errors = ErrorList::new();

@@ -21,7 +21,8 @@ pub(super) use status::job_status;
 
 const INDEXED: &str = "Indexed";
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
-/// Above this many completions, a Job with `backoffLimitPerIndex` must limit `maxFailedIndexes` and `parallelism`.
+/// Above this many completions, a Job with `backoffLimitPerIndex` must limit `maxFailedIndexes`
+/// and `parallelism`.
 const MAX_COMPLETIONS_SOFT: i64 = 100_000;
 const MAX_PARALLELISM_MANY: i64 = 10_000;
 const MAX_FAILED_INDEXES: i64 = 100_000;
@@ -155,7 +156,8 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
             let why = "only \"Never\" is supported when podFailurePolicy is specified";
             errors.push(FieldError::invalid(&path, policy, why));
         }
-        // An unset `restartPolicy` defaults to `Always`, so report `Always` as missing and list the valid values.
+        // An unset `restartPolicy` defaults to `Always`, so report `Always` as missing and list
+        // the valid values.
         "" | "Always" => errors.push(FieldError::required(
             &path,
             "valid values: \"OnFailure\", \"Never\"",
@@ -213,7 +215,8 @@ fn managed_by(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Checks what an update of a Job changes. The scheduling constraints and resources of a suspended Job may still change.
+/// Checks what an update of a Job changes. The scheduling constraints and resources of a
+/// suspended Job may still change.
 pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     let old = Job::new(old);
     let path = FieldPath::new("spec");
@@ -281,8 +284,8 @@ fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
     to.copy_from(from, PodSpec::SCHEDULING_GATES);
 }
 
-/// Whether the job is suspended and has no running pods. Then queueing systems may still change its resources and node
-/// selection (`shouldAllowMutablePodTemplate`).
+/// Whether the job is suspended and has no running pods.
+/// Then queueing systems may still change its resources and node selection (`shouldAllowMutablePodTemplate`).
 fn is_idle(job: Job<'_>) -> bool {
     let status = job.status();
     job.spec().suspend() == Some(true)

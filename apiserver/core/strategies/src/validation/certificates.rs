@@ -83,7 +83,8 @@ pub(super) fn request(object: &Value) -> ErrorList {
     errors
 }
 
-/// Parses a PKCS #10 request, and checks its signature. The signer decides about the keys that `ring` can't verify.
+/// Parses a PKCS #10 request, and checks its signature.
+/// The signer decides about the keys that `ring` can't verify.
 fn request_problem(base64: &str) -> Option<&'static str> {
     let text = STANDARD.decode(base64).unwrap_or_default();
     let block = parse_x509_pem(&text).ok().map(|(_, block)| block);
@@ -186,8 +187,8 @@ fn conditions(conditions: List<'_, Condition<'_>>, list: &FieldPath) -> ErrorLis
     errors
 }
 
-/// Validates an update of a subresource. Only `approval` may add a decision. Decisions can't be removed, and an issued
-/// certificate can't be changed.
+/// Validates an update of a subresource. Only `approval` may add a decision.
+/// Decisions can't be removed, and an issued certificate can't be changed.
 pub(super) fn update(new: &Value, old: &Value, subresource: &str) -> ErrorList {
     let [new, old] = [new, old].map(|object| CertificateSigningRequest::new(object).status());
     let mut errors = ErrorList::new();

@@ -172,7 +172,8 @@ pub(super) fn max_bytes(value: &str, max: usize, path: &FieldPath) -> Option<Fie
     (value.len() > max).then(|| FieldError::too_long(path, max))
 }
 
-/// Validates the metadata of a template, which may only have labels and annotations (`ValidateTemplateObjectMeta`).
+/// Validates the metadata of a template, which may only have labels and annotations
+/// (`ValidateTemplateObjectMeta`).
 pub(super) fn template_metadata(given: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = object_meta::validate_annotations(given.annotations(), &path.child("annotations"));
     errors.extend(object_meta::validate_labels(
@@ -190,8 +191,8 @@ pub(super) fn template_metadata(given: ObjectMeta<'_>, path: &FieldPath) -> Erro
     errors
 }
 
-/// Validates `new`, and leaves out the errors that `old` has too, also at another index of a list. So an update may
-/// keep what an earlier release accepted. `old` is only validated if `new` has errors.
+/// Validates `new`, and leaves out the errors that `old` has too, also at another index of a list.
+/// So an update may keep what an earlier release accepted. `old` is only validated if `new` has errors.
 pub(super) fn ratchet<T>(new: T, old: T, validate: impl Fn(T) -> ErrorList) -> ErrorList {
     let mut errors = validate(new);
     if errors.is_empty() {
@@ -374,7 +375,8 @@ pub(super) fn is_zero<'a, V: View<'a>>(view: V, field: Field<V>) -> bool {
     }
 }
 
-/// Formats the differences between two values, one field per line, with `-` for the old and `+` for the new value.
+/// Formats the differences between two values, one field per line, with `-` for the old and `+`
+/// for the new value.
 pub(super) fn differences(old: &Value, new: &Value, path: &FieldPath) -> String {
     let mut lines = String::new();
     collect_differences(Some(old), Some(new), path, &mut lines);

@@ -1,6 +1,7 @@
 //! Validates CRDs (`apiextensions-apiserver/pkg/apis/apiextensions/validation`).
 //!
-//! Upstream validates its internal type. So some paths in errors aren't those of the API, such as `spec.validation`.
+//! Upstream validates its internal type. So some paths in errors aren't those of the API, such as
+//! `spec.validation`.
 
 pub(super) mod api_service;
 mod conversion;
@@ -158,7 +159,8 @@ fn resource_names(own: Names<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates an update of a CRD. It may keep the errors of the old one, and can't change names that are in use.
+/// Validates an update of a CRD. It may keep the errors of the old one, and can't change names
+/// that are in use.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let options = |depth, known| Options { depth, known };
     let known = Crd::new(old).spec().versions().as_slice();

@@ -126,7 +126,8 @@ pub(super) fn node(object: &Value) -> ErrorList {
 
 /// A node's driver can only change its `allocatable`. It is removed and added again for other changes.
 ///
-/// A CSINode that our agent has written is exempt, because agents of earlier releases change a driver in place.
+/// A CSINode that our agent has written is exempt, because agents of earlier releases change a
+/// driver in place.
 pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
     let writers = CSINode::new(old).metadata().managed_fields();
     if writers.iter().any(|entry| entry.manager() == AGENT) {

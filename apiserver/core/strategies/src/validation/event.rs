@@ -1,6 +1,7 @@
 //! Validates Events (`pkg/apis/core/validation/events.go`).
 //!
-//! `events.k8s.io` has stricter rules than the core group. As in upstream, its errors name the fields of the core group.
+//! `events.k8s.io` has stricter rules than the core group.
+//! As in upstream, its errors name the fields of the core group.
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use jsontree::Value;

@@ -16,7 +16,8 @@ use super::{admission_policy, check};
 
 const MAX_PATH_ERRORS: usize = 8;
 
-/// Validates either kind of configuration. Validating webhooks have the same fields, except `reinvocationPolicy`.
+/// Validates either kind of configuration. Validating webhooks have the same fields, except
+/// `reinvocationPolicy`.
 pub(super) fn webhooks(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
@@ -67,7 +68,8 @@ fn full_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates the versions of a review that a webhook understands. `if_empty` is the message for an empty list.
+/// Validates the versions of a review that a webhook understands.
+/// `if_empty` is the message for an empty list.
 pub(super) fn review_versions(versions: List<'_, &str>, if_empty: &str, path: &FieldPath) -> ErrorList {
     if versions.is_empty() {
         return vec![FieldError::required(path, if_empty)];

@@ -35,8 +35,8 @@ pub(super) fn status(object: &Value) -> ErrorList {
     errors
 }
 
-/// Rejects changes to the mandatory objects `exempt` and `catch-all`. They ensure that administrators keep their access
-/// and that every request has a priority level.
+/// Rejects changes to the mandatory objects `exempt` and `catch-all`.
+/// They ensure that administrators keep their access and that every request has a priority level.
 fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
     let name = tree::name(object);
     if ![EXEMPT, CATCH_ALL].contains(&name) {

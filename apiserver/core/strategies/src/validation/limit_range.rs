@@ -81,8 +81,8 @@ fn limit_amounts(limit: Limit<'_>, kind: &str, path: &FieldPath) -> ErrorList {
 fn limit_order(name: &str, amounts: &BTreeMap<&str, Quantity>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let get = |side: Side| amounts.get(side.name());
-    // Each row lists: the field that must be smaller, the field that must be larger, the field to report, the field
-    // whose value to report, and the names of the first two fields in the message.
+    // Each row lists: the field that must be smaller, the field that must be larger, the field to report, the
+    // field whose value to report, and the names of the first two fields in the message.
     let orders = [
         (MIN, MAX, MIN, MIN, "min", "max"),
         (MIN, REQUEST, REQUEST, REQUEST, "min", "default request"),

@@ -353,7 +353,8 @@ pub(super) fn service_cidr(object: &Value) -> ErrorList {
     errors
 }
 
-/// Validates an update of a ServiceCIDR. The only change allowed is adding a second CIDR to a single-stack ServiceCIDR.
+/// Validates an update of a ServiceCIDR. The only change allowed is adding a second CIDR to a
+/// single-stack ServiceCIDR.
 pub(super) fn service_cidr_update(object: &Value, old: &Value) -> ErrorList {
     let [new, old] = [object, old].map(|object| ServiceCIDR::new(object).spec().cidrs());
     let path = FieldPath::new("spec.cidrs");

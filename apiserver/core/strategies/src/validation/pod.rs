@@ -96,7 +96,8 @@ fn claims_of_mirror(pod: Pod<'_>) -> Option<FieldError> {
         .then(|| whole_pod("static pods do not support resource claims"))
 }
 
-/// Returns an error about the pod as a whole. Upstream gives it a path with one empty name, which prints as `[]`.
+/// Returns an error about the pod as a whole. Upstream gives it a path with one empty name, which
+/// prints as `[]`.
 fn whole_pod(why: &str) -> FieldError {
     FieldError::forbidden(&FieldPath::new("[]"), why)
 }
@@ -306,8 +307,8 @@ fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// With `hostNetwork`, `hostPort` must equal `containerPort`. Pod templates may omit `hostPort`, because it is
-/// defaulted when the pod is created.
+/// With `hostNetwork`, `hostPort` must equal `containerPort`.
+/// Pod templates may omit `hostPort`, because it is defaulted when the pod is created.
 fn host_network_ports(spec: PodSpec<'_>, is_pod: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if !spec.host_network() {

@@ -94,8 +94,8 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-/// Whether a quota with `scope` may limit `resource`. `BestEffort` allows only `pods`, `VolumeAttributesClass` allows
-/// PVC resources, and the other scopes allow pod resources.
+/// Whether a quota with `scope` may limit `resource`. `BestEffort` allows only `pods`,
+/// `VolumeAttributesClass` allows PVC resources, and the other scopes allow pod resources.
 fn scope_fits(scope: &str, resource: &str) -> bool {
     let of_claims = matches!(resource, "persistentvolumeclaims" | "requests.storage");
     let of_pods = matches!(
@@ -109,7 +109,8 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
     }
 }
 
-/// Whether `scope` fits every resource in `spec.hard`. Names with a domain are skipped, because their meaning is unknown.
+/// Whether `scope` fits every resource in `spec.hard`.
+/// Names with a domain are skipped, because their meaning is unknown.
 fn scope_fits_all(scope: &str, spec: ResourceQuotaSpec<'_>) -> bool {
     spec.hard()
         .keys()

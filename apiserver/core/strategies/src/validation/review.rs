@@ -9,8 +9,8 @@ use kubeview::meta_v1::LabelSelectorRequirement;
 
 use super::check;
 
-/// Validates a review of the resource `plural`, such as `subjectaccessreviews`. `namespace` is that of the request.
-/// Objects of other resources have no errors.
+/// Validates a review of the resource `plural`, such as `subjectaccessreviews`.
+/// `namespace` is that of the request. Objects of other resources have no errors.
 pub fn access_review(plural: &str, namespace: &str, object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     if !plural.ends_with("accessreviews") {
@@ -147,8 +147,8 @@ fn label_requirement(requirement: LabelSelectorRequirement<'_>, path: &FieldPath
     errors
 }
 
-/// Returns the messages for `status.evaluationError` about the requirements of selectors that authorizers can't use
-/// (`BuildEvaluationError` in `pkg/registry/authorization/util`).
+/// Returns the messages for `status.evaluationError` about the requirements of selectors that authorizers
+/// can't use (`BuildEvaluationError` in `pkg/registry/authorization/util`).
 pub fn ignored_selectors(attributes: ResourceAttributes<'_>) -> Vec<String> {
     let fields = attributes.field_selector().requirements().iter();
     let fields = fields.map(|field| matches!(field.operator(), "In" | "NotIn") && field.values().len() == 1);

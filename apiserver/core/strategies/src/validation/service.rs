@@ -297,7 +297,8 @@ fn traffic(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates an update of a Service. The primary cluster IP is immutable; a secondary one may be added or removed.
+/// Validates an update of a Service. The primary cluster IP is immutable; a secondary one may be
+/// added or removed.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = FieldPath::new("spec");

@@ -155,8 +155,8 @@ pub(super) fn claim(object: &Value) -> ErrorList {
     claim_spec(check::tree_of(spec), &FieldPath::new("spec"))
 }
 
-/// Validates an update of a PVC. `volumeName` and `storageClassName` may be set once. A bound PVC may also change its
-/// size and its `volumeAttributesClassName`.
+/// Validates an update of a PVC. `volumeName` and `storageClassName` may be set once.
+/// A bound PVC may also change its size and its `volumeAttributesClassName`.
 pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (PersistentVolumeClaim::new(new), PersistentVolumeClaim::new(old));
     let path = FieldPath::new("spec");
@@ -212,7 +212,8 @@ fn class_annotation(claim: PersistentVolumeClaim<'_>) -> Option<&str> {
     claim.metadata().annotations().get(CLASS_ANNOTATION)
 }
 
-/// The class annotation is immutable. It can only be removed by an update that moves its value to `storageClassName`.
+/// The class annotation is immutable. It can only be removed by an update that moves its value to
+/// `storageClassName`.
 fn class_annotation_update(
     new: PersistentVolumeClaim<'_>,
     old: PersistentVolumeClaim<'_>,

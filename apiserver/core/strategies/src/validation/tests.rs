@@ -1,4 +1,5 @@
-//! Tests the texts of errors, and updates of objects that earlier releases stored. `tests/verdicts` has the other cases.
+//! Tests the texts of errors, and updates of objects that earlier releases stored.
+//! `tests/verdicts` has the other cases.
 
 use jsontree::{Value, json};
 

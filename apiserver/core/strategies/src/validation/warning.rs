@@ -1,5 +1,5 @@
-//! Warnings about allowed but questionable settings (`pkg/api/*/warnings.go` and `util.go`, and the strategies'
-//! `WarningsOnCreate`).
+//! Warnings about allowed but questionable settings (`pkg/api/*/warnings.go` and `util.go`, and the
+//! strategies' `WarningsOnCreate`).
 
 mod extensions;
 mod infrastructure;

@@ -18,8 +18,8 @@ use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, Replica
 use super::{check, pod, storage};
 use crate::validation::check::{items, supported, tree_of};
 
-/// Validates the selector and the pod template of the spec at `path`. Any `apps` workload can be passed as a ReplicaSet,
-/// because all of them have `selector` and `template`. `kind` names the workload in messages.
+/// Validates the selector and the pod template of the spec at `path`. Any `apps` workload can be passed as a
+/// ReplicaSet, because all of them have `selector` and `template`. `kind` names the workload in messages.
 fn selected_template(
     spec: ReplicaSetSpec<'_>,
     pod: PodTemplateSpec<'_>,
@@ -256,8 +256,8 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
     errors
 }
 
-/// Returns the pod template as the controller completes it: it chooses the host name and the subdomain, and adds a
-/// volume for each claim template, which replaces any volume of the same name.
+/// Returns the pod template as the controller completes it: it chooses the host name and the subdomain, and
+/// adds a volume for each claim template, which replaces any volume of the same name.
 fn stateful_pod(spec: StatefulSetSpec<'_>) -> Value {
     let claims = spec.volume_claim_templates().iter();
     let names: BTreeSet<&str> = claims.map(|claim| claim.metadata().name()).collect();
@@ -371,8 +371,8 @@ pub(super) fn controller_revision(object: &Value) -> ErrorList {
 
 /// Validates a workload's status: no counter is negative or greater than `status.replicas`.
 pub(super) fn status(plural: &str, new: &Value, old: &Value) -> ErrorList {
-    // Read every workload's status as a StatefulSet's, which has all compared counters but `fullyLabeledReplicas`. A
-    // counter that a kind lacks reads as 0.
+    // Read every workload's status as a StatefulSet's, which has all compared counters but
+    // `fullyLabeledReplicas`. A counter that a kind lacks reads as 0.
     let status = StatefulSet::new(new).status();
     let path = FieldPath::new("status");
     let mut errors = ErrorList::new();

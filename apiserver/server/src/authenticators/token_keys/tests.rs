@@ -48,7 +48,8 @@ fn a_token_is_good_until_it_expires_and_only_for_its_own_key() {
     assert!(keys(&other, "a").verify(&token, 1500).is_err());
 }
 
-/// The ids are the output of `openssl pkey -pubout -outform der | openssl dgst -sha256 -binary | basenc --base64url`.
+/// The ids are the output of `openssl pkey -pubout -outform der | openssl dgst -sha256 -binary |
+/// basenc --base64url`.
 #[test]
 fn each_kind_of_key_signs_under_upstreams_id_in_each_format() {
     for (pem, algorithm, id) in [

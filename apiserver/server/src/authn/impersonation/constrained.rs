@@ -1,5 +1,5 @@
-//! Constrained impersonation needs two permissions: `impersonate:MODE` for the identity, and `impersonate-on:MODE:VERB`
-//! for the request.
+//! Constrained impersonation needs two permissions: `impersonate:MODE` for the identity, and
+//! `impersonate-on:MODE:VERB` for the request.
 
 use super::{GROUP, Impersonation, access_requests, denial, service_account};
 use crate::authz::AccessRequest;

@@ -1,6 +1,7 @@
 //! Sends calls to the store and decides when to retry them.
 //!
-//! - If a response is late, the member gets a liveness check. The call waits for a slow member, but not for a dead one.
+//! - If a response is late, the member gets a liveness check.
+//!   The call waits for a slow member, but not for a dead one.
 //! - The timeouts are for a fast store. They grow with its measured latency ([`crate::store::connectivity`]).
 
 use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Found, StoreIdentity, cluster_of, doubled};
@@ -34,8 +35,8 @@ const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(in crate::store) enum RetryPolicy {
     Always,
     Never,
-    /// Never retries, and keeps waiting for an unresponsive member as long as the connection lasts, because only that
-    /// member knows whether the write was applied.
+    /// Never retries, and keeps waiting for an unresponsive member as long as the connection lasts, because
+    /// only that member knows whether the write was applied.
     NeverButWait,
 }
 
@@ -97,8 +98,8 @@ impl Endpoints {
             .await
     }
 
-    /// Like [`Endpoints::attempt`], for a write. The returned flag is true if an earlier attempt may have been applied.
-    /// In that case, every error is [`StoreError::Unknown`].
+    /// Like [`Endpoints::attempt`], for a write. The returned flag is true if an earlier attempt may have
+    /// been applied. In that case, every error is [`StoreError::Unknown`].
     pub(in crate::store) async fn attempt_write<T, F, Fut>(
         &self,
         repeat: RetryPolicy,
@@ -183,7 +184,8 @@ impl Endpoints {
                             if cluster == identity.cluster {
                                 self.connectivity.record_latency(sent_at.elapsed());
                                 let revision = client::revision_of(response.get_ref().header());
-                                // Stores without a cluster ID don't always put their current revision into a header.
+                                // Stores without a cluster ID don't always put their current
+                                // revision into a header.
                                 if freshness == Freshness::Linearizable && cluster != 0 && revision < reached
                                 {
                                     self.rewound(rewinds, revision);
@@ -192,8 +194,8 @@ impl Endpoints {
                                 }
                                 return Ok(response.into_inner());
                             }
-                            // The response has another cluster ID. That store may still have applied the write, because
-                            // a restored copy of our store has the same identity record.
+                            // The response has another cluster ID. That store may still have applied the
+                            // write, because a restored copy of our store has the same identity record.
                             *in_doubt |= response.get_ref().has_written();
                             chosen.endpoint.record_cluster(cluster, Some(identity.cluster));
                             Some(Undecided::Foreign(cluster).to_string())
@@ -247,8 +249,8 @@ impl Endpoints {
     }
 }
 
-/// Waits for a call while checking that the member is alive. Returns `None` after a timeout or if the member is dead.
-/// `time_limit` scales the timeouts.
+/// Waits for a call while checking that the member is alive.
+/// Returns `None` after a timeout or if the member is dead. `time_limit` scales the timeouts.
 async fn await_reply<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     member: &Endpoint,
@@ -304,7 +306,8 @@ mod tests {
     use support::{BlackholeNetwork, Env};
     use tokio::time::Instant;
 
-    /// An overloaded member would otherwise get a check for each of its thousands of late calls, and fail them all.
+    /// An overloaded member would otherwise get a check for each of its thousands of late calls,
+    /// and fail them all.
     #[tokio::test(start_paused = true)]
     async fn a_member_that_responds_to_other_calls_is_alive() {
         let env = Env {

@@ -1,4 +1,5 @@
-//! Queries the endpoints for their cluster IDs and records which store is ours. The rules are in [`identity`].
+//! Queries the endpoints for their cluster IDs and records which store is ours.
+//! The rules are in [`identity`].
 
 use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, StoreIdentity, cluster_of, doubled};
 use crate::store::identity::{self, ObservedStore};
@@ -89,8 +90,8 @@ impl Endpoints {
     }
 }
 
-/// Reads an endpoint's cluster ID, and its identity record with the revision. Returns `None` if the endpoint doesn't
-/// respond.
+/// Reads an endpoint's cluster ID, and its identity record with the revision.
+/// Returns `None` if the endpoint doesn't respond.
 async fn probe(index: usize, member: &Endpoint) -> Option<(ObservedStore, Option<(Bytes, i64)>)> {
     let mut store = client::kv(member.channel.clone());
     let request = RangeRequest {
@@ -145,8 +146,8 @@ async fn write_record(
     let response = written
         .map_err(|_| StoreError::Unavailable("timed out waiting for a response".to_owned()))??
         .into_inner();
-    // A conflict usually means that another replica wrote the same record. Otherwise the caller must identify the store
-    // again.
+    // A conflict usually means that another replica wrote the same record.
+    // Otherwise the caller must identify the store again.
     if response.succeeded || write::found_by(&response, 0).is_some_and(|kv| kv.value == text) {
         Ok(text)
     } else {

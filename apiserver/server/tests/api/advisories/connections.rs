@@ -1,4 +1,5 @@
-//! Clients that don't keep to TLS or HTTP/2. They connect through small pipes, so no kernel buffers what they send.
+//! Clients that don't keep to TLS or HTTP/2. They connect through small pipes, so no kernel
+//! buffers what they send.
 
 use crate::cluster::{Cluster, DEADLINE};
 use std::io;

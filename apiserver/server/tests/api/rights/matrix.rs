@@ -1,4 +1,5 @@
-//! Every user sends every action to every route. The verdicts are compared with those that kube-apiserver gave.
+//! Every user sends every action to every route. The verdicts are compared with those that
+//! kube-apiserver gave.
 
 use super::routes::{self, Route};
 use super::script::{self, word};

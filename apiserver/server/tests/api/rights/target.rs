@@ -11,7 +11,8 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use support::tls::{ClientTls, Identity};
 
-/// Names the administrator's kubeconfig of a throw-away kube-apiserver, which is then tested in place of ours.
+/// Names the administrator's kubeconfig of a throw-away kube-apiserver, which is then tested in
+/// place of ours.
 const REFERENCE: &str = "TRIREME_REFERENCE_KUBECONFIG";
 /// `cluster.script` creates it.
 const JOIN_TOKEN: &str = "abcdef.0123456789abcdef";
@@ -72,7 +73,8 @@ impl Target {
             anonymous: client(None),
             own: None,
         };
-        // No controller aggregates `view`, `edit` and `admin` there. They get the rules that they have in 1.36.
+        // No controller aggregates `view`, `edit` and `admin` there.
+        // They get the rules that they have in 1.36.
         for role in &kubeschema::startup_objects()["clusterroles"] {
             if let Some(name @ ("view" | "edit" | "admin")) = role["metadata"]["name"].as_str() {
                 let path = format!("/apis/rbac.authorization.k8s.io/v1/clusterroles/{name}");

@@ -68,7 +68,8 @@ impl<T: Ord + Clone> Line<T> {
             .map_or(0, |waiter| std::mem::take(&mut waiter.credit))
     }
 
-    /// Returns the owners whose turn has come: those that fill the room below the threshold, or that share a ration.
+    /// Returns the owners whose turn has come: those that fill the room below the threshold, or
+    /// that share a ration.
     pub(super) fn advance(&mut self, unscheduled: usize, now: Instant) -> Vec<T> {
         let is_rationed = unscheduled >= self.threshold;
         if is_rationed && now < self.round_began + ROUND_INTERVAL {

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A `ReadWriteOnce` volume is attached to one node at a time.
 //! - Only attachments with the name that this controller gives them are counted or deleted.
-//! - A volume that is still mounted is detached only if its node is out of service or has been down for a long time.
+//! - A volume that is still mounted is detached only if its node is out of service or has been
+//!   down for a long time.
 
 use crate::volumes::claims_of;
 use controllers_runtime::action::{Action, Plan};
@@ -23,8 +24,8 @@ use std::time::Duration;
 const FORCE_DETACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(6);
 /// How long an attacher may take before pods get a warning, and how often that is repeated (`csiTimeout`).
 const ATTACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
-/// How long attachments stay once their driver requires none, so that pods that are starting can still mount their volumes
-/// (`DesiredStateOfWorldPopulatorLoopSleepPeriod`).
+/// How long attachments stay once their driver requires none, so that pods that are starting can still mount
+/// their volumes (`DesiredStateOfWorldPopulatorLoopSleepPeriod`).
 const DRIVER_CHANGE_DELAY: SignedDuration = SignedDuration::from_mins(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -171,13 +172,15 @@ pub fn announce(volume: &PersistentVolume, node: &str, pods: &[Arc<Pod>]) -> Vec
         .collect()
 }
 
-/// Whether an attach/detach controller has named this attachment. If the PV is gone, only the name's form is known.
+/// Whether an attach/detach controller has named this attachment.
+/// If the PV is gone, only the name's form is known.
 fn is_own(found: &VolumeAttachment, volume: Option<&PersistentVolume>) -> bool {
     let Some(volume) = volume else {
         let digest = found.metadata.name().strip_prefix("csi-");
         return digest.is_some_and(|digest| digest.len() == 64 && hex::decode(digest).is_ok());
     };
-    // Upstream attaches migrated in-tree volumes under names that can't be computed here, so those are left alone.
+    // Upstream attaches migrated in-tree volumes under names that can't be computed here, so
+    // those are left alone.
     unique_name(volume).is_some()
         && found.metadata.name == attachment(volume, &found.spec.node_name).metadata.name
 }

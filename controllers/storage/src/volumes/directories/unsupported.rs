@@ -18,7 +18,8 @@ fn source(claim: &PersistentVolumeClaim) -> Option<(&str, &str)> {
     Some((group.as_deref().unwrap_or_default(), kind))
 }
 
-/// Whether a volume populator provides the volume. It fills the volume of another claim, and then binds that to this one.
+/// Whether a volume populator provides the volume.
+/// It fills the volume of another claim, and then binds that to this one.
 pub fn has_populator(claim: &PersistentVolumeClaim) -> bool {
     !matches!(
         source(claim),

@@ -1,5 +1,5 @@
-//! Marks a PV once a pod has run with its directory. From then on, the node agent doesn't recreate a missing directory,
-//! because an empty directory would hide the data loss.
+//! Marks a PV once a pod has run with its directory. From then on, the node agent doesn't recreate a missing
+//! directory, because an empty directory would hide the data loss.
 
 use super::is_directory;
 use crate::volumes::claims_of;

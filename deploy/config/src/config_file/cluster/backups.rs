@@ -24,7 +24,8 @@ pub struct Policy {
     /// How many full backups are kept, in the bucket and by each server. The default is 28.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<usize>,
-    /// The absolute path in which each server saves backups. Without `s3`, the default is `backups` in its data directory.
+    /// The absolute path in which each server saves backups.
+    /// Without `s3`, the default is `backups` in its data directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
     /// A bucket that gets full backups and all changes between them.
@@ -47,7 +48,8 @@ pub struct S3 {
     /// The bucket's region. The default is `us-east-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// A file like `~/.aws/credentials`. The default is `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` in the environment.
+    /// A file like `~/.aws/credentials`. The default is `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` in
+    /// the environment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
     /// A file with the authorities of the server's certificate. The default is those of the system.

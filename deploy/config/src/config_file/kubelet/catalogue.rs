@@ -14,8 +14,8 @@ const FLAGS: &str = "allowedUnsafeSysctls=allowed-unsafe-sysctls cgroupDriver=cg
     shutdownGracePeriod=shutdown-grace-period shutdownGracePeriodCriticalPods=shutdown-grace-period-critical-pods \
     staticPodPath=pod-manifest-path systemReserved=system-reserved";
 
-/// The fields that can't be changed, and why. `FIELD=VALUE` names what the agent does anyway. The other fields accept
-/// `0` and `false`.
+/// The fields that can't be changed, and why. `FIELD=VALUE` names what the agent does anyway.
+/// The other fields accept `0` and `false`.
 const FIXED: &[(&str, &str)] = &[
     (
         "enableServer=true address port=10250 readOnlyPort healthzPort healthzBindAddress",

@@ -4,7 +4,8 @@ use crate::saved::agent_of;
 use crate::{config_file, configuration};
 use clap::{CommandFactory as _, Parser as _};
 
-/// For each field that works, a value other than the default. Further fields that it needs come after a semicolon.
+/// For each field that works, a value other than the default.
+/// Further fields that it needs come after a semicolon.
 const EXAMPLES: &str = "allowedUnsafeSysctls: [net.*, kernel.sem]
 cgroupDriver: systemd
 clusterDNS: [10.0.0.1, 10.0.0.2]

@@ -12,7 +12,8 @@ const MIN_BYTES: u64 = 16 << 20;
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct BudgetFlags {
-    /// Memory of a server, which limits what namespaces store and clients hold [default: its cgroup's limit, or the machine's memory]
+    /// Memory of a server, which limits what namespaces store and clients hold [default: its cgroup's limit,
+    /// or the machine's memory]
     #[arg(long, value_name = "SIZE", value_parser = checked)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_budget: Option<String>,

@@ -23,7 +23,8 @@ pub struct HistoryFlags {
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| size(text).map(|_| text.to_owned()))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_max_size: Option<String>,
-    /// Directory for the history [default: `history` in a server's data directory; none for a separate API server]
+    /// Directory for the history [default: `history` in a server's data directory; none for a
+    /// separate API server]
     #[arg(long, value_name = "DIRECTORY")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_directory: Option<PathBuf>,

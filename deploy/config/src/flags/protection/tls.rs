@@ -13,7 +13,8 @@ pub struct TlsFlags {
     #[arg(long, value_name = "VERSION", value_enum)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_min_version: Option<MinVersion>,
-    /// Cipher suites that the API server may use with TLS 1.2, by their IANA names; weak ones are never used [default: all others]
+    /// Cipher suites that the API server may use with TLS 1.2, by their IANA names; weak ones are never used
+    /// [default: all others]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tls_cipher_suites: Vec<String>,

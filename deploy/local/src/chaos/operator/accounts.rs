@@ -61,7 +61,8 @@ impl Accounts {
         }
     }
 
-    /// Creates the ServiceAccounts. The caller must have the session, which shows that no other test is running.
+    /// Creates the ServiceAccounts. The caller must have the session, which shows that no other
+    /// test is running.
     pub async fn create(&self) -> anyhow::Result<()> {
         namespaces::delete_all(&self.client, LABEL).await?;
         let namespace = namespaces::create_named(&self.client, LABEL, &self.namespace).await?;

@@ -74,7 +74,8 @@ pub async fn read(client: &kube::Client, objects: &[Written]) -> anyhow::Result<
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Whether the garbage collector has yet to delete one of the objects. It learns of a new CRD only after a while.
+/// Whether the garbage collector has yet to delete one of the objects.
+/// It learns of a new CRD only after a while.
 pub async fn has_garbage(client: &kube::Client, objects: &[Written]) -> anyhow::Result<bool> {
     let existing = read(client, objects).await?;
     let is_gone = |owner: &Value| {
@@ -145,8 +146,9 @@ pub async fn remove(client: &kube::Client, objects: &[Written], namespace: &str)
 /// An object with its UID, and its text if it still exists.
 type Created<'a> = (&'a Written, &'a str, Option<String>);
 
-/// Returns the trial's objects, and the others. An object is the trial's if a step has created it, if it is in one of the
-/// trial's namespaces, or if it mentions the trial's first namespace or the UID of one of its objects.
+/// Returns the trial's objects, and the others. An object is the trial's if a step has created
+/// it, if it is in one of the trial's namespaces, or if it mentions the trial's first namespace
+/// or the UID of one of its objects.
 fn separate<'a>(mut others: Vec<Created<'a>>, namespace: &str) -> (Vec<Created<'a>>, Vec<Created<'a>>) {
     let mut own: Vec<Created<'a>> = Vec::new();
     loop {

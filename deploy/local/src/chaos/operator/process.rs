@@ -194,7 +194,8 @@ async fn kill_pods(
         "failed to kill the operator: no pod of {namespace}/{name} runs; if it runs elsewhere, give --user"
     );
     for (pod, sandbox) in running {
-        // The pod must not act on the deletion's SIGTERM, and its container must not be restarted before that deletion.
+        // The pod must not act on the deletion's SIGTERM, and its container must not be restarted
+        // before that deletion.
         sandbox.signal(Signal::STOP);
         let doomed = KillOnDrop(sandbox);
         if !pod.owner_references().is_empty() {

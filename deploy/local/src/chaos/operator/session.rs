@@ -20,7 +20,8 @@ use trireme_machines::access::Access;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The lines from all servers, each with the index of its server. `None` means that the server has ended the session.
+/// The lines from all servers, each with the index of its server.
+/// `None` means that the server has ended the session.
 pub type Notices = SelectAll<BoxStream<'static, (usize, Option<String>)>>;
 
 pub struct Session {
@@ -127,7 +128,8 @@ impl Session {
                 }
                 Some(Reaction::Order((server, id), action)) => self.order(server, id, action).await?,
                 Some(Reaction::Touch((server, id), request)) => {
-                    // A webhook may refuse the change. The write then gets no 409, and the fault doesn't count.
+                    // A webhook may refuse the change.
+                    // The write then gets no 409, and the fault doesn't count.
                     let _refused = objects::touch(&self.servers[server], &request).await;
                     self.order(server, id, Action::Proceed).await?;
                 }

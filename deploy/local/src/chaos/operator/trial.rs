@@ -61,8 +61,8 @@ impl<'a> Bench<'a> {
         self.session.now()
     }
 
-    /// Runs a trial without faults. Returns the state after each step, once that hasn't changed for `times` the time of
-    /// `--settle`.
+    /// Runs a trial without faults. Returns the state after each step, once that hasn't changed for `times`
+    /// the time of `--settle`.
     pub async fn reference(&self, times: u32) -> anyhow::Result<(Vec<State>, Trace)> {
         let namespace = self.begin(&[]).await?;
         let mut states = Vec::new();
@@ -130,8 +130,8 @@ impl<'a> Bench<'a> {
         Ok((failure, trace))
     }
 
-    /// Waits until the faults have ended, the operator has its `watches` again, and the state stays the expected one.
-    /// Returns the differences that are left after `--max-recovery`.
+    /// Waits until the faults have ended, the operator has its `watches` again, and the state stays the
+    /// expected one. Returns the differences that are left after `--max-recovery`.
     async fn await_state(
         &self,
         expectation: &Expectation,
@@ -162,7 +162,8 @@ impl<'a> Bench<'a> {
             if is_disturbing || !is_back || !differences.is_empty() {
                 unsettled = Instant::now();
             }
-            // What goes wrong later still shows in the next step. A repeated write comes only after a backoff.
+            // What goes wrong later still shows in the next step.
+            // A repeated write comes only after a backoff.
             let hold = if is_last || has_doubt {
                 self.options.settle * 2
             } else {

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// The name of the host as a link endpoint. All processes in the switch's namespace, including the load balancer, share
-/// the endpoint name [`CONTROL_PLANE`].
+/// The name of the host as a link endpoint. All processes in the switch's namespace, including the load
+/// balancer, share the endpoint name [`CONTROL_PLANE`].
 pub const HOST: &str = "host";
 
 /// One direction of traffic between two machines. An endpoint that is `None` matches all machines.
@@ -105,7 +105,8 @@ impl Links {
         cut.chain(slow).chain(lossy).collect()
     }
 
-    /// Returns the delay of each sender and receiver pair that has one. Delays from regions and from faults add up.
+    /// Returns the delay of each sender and receiver pair that has one.
+    /// Delays from regions and from faults add up.
     pub(super) fn delays<'a>(&'a self, profile: &'a Profile) -> BTreeMap<(&'a str, &'a str), Duration> {
         let mut delays = BTreeMap::new();
         let mut add = |from: &'a str, to: &'a str, delay: Duration| {

@@ -1,7 +1,8 @@
-//! Faults of single pods. They act on the pod's processes and inside its network namespace, so neither the pod nor its
-//! node has to cooperate.
+//! Faults of single pods. They act on the pod's processes and inside its network namespace, so neither the
+//! pod nor its node has to cooperate.
 //!
-//! A pod is recorded before it gets a fault that lasts, so that `trireme fault heal` can end what a killed run has left.
+//! A pod is recorded before it gets a fault that lasts, so that `trireme fault heal` can end what
+//! a killed run has left.
 
 mod network;
 mod sandbox;

@@ -60,8 +60,8 @@ fn tc(device: &Device, line: &str) -> anyhow::Result<()> {
     .map(drop)
 }
 
-/// Returns the interface on which to shape the link's traffic, and the destination MAC address to match. `None` matches
-/// all traffic.
+/// Returns the interface on which to shape the link's traffic, and the destination MAC address to match.
+/// `None` matches all traffic.
 fn way_out(profile: &Profile, link: &Link) -> anyhow::Result<(Device, Option<String>)> {
     let own = |machine: &str| Device::of_machine(profile, machine);
     Ok(match (&link.from, &link.to) {

@@ -1,5 +1,5 @@
-//! The nftables rules of the cluster's bridge (the "switch"). They drop frames, or redirect them to the forwarder
-//! process, which delays them.
+//! The nftables rules of the cluster's bridge (the "switch").
+//! They drop frames, or redirect them to the forwarder process, which delays them.
 
 use super::links::{HOST, Link, Links};
 use crate::cluster::forwarder::{self, PORT as DELAYED};
@@ -73,9 +73,9 @@ fn drop_rules(profile: &Profile, links: &Links, addresses: &Addresses<'_>) -> an
     Ok(rules)
 }
 
-/// Returns the nftables rules, without a verdict, that match the link's traffic. Traffic from and to the switch's own
-/// namespace passes the `output` and `input` hooks instead of `forward`. A delayed frame arrives from the forwarder's
-/// port instead of its sender's.
+/// Returns the nftables rules, without a verdict, that match the link's traffic. Traffic from and to the
+/// switch's own namespace passes the `output` and `input` hooks instead of `forward`. A delayed frame arrives
+/// from the forwarder's port instead of its sender's.
 fn matches(profile: &Profile, link: &Link, addresses: &Addresses<'_>) -> anyhow::Result<Vec<String>> {
     let mut rules = Vec::new();
     let mut senders = Vec::new();

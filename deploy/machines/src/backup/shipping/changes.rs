@@ -1,7 +1,7 @@
 //! Ships the store's changes: a watch fills a bounded buffer, which is uploaded every few seconds.
 //!
-//! If the buffer is full, the watch ends, and later resumes where it was. If the store has compacted that revision by
-//! then, a new full backup follows.
+//! If the buffer is full, the watch ends, and later resumes where it was.
+//! If the store has compacted that revision by then, a new full backup follows.
 
 use super::{Shipper, fingerprint};
 use crate::access::Access;
@@ -55,7 +55,8 @@ enum End {
     OtherCluster,
 }
 
-/// Ships all revisions after `shipped`, or after the next snapshot. Returns when the keys or the store have changed.
+/// Ships all revisions after `shipped`, or after the next snapshot.
+/// Returns when the keys or the store have changed.
 pub(super) async fn ship(shipper: &Shipper<'_>, shipped: Option<i64>) -> anyhow::Result<()> {
     let start = shipped.unwrap_or_default();
     let buffer = Mutex::new(Buffer {

@@ -1,7 +1,7 @@
 //! Decides which server ships to the bucket.
 //!
-//! Two at once only waste uploads. So unlike a leader, the holder goes on while it can't renew, and a long upload
-//! survives an election of the store.
+//! Two at once only waste uploads. So unlike a leader, the holder goes on while it can't renew, and a long
+//! upload survives an election of the store.
 
 use crate::backup::progress::leases;
 use futures::future::BoxFuture;

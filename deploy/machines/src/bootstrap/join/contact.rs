@@ -50,8 +50,8 @@ impl Contact {
     }
 }
 
-/// Returns `host:port` of the server to join through. With `--wait` or a cluster file, that is the first one that
-/// accepts the token.
+/// Returns `host:port` of the server to join through.
+/// With `--wait` or a cluster file, that is the first one that accepts the token.
 pub async fn find(env: &Env, options: &Join, token: &Token, right: TokenRole) -> anyhow::Result<String> {
     let file = options.machine.cluster_file()?;
     let servers = candidates(options, file.as_ref())?;

@@ -1,4 +1,5 @@
-//! Compares the hub with a plain list of all events, with watchers that come, go, fall behind and catch up at random.
+//! Compares the hub with a plain list of all events, with watchers that come, go, fall behind and
+//! catch up at random.
 #![allow(clippy::unwrap_used)]
 
 use super::WatchHub;
@@ -149,7 +150,8 @@ impl World {
         });
         let mut published = Published::new(Revision(revision), events.collect());
         if self.below(4) == 0 {
-            // Claim a large size, so that the ring buffer drops old events and messages reach their size limit.
+            // Claim a large size, so that the ring buffer drops old events and messages reach
+            // their size limit.
             published.bytes = 700 << 10;
         }
         self.history.push(published.clone());
@@ -199,7 +201,8 @@ impl World {
                     let id = ids[self.below(ids.len() as u64) as usize];
                     assert!(self.hub.unwatch(self.clients[at].subscription.id, id));
                     self.clients[at].watchers.remove(&id);
-                    // Drain the queue, so that old messages aren't mistaken for those of a later watcher with this id.
+                    // Drain the queue, so that old messages aren't mistaken for those of a later
+                    // watcher with this id.
                     self.clients[at].deliver(usize::MAX, &self.history);
                 }
             }

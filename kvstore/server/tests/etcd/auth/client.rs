@@ -37,7 +37,8 @@ pub fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, (code, message): (
     assert_eq!((status.code(), status.message()), (code, message));
 }
 
-/// Repeats a request until the member can answer, because it may be starting or an election may be in progress.
+/// Repeats a request until the member can answer, because it may be starting or an election may
+/// be in progress.
 pub async fn answer<T, F: Future<Output = Result<T, Status>>>(ask: impl Fn() -> F) -> Result<T, Status> {
     let deadline = Instant::now() + PATIENCE;
     loop {

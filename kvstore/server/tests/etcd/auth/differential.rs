@@ -1,7 +1,7 @@
 //! Sends the same requests about users and roles to Debian's etcd (3.4) and to Trireme.
 //!
-//! Changes of etcd since 3.4 are left out: permissions for status and maintenance, that a role's range must not be empty,
-//! that compaction needs root, and stale tokens while auth is disabled.
+//! Changes of etcd since 3.4 are left out: permissions for status and maintenance, that a role's range must
+//! not be empty, that compaction needs root, and stale tokens while auth is disabled.
 
 use super::client::{Client, config, runtime};
 use crate::differential::Etcd;

@@ -95,8 +95,8 @@ fn a_token_of_one_member_is_good_at_the_others() {
     });
 }
 
-/// etcd's issue 14571: a member that was down when auth was enabled, and caught up by a snapshot, continued without
-/// auth. It applied what the others rejected, so its data diverged.
+/// etcd's issue 14571: a member that was down when auth was enabled, and caught up by a snapshot, continued
+/// without auth. It applied what the others rejected, so its data diverged.
 #[test]
 fn issue_14571_a_member_that_missed_the_enabling_of_auth_judges_like_the_others() {
     runtime().block_on(async {

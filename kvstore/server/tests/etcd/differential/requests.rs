@@ -202,8 +202,8 @@ impl Generator {
             3..=5 => Op::RequestRange(self.range()),
             6 => {
                 let mut delete = self.delete();
-                // When etcd looks for duplicates, it considers an open range empty, and so allows such a transaction to
-                // write a key twice in one revision. Our store rejects it.
+                // When etcd looks for duplicates, it considers an open range empty, and so allows such a
+                // transaction to write a key twice in one revision. Our store rejects it.
                 if *delete.range_end == [0] {
                     delete.range_end = Bytes::from_static(b"\xff\xff\xff");
                 }

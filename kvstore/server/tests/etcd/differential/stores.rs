@@ -103,8 +103,8 @@ impl Store {
         }
     }
 
-    /// Lists a range as a client does: the first response determines the revision, and each page begins after the
-    /// last key.
+    /// Lists a range as a client does: the first response determines the revision, and each page
+    /// begins after the last key.
     async fn pages(&mut self, mut request: RangeRequest, writes: &[PutRequest]) -> Answer {
         let mut out = String::new();
         let mut newest = 0;

@@ -1,7 +1,7 @@
 //! Watch streams with every option, on both stores. Each watcher must receive the same messages.
 //!
-//! A script is generated while it runs on our store, then replayed on etcd. The order between watchers isn't guaranteed,
-//! so there is a record for each of them.
+//! A script is generated while it runs on our store, then replayed on etcd.
+//! The order between watchers isn't guaranteed, so there is a record for each of them.
 
 use super::requests::{Generator, KEYS, Step};
 use super::stores::{Etcd, Store};
@@ -268,8 +268,8 @@ impl Generator {
     }
 
     fn create(&self, now: i64, compacted: i64) -> WatchCreateRequest {
-        // Never start before the first revision: older etcd cancels such a watcher later, while etcd 3.6 and Trireme
-        // reject it at once.
+        // Never start before the first revision: older etcd cancels such a watcher later, while etcd 3.6 and
+        // Trireme reject it at once.
         let start_revision = match self.below(7) {
             0..3 => 0,
             3..6 => (now - self.below(25) as i64).max(1),
@@ -344,8 +344,8 @@ fn watchers_are_told_what_etcds_are_told() {
             for (got, expected) in told.1.iter().zip(&expected.1) {
                 assert!(got.keys().eq(expected.keys()), "seed {seed}: {acts:#?}");
                 for (id, expected) in expected {
-                    // Each watcher has received everything up to its own marker write. Events from other watchers'
-                    // markers may still be in flight.
+                    // Each watcher has received everything up to its own marker write.
+                    // Events from other watchers' markers may still be in flight.
                     for (at, (got, expected)) in got[id].iter().zip(expected).enumerate() {
                         assert_eq!(got, expected, "seed {seed}, watcher {id}, {at}: {acts:#?}");
                     }

@@ -95,8 +95,8 @@ impl Seat {
         .await
     }
 
-    /// Returns the members once all have published their names. A member without a name counts as unstarted, even if
-    /// it votes.
+    /// Returns the members once all have published their names.
+    /// A member without a name counts as unstarted, even if it votes.
     pub async fn all_published(&self) -> Vec<etcd::Member> {
         until("all are published", async || {
             let members = self.members().await;
@@ -225,8 +225,8 @@ impl Writer {
                     let Err(status) = clients[at].put(request).await else {
                         break;
                     };
-                    // grpc-go reports every broken connection as Unavailable. tonic uses several codes, and Internal
-                    // with a source for a call that crosses the GOAWAY of a stopping member.
+                    // grpc-go reports every broken connection as Unavailable. tonic uses several codes, and
+                    // Internal with a source for a call that crosses the GOAWAY of a stopping member.
                     let may_fail_over = match status.code() {
                         Code::Unavailable | Code::Unknown | Code::Cancelled => true,
                         Code::Internal => std::error::Error::source(&status).is_some(),

@@ -1,4 +1,5 @@
-//! Members that are far apart, have slow disks or are partly cut off for good must elect one leader and take writes.
+//! Members that are far apart, have slow disks or are partly cut off for good must elect one
+//! leader and take writes.
 
 use super::kv;
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};

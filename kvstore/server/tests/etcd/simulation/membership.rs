@@ -1,5 +1,5 @@
-//! Five machines, three of them initial members. Members are added, promoted, removed, crashed and wiped while clients
-//! write. No acknowledged write may be lost, and the final members must have the same data.
+//! Five machines, three of them initial members. Members are added, promoted, removed, crashed and wiped
+//! while clients write. No acknowledged write may be lost, and the final members must have the same data.
 
 use super::{Acknowledged, SYNC, kv};
 use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig, MemberError};
@@ -144,8 +144,8 @@ impl Operator {
         }
     }
 
-    /// Waits until a member that lost its directory has a new identity. Until then, the old one counts, and another
-    /// loss could be too much.
+    /// Waits until a member that lost its directory has a new identity.
+    /// Until then, the old one counts, and another loss could be too much.
     async fn replaced(&self, id: u64) {
         let deadline = Instant::now() + CALM;
         while self.members().await.iter().any(|member| member.id == id) {

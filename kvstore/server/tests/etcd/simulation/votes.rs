@@ -1,5 +1,6 @@
-//! A member restarts within the leader's lease, and then reaches only another one that has lost touch with the leader. If it
-//! voted at once, there would be a second leader that takes writes, while the first one still answers reads without them.
+//! A member restarts within the leader's lease, and then reaches only another one that has lost touch with
+//! the leader. If it voted at once, there would be a second leader that takes writes, while the first one
+//! still answers reads without them.
 
 use super::{NAMES, config, kv, leader};
 use kvstore_server::{Member, MemberConfig};

@@ -29,7 +29,8 @@ fn newest(dir: &Path, ending: &str) -> PathBuf {
 /// How many entries of the log are durable.
 const DURABLE: u64 = 60;
 
-/// A store with durable entries and some that were only written. Also returns where each kind ends in the log.
+/// A store with durable entries and some that were only written.
+/// Also returns where each kind ends in the log.
 fn written() -> (TempDir, [usize; 2]) {
     let dir = tempfile::tempdir().expect("temp dir");
     let engine = open(dir.path()).expect("opens");

@@ -1,4 +1,5 @@
-//! A workload that uses a disk as a member does (append, sync, apply, compact, purge), and the checks of what survives.
+//! A workload that uses a disk as a member does (append, sync, apply, compact, purge), and the
+//! checks of what survives.
 //!
 //! Everything follows from the number of the step, so the state after any step can be built again.
 

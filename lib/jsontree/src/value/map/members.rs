@@ -4,15 +4,16 @@ use crate::Value;
 use std::collections::{BTreeMap, btree_map};
 use std::{slice, vec};
 
-/// The most members of a list. Searching it compares little more than lengths, which is faster than a B-tree's search.
-/// Filling a longer one would take quadratic time.
+/// The most members of a list. Searching it compares little more than lengths, which is faster than a
+/// B-tree's search. Filling a longer one would take quadratic time.
 const FEW: usize = 40;
 
 type Member = (String, Value);
 
 #[derive(Clone)]
 pub(crate) enum Members {
-    /// The mask has at least the [`bit`] of each name. Most fields that are read are absent, and need no search.
+    /// The mask has at least the [`bit`] of each name.
+    /// Most fields that are read are absent, and need no search.
     Few(Vec<Member>, u64),
     Many(BTreeMap<String, Value>),
 }

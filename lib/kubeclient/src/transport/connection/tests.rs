@@ -24,7 +24,8 @@ async fn next(asks: &mut mpsc::Receiver<Reply>) -> Option<Reply> {
     timeout(FOREVER, asks.recv()).await.ok().flatten()
 }
 
-/// Returns a connection through a pipe whose first request for a shortcut has timed out, and its further requests.
+/// Returns a connection through a pipe whose first request for a shortcut has timed out, and its
+/// further requests.
 #[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
 async fn timed_out(shortcuts: Arc<Shortcuts>) -> (Connection, mpsc::Receiver<Reply>) {
     let (near, far) = tokio::io::duplex(1 << 16);
@@ -92,7 +93,8 @@ async fn a_dropped_connection_stops_asking() {
     assert!(next(&mut asks).await.is_none());
 }
 
-/// Posts bodies of these sizes together through a pipe of 4 KiB, and closes it. Returns the requests' number of writes.
+/// Posts bodies of these sizes together through a pipe of 4 KiB, and closes it.
+/// Returns the requests' number of writes.
 async fn writes_for(sizes: &[usize]) -> usize {
     let (near, far) = tokio::io::duplex(4096);
     let service = hyper::service::service_fn(|request: Request<Incoming>| async move {

@@ -86,7 +86,8 @@ impl AllowRules<'_> {
         rules.collect()
     }
 
-    /// Returns the port match expressions, of which a packet must satisfy one. There are at most two per protocol.
+    /// Returns the port match expressions, of which a packet must satisfy one.
+    /// There are at most two per protocol.
     fn port_conditions(
         &self,
         ports: &[NetworkPolicyPort],

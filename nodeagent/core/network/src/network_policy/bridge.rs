@@ -1,5 +1,5 @@
-//! Ties each pod's addresses to its port on the bridge. Policies identify pods by address, and a pod with `NET_RAW` can
-//! send any frame.
+//! Ties each pod's addresses to its port on the bridge.
+//! Policies identify pods by address, and a pod with `NET_RAW` can send any frame.
 //!
 //! - A pod sends only IP and ARP, without VLAN tags, and only from its own addresses.
 //! - IPv6 link-local addresses serve only to find neighbours.
@@ -59,8 +59,8 @@ impl BridgePort {
         &self.name
     }
 
-    /// Parses a file of libcni's result cache. Returns `None` unless it comes from the `bridge` plugin, which lists
-    /// the bridge and then both ends of the veth pair.
+    /// Parses a file of libcni's result cache. Returns `None` unless it comes from the `bridge` plugin, which
+    /// lists the bridge and then both ends of the veth pair.
     pub fn from_cni_cache(file: &[u8]) -> Option<Self> {
         let entry: CacheEntry = serde_json::from_slice(file).ok()?;
         let [bridge, node, pod] = entry.result.interfaces.first_chunk()?;
@@ -69,8 +69,8 @@ impl BridgePort {
     }
 }
 
-/// Returns an `nft` transaction that removes the bridge table. It is applied separately because it fails on kernels
-/// that lack nftables for bridges. A cluster without policies must still work on such kernels.
+/// Returns an `nft` transaction that removes the bridge table. It is applied separately because it fails on
+/// kernels that lack nftables for bridges. A cluster without policies must still work on such kernels.
 pub fn bridge_rules_removal() -> String {
     removal("bridge")
 }

@@ -1,7 +1,7 @@
 //! Limits the size of the nftables rules that NetworkPolicies generate on one node, for each address family.
 //!
-//! An entry is one range of addresses or ports. Rules and sets count as several entries, in proportion to the time
-//! that `nft` needs for them.
+//! An entry is one range of addresses or ports. Rules and sets count as several entries, in proportion to the
+//! time that `nft` needs for them.
 
 use super::PolicyError;
 
@@ -10,8 +10,8 @@ pub(super) const RULE: usize = 20;
 /// The cost of one nftables set, in entries. It is high because load time is quadratic in the number of sets.
 pub(super) const SET: usize = 200;
 
-/// The maximum number of entries and of selector comparisons for one namespace. A single policy may use half of each,
-/// so that it can't starve the namespace's other policies.
+/// The maximum number of entries and of selector comparisons for one namespace.
+/// A single policy may use half of each, so that it can't starve the namespace's other policies.
 const ENTRIES: usize = 200_000;
 const COMPARISONS: usize = 10_000_000;
 /// Entries that each namespace gets, whatever other namespaces use.
@@ -52,8 +52,8 @@ impl Budget {
         };
     }
 
-    /// Runs `expand` to generate one policy's rules, and charges its cost. If the policy is rejected, only its selector
-    /// comparisons are charged.
+    /// Runs `expand` to generate one policy's rules, and charges its cost.
+    /// If the policy is rejected, only its selector comparisons are charged.
     pub fn spend<T>(
         &mut self,
         expand: impl FnOnce(&mut Meter) -> Result<T, PolicyError>,

@@ -1,8 +1,8 @@
 //! Decides which pods of other nodes an agent watches: those that the policies of its own pods name as peers.
 //!
 //! Invariants:
-//! - The watches select every pod that the rules can depend on. They may select more, because the rules apply each
-//!   policy's selectors again.
+//! - The watches select every pod that the rules can depend on.
+//!   They may select more, because the rules apply each policy's selectors again.
 //! - Peers only ever allow traffic. So rules that are planned from an incomplete list allow less, never more.
 
 use super::LocalPod;
@@ -126,7 +126,8 @@ fn isolates(policy: &NetworkPolicy, direction: Direction) -> bool {
     Direction::of(policy).any(|isolated| isolated == direction)
 }
 
-/// Whether an egress rule has a named port, and destinations that no selector describes. Any pod may have that port.
+/// Whether an egress rule has a named port, and destinations that no selector describes.
+/// Any pod may have that port.
 fn names_ports_of_any_pod(policy: &NetworkPolicy) -> bool {
     let mut rules = policy.spec.iter().flat_map(|spec| spec.egress.iter().flatten());
     isolates(policy, Direction::Egress)
@@ -151,7 +152,8 @@ fn watch_of(peer: &NetworkPolicyPeer, own: &str) -> Option<(Option<LabelSelector
     Some((among.filter(|among| !selector::is_empty(among)).cloned(), watch))
 }
 
-/// Returns the requirements that a request can carry. A stored policy may have others, such as invalid label values.
+/// Returns the requirements that a request can carry.
+/// A stored policy may have others, such as invalid label values.
 fn requirements(source: &LabelSelector) -> BTreeSet<Requirement> {
     let mut all = Selector::from_label_selector(source).requirements;
     let mut room = MAX_SELECTOR_BYTES;
@@ -225,8 +227,8 @@ fn across_namespaces(watches: &BTreeSet<PeerWatch>) -> BTreeSet<PeerWatch> {
     watches.iter().map(widen).collect()
 }
 
-/// Returns requirements that hold for a pod if all of `one` or all of `other` hold. `app=a` and `app=b` become
-/// `app in (a,b)`.
+/// Returns requirements that hold for a pod if all of `one` or all of `other` hold.
+/// `app=a` and `app=b` become `app in (a,b)`.
 fn either(one: &BTreeSet<Requirement>, other: &BTreeSet<Requirement>) -> BTreeSet<Requirement> {
     let lists_values =
         |requirement: &&Requirement| matches!(requirement.operator, Operator::Equals | Operator::In);

@@ -92,8 +92,8 @@ impl<'a> Peers<'a> {
             .collect())
     }
 
-    /// Returns the ranges of an `ipBlock` minus its exceptions. `None` if any part is invalid, because ignoring an
-    /// exception would allow its traffic.
+    /// Returns the ranges of an `ipBlock` minus its exceptions.
+    /// `None` if any part is invalid, because ignoring an exception would allow its traffic.
     fn block(&self, block: &IPBlock) -> Option<Vec<Range>> {
         let whole: IpNet = block.cidr.parse().ok()?;
         let exceptions = block.except.iter().flatten().map(|text| {

@@ -71,8 +71,8 @@ impl Direction {
 /// Which policies select which local pods. Pods are identified by their index in `local`.
 pub(super) struct Selection<'a> {
     pub local: &'a [LocalPod],
-    /// The policies by namespace, oldest first, each with the pods that it selects. Policies that select none are
-    /// left out.
+    /// The policies by namespace, oldest first, each with the pods that it selects.
+    /// Policies that select none are left out.
     pub policies: BTreeMap<&'a str, Vec<(&'a NetworkPolicy, Vec<usize>)>>,
     pub isolated: BTreeSet<(usize, Direction)>,
 }

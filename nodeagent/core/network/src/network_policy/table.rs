@@ -1,5 +1,5 @@
-//! Generates the policy table of one address family. Each hook jumps to a chain per pod, which jumps to a chain per
-//! policy.
+//! Generates the policy table of one address family.
+//! Each hook jumps to a chain per pod, which jumps to a chain per policy.
 
 use super::allow_rules::AllowRules;
 use super::budget::{Budget, JUMP};
@@ -18,7 +18,8 @@ pub fn policy_rules_probe() -> String {
     format!("add chain ip {TABLE} egress\n")
 }
 
-/// Returns an `nft` transaction that exempts `addresses` from all policies until the rules are next rewritten.
+/// Returns an `nft` transaction that exempts `addresses` from all policies until the rules are
+/// next rewritten.
 pub fn exemption_rules(addresses: &[IpAddr]) -> String {
     let mut text = String::new();
     for address in addresses {
@@ -96,7 +97,8 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
     plan.text.push_str(&replacement(ip, &all));
 }
 
-/// Writes the chain of each policy that is within the size limits. Returns the jump rules by pod and direction.
+/// Writes the chain of each policy that is within the size limits.
+/// Returns the jump rules by pod and direction.
 fn policy_chains(
     plan: &mut PolicyPlan,
     chains: &mut Chains,
@@ -144,8 +146,8 @@ fn policy_chains(
     jumps
 }
 
-/// Generates the base chains. Egress and ingress each have their own, so a packet between two pods of this node must be
-/// accepted by both chains.
+/// Generates the base chains. Egress and ingress each have their own, so a packet between two pods of this
+/// node must be accepted by both chains.
 fn hooks(input: &PolicyInput, family: Family) -> String {
     let ip = family.header();
     let mut always = "ct state established,related accept\n".to_owned();

@@ -1,5 +1,5 @@
-//! Decides which Service gets an address and port. The result doesn't depend on the order of the claims, so all nodes
-//! agree on it.
+//! Decides which Service gets an address and port.
+//! The result doesn't depend on the order of the claims, so all nodes agree on it.
 
 use super::{Frontend, Owner, Reservations};
 use jiff::Timestamp;
@@ -42,8 +42,8 @@ pub struct FrontendOwners {
 }
 
 impl FrontendOwners {
-    /// Replaces the reservations. Returns the Services that this may affect. A Node that joins or leaves affects only
-    /// those that claim its address.
+    /// Replaces the reservations. Returns the Services that this may affect.
+    /// A Node that joins or leaves affects only those that claim its address.
     pub fn reserve(&mut self, reserved: Reservations) -> BTreeSet<ServiceKey> {
         let mut old = std::mem::replace(&mut self.reserved, reserved);
         let before = old.nodes.take();
@@ -70,7 +70,8 @@ impl FrontendOwners {
             .collect()
     }
 
-    /// Replaces the claims of a Service. Returns the Services for which the owner of a frontend may have changed.
+    /// Replaces the claims of a Service. Returns the Services for which the owner of a frontend
+    /// may have changed.
     pub fn claim(&mut self, service: &ServiceKey, claims: Claims) -> BTreeSet<ServiceKey> {
         let mut affected = BTreeSet::new();
         if self.claims.get(service) == Some(&claims) {
@@ -108,7 +109,8 @@ impl FrontendOwners {
         affected
     }
 
-    /// Whether a load balancer, such as MetalLB, has given the API's shared address to one of the operator's Services.
+    /// Whether a load balancer, such as MetalLB, has given the API's shared address to one of the
+    /// operator's Services.
     fn balances_api(&self, service: &str, frontend: Frontend, basis: Basis) -> bool {
         basis == Basis::Assigned
             && matches!(service.split_once('/'), Some(("default" | "kube-system", _)))

@@ -1,7 +1,7 @@
 //! Decides which Node gets a pod CIDR and an address.
 //!
-//! Of two Nodes with conflicting claims, the one that the machine has routed to wins, and otherwise the older one.
-//! Age alone wouldn't do, because an old Node can change its address at any time.
+//! Of two Nodes with conflicting claims, the one that the machine has routed to wins, and otherwise the older
+//! one. Age alone wouldn't do, because an old Node can change its address at any time.
 
 use super::{Owner, PublicKey, Reservations, contains, overlap, special};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -26,7 +26,8 @@ pub struct Held {
     pub(crate) local: Vec<IpAddr>,
 }
 
-/// What a machine has given to the WireGuard peer of a pod CIDR. It is saved, because a reboot empties the kernel.
+/// What a machine has given to the WireGuard peer of a pod CIDR.
+/// It is saved, because a reboot empties the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub(crate) pods: String,
@@ -145,7 +146,8 @@ impl<'a> NodeOwners<'a> {
         {
             return Some(NodeRefusal::Range(range, owner));
         }
-        // Within the cluster's range, a pod CIDR beats an address. Otherwise any Node could cut off another's pods.
+        // Within the cluster's range, a pod CIDR beats an address.
+        // Otherwise any Node could cut off another's pods.
         if reserved.pods.iter().any(|cluster| cluster.contains(&range)) {
             return None;
         }
@@ -180,8 +182,8 @@ impl<'a> NodeOwners<'a> {
     }
 }
 
-/// Returns the configured pod ranges that the oldest Node has its pod CIDRs from. The others say nothing about Nodes:
-/// the machine may have only the flag's default, or the Nodes were imported.
+/// Returns the configured pod ranges that the oldest Node has its pod CIDRs from. The others say nothing
+/// about Nodes: the machine may have only the flag's default, or the Nodes were imported.
 fn confirmed_ranges(claims: &[NodeClaim<'_>], reserved: &Reservations) -> Vec<IpNet> {
     let first = claims.iter().map(|claim| claim.created_at).min();
     let is_used = |cluster: &IpNet| {

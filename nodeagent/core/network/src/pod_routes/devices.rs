@@ -1,6 +1,7 @@
 //! The difference between the machine's devices and the plan.
 //!
-//! Hardware addresses in the overlay are derived from the nodes' addresses, so they needn't be learned or announced.
+//! Hardware addresses in the overlay are derived from the nodes' addresses, so they needn't be
+//! learned or announced.
 
 use super::links::Links;
 use super::{Carrier, OVERLAY, OVERLAY_ID, POD_BRIDGE, PodRoutes, RouteOrigin, TUNNEL};
@@ -27,8 +28,8 @@ pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> 
         changes.push(Change::DeleteLink(OVERLAY.to_owned()));
         overlay = None;
     }
-    // Give the tunnel device the first address of each of the node's pod CIDRs. The node uses them as source addresses,
-    // so that replies return through the tunnel.
+    // Give the tunnel device the first address of each of the node's pod CIDRs.
+    // The node uses them as source addresses, so that replies return through the tunnel.
     let addresses = plan.own_ranges().into_iter().map(|range| range.network().into());
     let addresses: Vec<IpNet> = addresses.collect();
     if plan.uses_overlay() {
@@ -55,8 +56,8 @@ pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> 
     changes
 }
 
-/// Returns the changes that reconnect running pods to their bridge. `ports` are the pods' veth devices. If there
-/// are no pods, setting up the bridge is left to the CNI plugin.
+/// Returns the changes that reconnect running pods to their bridge. `ports` are the pods' veth devices.
+/// If there are no pods, setting up the bridge is left to the CNI plugin.
 pub fn bridge_repairs(ranges: &[IpNet], ports: &[String], links: &Links) -> Vec<Change> {
     let ports: Vec<&Link> = ports.iter().filter_map(|name| links.get(name)).collect();
     if ports.is_empty() {
@@ -143,8 +144,8 @@ pub fn neighbour_changes(plan: &PodRoutes, present: &[Neighbour]) -> Vec<Change>
         .collect()
 }
 
-/// Derives a node's link-local gateway address in the overlay. No device needs to have this address, because it only
-/// serves to look up the node's MAC address.
+/// Derives a node's link-local gateway address in the overlay.
+/// No device needs to have this address, because it only serves to look up the node's MAC address.
 pub(super) fn gateway_v6(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(address.to_bits()))
 }

@@ -34,8 +34,8 @@ pub fn held(routes: &[netlink::Route], tunnel: &TunnelState, links: &Links) -> H
     held
 }
 
-/// Returns the changes that remove those of our routes and addresses that take reserved traffic. This needs no
-/// Nodes, because such a route may be why no API server responds.
+/// Returns the changes that remove those of our routes and addresses that take reserved traffic.
+/// This needs no Nodes, because such a route may be why no API server responds.
 pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &[netlink::Route], links: &Links) -> Vec<Change> {
     let is_harmful = |range: &IpNet| {
         origin
@@ -64,7 +64,8 @@ pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &[netlink::Route], l
             freed.push(address.trunc());
         }
     }
-    // A route to exactly the subnet of a device has replaced the kernel's own, which doesn't come back by itself.
+    // A route to exactly the subnet of a device has replaced the kernel's own, which doesn't come
+    // back by itself.
     for link in links.outer() {
         for subnet in link
             .subnets()

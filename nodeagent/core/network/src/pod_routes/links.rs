@@ -47,8 +47,8 @@ impl Links {
         self.0.iter().filter(|link| !INNER.contains(&link.name.as_str()))
     }
 
-    /// Describes the uplink that has `address`. If no external device has it, as with NAT or a loopback address,
-    /// packets may use any device, so the smallest MTU applies.
+    /// Describes the uplink that has `address`. If no external device has it, as with NAT or a loopback
+    /// address, packets may use any device, so the smallest MTU applies.
     pub fn uplink(&self, address: Ipv4Addr) -> Uplink {
         let own = self
             .outer()

@@ -1,6 +1,7 @@
 //! The difference between the kernel's routes and the plan.
 //!
-//! A packet to a pod address without a route is rejected on this machine. It never leaves by the default route.
+//! A packet to a pod address without a route is rejected on this machine.
+//! It never leaves by the default route.
 
 use super::devices::gateway_v6;
 use super::{Carrier, OVERLAY, PodRoutes, RouteOrigin, TUNNEL};
@@ -9,11 +10,11 @@ use netlink::{Change, MAIN_TABLE, RouteKind, Rule, Verb};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The protocol number that marks our routes, so that we never remove others. Neither the kernel nor routing daemons
-/// use it.
+/// The protocol number that marks our routes, so that we never remove others.
+/// Neither the kernel nor routing daemons use it.
 pub const ROUTE_PROTOCOL: u8 = 177;
-/// The routing table for traffic from pods to other machines through WireGuard. It is also the priority of the
-/// table's rule.
+/// The routing table for traffic from pods to other machines through WireGuard.
+/// It is also the priority of the table's rule.
 pub const TUNNEL_TABLE: u32 = 177;
 
 /// Each change is paired with the name of the node whose route it changes, if any.
@@ -89,8 +90,8 @@ pub fn route_changes(
     changes
 }
 
-/// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs. `routes` is as for
-/// [`route_changes`].
+/// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs.
+/// `routes` is as for [`route_changes`].
 pub fn unreachable_ranges(routes: &[netlink::Route]) -> Vec<IpNet> {
     let unreachable = routes.iter().filter_map(Route::of_kernel);
     let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
@@ -105,7 +106,8 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         source: None,
     };
     let mut wanted = BTreeMap::new();
-    // A machine without pods has no address on the tunnel, so the kernel would pick an arbitrary source address.
+    // A machine without pods has no address on the tunnel, so the kernel would pick an arbitrary
+    // source address.
     let is_local = origin.uplink.device.is_some();
     let source = (plan.own.is_none() && is_local).then_some(origin.address);
     for (range, route) in &plan.others {
@@ -130,7 +132,8 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         let table = Table::Tunnel;
         wanted.insert(Route { table, ..route }, None);
     }
-    // If one node's pod CIDR is the whole cluster CIDR, the `unreachable` route would replace the route to its pods.
+    // If one node's pod CIDR is the whole cluster CIDR, the `unreachable` route would replace the
+    // route to its pods.
     let taken: BTreeSet<IpNet> = wanted
         .keys()
         .map(|route| route.range)

@@ -1,8 +1,8 @@
 //! Sends everything from and to pods through WireGuard.
 //!
 //! - A node without a usable key isn't reached at all. There is no fallback to plain text.
-//! - A peer's allowed IPs are its pod CIDRs and its machine's address. The machine's address lets pods reach that
-//!   machine's ports through the tunnel, and lets an API server that isn't a node reach pods.
+//! - A peer's allowed IPs are its pod CIDRs and its machine's address. The machine's address lets pods reach
+//!   that machine's ports through the tunnel, and lets an API server that isn't a node reach pods.
 
 use super::{Carrier, PodRoutes};
 use crate::owners::{Grant, Held, PublicKey, WIREGUARD_PORT};
@@ -16,7 +16,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     pub address: Ipv4Addr,
-    /// Whether packets for `address` itself go to this peer. Several Nodes may report an address, but one owns it.
+    /// Whether packets for `address` itself go to this peer.
+    /// Several Nodes may report an address, but one owns it.
     pub owns_address: bool,
     pub pods: Vec<IpNet>,
 }
@@ -33,8 +34,8 @@ impl Peer {
 }
 
 impl PodRoutes {
-    /// Returns what [`Held::recall`] needs. Without WireGuard, there is nothing: a pod CIDR never changes, and Nodes can
-    /// share an address.
+    /// Returns what [`Held::recall`] needs. Without WireGuard, there is nothing: a pod CIDR never changes,
+    /// and Nodes can share an address.
     pub fn grants(&self) -> Vec<Grant> {
         let mut grants = Vec::new();
         for (key, peer) in self.peers.iter().flatten() {
@@ -138,7 +139,8 @@ impl TunnelState {
         }
     }
 
-    /// Returns groups of arguments for `wg set DEVICE`. Unchanged peers are left alone and keep their sessions.
+    /// Returns groups of arguments for `wg set DEVICE`.
+    /// Unchanged peers are left alone and keep their sessions.
     pub fn changes(&self, wanted: &BTreeMap<PublicKey, Peer>) -> Vec<String> {
         let mut changes = Vec::new();
         if self.port != Some(WIREGUARD_PORT) {

@@ -1,7 +1,7 @@
 //! Selects the pods that make room for a critical pod. Follows `pkg/kubelet/preemption` (1.36).
 //!
-//! A QoS class loses pods only for what all pods of the lower classes can't free. Within a class, few pods are better
-//! than many, and small ones better than large ones.
+//! A QoS class loses pods only for what all pods of the lower classes can't free.
+//! Within a class, few pods are better than many, and small ones better than large ones.
 
 use super::Rejection;
 use super::fit::{Shortage, request};

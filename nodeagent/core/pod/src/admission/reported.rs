@@ -1,7 +1,7 @@
 //! Reads from a pod's status how far an earlier agent got with a resize.
 //!
-//! The status takes the place of the kubelet's checkpoints of allocated and actuated resources. Unlike a new file, it
-//! is also there after an upgrade. A resize that was granted but not yet reported is decided again.
+//! The status takes the place of the kubelet's checkpoints of allocated and actuated resources. Unlike a new
+//! file, it is also there after an upgrade. A resize that was granted but not yet reported is decided again.
 
 use super::resize::RESIZABLE;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -71,8 +71,8 @@ fn reported(pod: &Pod, stage: Stage) -> Option<Pod> {
     Some(earlier)
 }
 
-/// Restores the pod-level resources from totals that include the overhead. A container that hasn't been created has no
-/// resources in its status, so a pod-level request also holds back its resize.
+/// Restores the pod-level resources from totals that include the overhead. A container that hasn't been
+/// created has no resources in its status, so a pod-level request also holds back its resize.
 fn set_totals(pod: &mut Pod, requests: &Amounts, limits: &Amounts) {
     let present = resources::requests(&*pod, Options::default());
     let Some(spec) = &mut pod.spec else { return };

@@ -3,7 +3,8 @@
 use crate::container::sysctl_name;
 use k8s_openapi::api::core::v1::PodSpec;
 
-/// Kernel settings that are namespaced and don't affect other pods (kubelet `pkg/kubelet/sysctl/safe_sysctls.go`).
+/// Kernel settings that are namespaced and don't affect other pods (kubelet
+/// `pkg/kubelet/sysctl/safe_sysctls.go`).
 const SAFE_SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",

@@ -4,7 +4,8 @@ use super::ConfigError;
 use crate::runtime_spec::SecurityProfile;
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
-/// The prefix of the annotations in which static pods and old manifests set a profile. The container's name follows.
+/// The prefix of the annotations in which static pods and old manifests set a profile.
+/// The container's name follows.
 const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 const LOCALHOST: &str = "localhost/";
 
@@ -22,7 +23,8 @@ pub(crate) fn needs_app_armor(pod: &Pod) -> bool {
     named || annotations.any(|(key, value)| key.starts_with(PREFIX) && value != "unconfined")
 }
 
-/// Returns the container's AppArmor profile. `None` leaves the choice to the runtime, which has a default profile.
+/// Returns the container's AppArmor profile. `None` leaves the choice to the runtime, which has a
+/// default profile.
 pub(super) fn app_armor(pod: &Pod, container: &Container) -> Result<Option<SecurityProfile>, ConfigError> {
     let own = container.security_context.as_ref();
     if let Some(profile) = own.and_then(|own| own.app_armor_profile.as_ref()) {

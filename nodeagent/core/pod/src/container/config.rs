@@ -235,8 +235,8 @@ fn wanted_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo
     resources
 }
 
-/// Returns a sysctl's name with dots as separators. If the first separator is a slash, dots are part of names, so the
-/// two are swapped (see sysctl.d(5)).
+/// Returns a sysctl's name with dots as separators.
+/// If the first separator is a slash, dots are part of names, so the two are swapped (see sysctl.d(5)).
 pub fn sysctl_name(name: &str) -> String {
     let is_path = name.chars().find(|c| matches!(c, '.' | '/')) == Some('/');
     let swapped = name.chars().map(|c| match c {

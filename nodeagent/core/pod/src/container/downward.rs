@@ -9,8 +9,8 @@ use kuberules::names::quote;
 use quantity::{milli, whole};
 use std::collections::BTreeMap;
 
-/// Resolves a `fieldRef` path. `pod_ips` and `host_ips` are passed separately, because the pod's status may not have
-/// them yet.
+/// Resolves a `fieldRef` path. `pod_ips` and `host_ips` are passed separately, because the pod's status may
+/// not have them yet.
 pub fn field_value(
     model: &PodModel,
     path: &str,
@@ -49,8 +49,8 @@ pub fn field_value(
     })
 }
 
-/// Resolves a `resourceFieldRef` in multiples of its divisor, rounded up. A missing limit defaults to the node's
-/// allocatable amount. Follows `ExtractContainerResourceValue` in `pkg/api/v1/resource/helpers.go`.
+/// Resolves a `resourceFieldRef` in multiples of its divisor, rounded up. A missing limit defaults to the
+/// node's allocatable amount. Follows `ExtractContainerResourceValue` in `pkg/api/v1/resource/helpers.go`.
 pub fn resource_value(
     model: &PodModel,
     selector: &ResourceFieldSelector,

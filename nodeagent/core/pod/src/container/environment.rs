@@ -181,8 +181,9 @@ fn keyed(
     Ok(value)
 }
 
-/// Returns `<NAME>_SERVICE_HOST` and the related variables for a pod in `namespace`. The Service `default/kubernetes`
-/// is always included, and the Services of `namespace` if `links` is set. Follows `pkg/kubelet/envvars`.
+/// Returns `<NAME>_SERVICE_HOST` and the related variables for a pod in `namespace`. The Service
+/// `default/kubernetes` is always included, and the Services of `namespace` if `links` is set. Follows
+/// `pkg/kubelet/envvars`.
 pub fn service_environment<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,

@@ -41,8 +41,8 @@ impl PodCgroups {
     }
 }
 
-/// Computes the class that determines the pod's cgroup. The status may name another one, because earlier releases
-/// recorded it before LimitRanges and webhooks had added their resources.
+/// Computes the class that determines the pod's cgroup. The status may name another one, because earlier
+/// releases recorded it before LimitRanges and webhooks had added their resources.
 pub fn qos_class(pod: &Pod) -> QosClass {
     kuberules::qos::qos_class(pod)
 }
@@ -77,8 +77,9 @@ pub(super) fn container_resources(
     }
 }
 
-/// Returns the memory that protects a container from the OOM killer: its request, and an equal share of what the pod
-/// requests beyond its containers. A sidecar counts at least as much as the smallest regular container.
+/// Returns the memory that protects a container from the OOM killer: its request, and an equal
+/// share of what the pod requests beyond its containers. A sidecar counts at least as much as the
+/// smallest regular container.
 fn protected_memory(pod: &Pod, container: &Container) -> i64 {
     let request = |container: &Container| requested(container.resources.as_ref(), "memory").map_or(0, whole);
     let mut own = request(container);
@@ -189,8 +190,8 @@ fn from_amounts(requests: &Amounts, limits: &Amounts) -> LinuxResources {
     }
 }
 
-/// The CPU shares of the Burstable and BestEffort cgroups. Guaranteed pods are siblings of these cgroups and have
-/// shares according to their own requests. BestEffort pods get almost no CPU time on a busy machine.
+/// The CPU shares of the Burstable and BestEffort cgroups. Guaranteed pods are siblings of these cgroups and
+/// have shares according to their own requests. BestEffort pods get almost no CPU time on a busy machine.
 ///
 /// Follows kubelet `pkg/kubelet/cm/qos_container_manager_linux.go`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -239,7 +240,8 @@ impl LinuxResources {
         }
     }
 
-    /// Lowers the CPU quota to that of the node's pods, if they have one. cgroup v1 refuses a quota above the parent's.
+    /// Lowers the CPU quota to that of the node's pods, if they have one.
+    /// cgroup v1 refuses a quota above the parent's.
     #[must_use]
     pub fn within(self, cpu_limit: Option<u32>) -> Self {
         let most = cpu_limit.map_or(i64::MAX, |cpus| Self::of_cpus(cpus).cpu_quota_us);

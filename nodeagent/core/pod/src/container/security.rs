@@ -44,8 +44,8 @@ pub(super) struct ImageUser<'a> {
 impl ImageUser<'_> {
     /// Returns the UID, user name and GID for the runtime, given those of the pod.
     ///
-    /// The kubelet passes on only the image's user, which drops its group. Containers of earlier releases have had that
-    /// group, and their files may need it.
+    /// The kubelet passes on only the image's user, which drops its group.
+    /// Containers of earlier releases have had that group, and their files may need it.
     fn complete(&self, uid: Option<i64>, gid: Option<i64>) -> (Option<i64>, String, Option<i64>) {
         if uid.is_some() {
             return (uid, String::new(), gid);
@@ -176,7 +176,8 @@ fn root_user(run_as_user: Option<i64>, image: &ImageUser<'_>) -> Option<RootUser
 }
 
 impl SecurityContext {
-    /// Applies `--seccomp-default`: a container that names no profile gets the runtime's, unless it is privileged.
+    /// Applies `--seccomp-default`: a container that names no profile gets the runtime's, unless
+    /// it is privileged.
     pub fn default_seccomp(&mut self, model: &PodModel, container: &PodContainer) {
         if !self.privileged && given_seccomp(model, container).is_none() {
             self.seccomp = SecurityProfile::RuntimeDefault;

@@ -1,16 +1,17 @@
-//! Collects environment variables and expands `$(NAME)` references. Follows `third_party/forked/golang/expansion` of
-//! Kubernetes 1.36.
+//! Collects environment variables and expands `$(NAME)` references.
+//! Follows `third_party/forked/golang/expansion` of Kubernetes 1.36.
 
 use crate::limits::{Budget, TooLarge};
 use std::collections::BTreeMap;
 
-/// The size limit for a container's environment, and separately for its arguments. By default, Linux allows 2 MiB for
-/// both together.
+/// The size limit for a container's environment, and separately for its arguments.
+/// By default, Linux allows 2 MiB for both together.
 pub(super) const MAX_PROCESS_BYTES: usize = 4 << 20;
 /// The bytes that Linux counts for a variable besides its name and value: a pointer, `=` and the final NUL.
 const OVERHEAD_BYTES: usize = 10;
 
-/// A container's environment variables. Overwritten values still count towards the size limit, to bound CPU time.
+/// A container's environment variables. Overwritten values still count towards the size limit, to
+/// bound CPU time.
 pub(super) struct Variables {
     /// The position and value of each name.
     by_name: BTreeMap<String, (usize, String)>,
@@ -65,8 +66,8 @@ pub fn expand<'a>(
     budget: &mut Budget,
     mut lookup: impl FnMut(&str) -> Option<&'a str>,
 ) -> Result<String, TooLarge> {
-    // Split off the text after the last `)`, which can't contain a `$(NAME)`. Searching that text for a `)` after each
-    // `$(` would take quadratic time.
+    // Split off the text after the last `)`, which can't contain a `$(NAME)`.
+    // Searching that text for a `)` after each `$(` would take quadratic time.
     let (mut rest, end) = text.split_at(text.rfind(')').map_or(0, |at| at + 1));
     let mut result = String::with_capacity(text.len());
     while let Some((before, after)) = rest.split_once('$') {

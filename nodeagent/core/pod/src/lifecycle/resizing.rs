@@ -1,7 +1,8 @@
-//! Plans a granted resize, one change at a time. Follows `doPodResizeAction` in `pkg/kubelet/kuberuntime` (1.36).
+//! Plans a granted resize, one change at a time. Follows `doPodResizeAction` in
+//! `pkg/kubelet/kuberuntime` (1.36).
 //!
-//! Memory comes before CPU. The containers never exceed their pod: it grows first and shrinks last, and containers that
-//! shrink come before those that grow.
+//! Memory comes before CPU. The containers never exceed their pod: it grows first and shrinks last, and
+//! containers that shrink come before those that grow.
 
 use super::starting::stop;
 use super::{Action, StopCause, Wake};

@@ -1,9 +1,9 @@
 //! Restarts a whole pod when a container with the rule action `RestartAllContainers` ends.
 //!
-//! The sandbox and the volumes stay. All containers are removed. The container that triggered the restart is removed
-//! last, so that an agent that restarts midway still finds it and continues. Follows `computePodActions` and
-//! `getContainersToReset` in `pkg/kubelet/kuberuntime` of Kubernetes 1.36: there is no back-off, however often this
-//! happens.
+//! The sandbox and the volumes stay. All containers are removed. The container that triggered the restart is
+//! removed last, so that an agent that restarts midway still finds it and continues. Follows
+//! `computePodActions` and `getContainersToReset` in `pkg/kubelet/kuberuntime` of Kubernetes 1.36: there is
+//! no back-off, however often this happens.
 
 use super::starting::stop_within;
 use super::{Action, StopCause};

@@ -1,4 +1,5 @@
-//! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
+//! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the
+//! other containers.
 
 use super::{Action, StopCause, Wake, resizing, restart_all};
 use crate::limits::MAX_GRACE_SECONDS;
@@ -114,7 +115,8 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Stops each running container that has failed a probe, has a changed spec, or belongs to an old sandbox.
+    /// Stops each running container that has failed a probe, has a changed spec, or belongs to an
+    /// old sandbox.
     fn stop_unhealthy_or_outdated(&mut self) {
         for container in self.observed.containers.iter().filter(|c| c.is_running()) {
             let Some(spec) = self.model.container(&container.name) else {
@@ -173,9 +175,10 @@ impl Step<'_> {
         true
     }
 
-    /// Starts regular containers after initialization, and ephemeral ones at any time. Each regular container waits
-    /// until the previous one has started and run its postStart hook, so that a proxy listed first is ready for the
-    /// others. A first start waits for no restart, because that container may be failing for lack of this one.
+    /// Starts regular containers after initialization, and ephemeral ones at any time. Each regular container
+    /// waits until the previous one has started and run its postStart hook, so that a proxy listed first is
+    /// ready for the others. A first start waits for no restart, because that container may be failing for
+    /// lack of this one.
     fn start_others(&mut self, initialized: bool) {
         let model = self.model;
         let mut may_start = initialized;
@@ -233,8 +236,8 @@ impl Step<'_> {
             self.wake.at(waiting.retry_at, self.now);
             return;
         }
-        // Use the next attempt number even if the last container never started, because the runtime has reserved that
-        // combination of name and attempt.
+        // Use the next attempt number even if the last container never started, because the runtime has
+        // reserved that combination of name and attempt.
         let last = self.observed.latest(name).map(|c| c.attempt);
         let last = last.or_else(|| self.state.last_attempt(self.model, name));
         let attempt = last.map_or(0, |last| last + 1);
@@ -315,7 +318,8 @@ impl Step<'_> {
     }
 }
 
-/// Plans to stop a container. Does nothing if it is already being stopped with the same or an earlier deadline.
+/// Plans to stop a container. Does nothing if it is already being stopped with the same or an
+/// earlier deadline.
 pub(super) fn stop(
     model: &PodModel,
     state: &mut PodState,

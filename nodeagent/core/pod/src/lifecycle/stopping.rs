@@ -1,5 +1,5 @@
-//! Plans the termination of a pod: containers first, then sidecars in reverse order, then sandboxes. If the pod was
-//! deleted, everything else is removed afterwards.
+//! Plans the termination of a pod: containers first, then sidecars in reverse order, then sandboxes.
+//! If the pod was deleted, everything else is removed afterwards.
 
 use super::starting::{stop_sandboxes, stop_within};
 use super::{Action, StopCause};

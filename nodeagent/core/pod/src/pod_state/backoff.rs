@@ -10,8 +10,8 @@ const BACKOFF_RESET_PERIOD: SignedDuration = SignedDuration::from_mins(10);
 
 /// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
 ///
-/// After a restart of the agent, the delay is derived from the attempt number, which the runtime stores. After a
-/// reboot, which has ended the sandbox too, it starts anew, as the kubelet's does.
+/// After a restart of the agent, the delay is derived from the attempt number, which the runtime stores.
+/// After a reboot, which has ended the sandbox too, it starts anew, as the kubelet's does.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CrashBackoff {
     counted: Option<String>,
@@ -25,8 +25,8 @@ pub struct CrashBackoff {
 impl CrashBackoff {
     /// Counts an exited attempt. Repeated calls for the same attempt have no effect.
     ///
-    /// The kubelet replaces a container that it has stopped before it sees the exit. So the first such exit doesn't
-    /// count, and the delay of a later one runs from the end of the attempt before.
+    /// The kubelet replaces a container that it has stopped before it sees the exit. So the first such exit
+    /// doesn't count, and the delay of a later one runs from the end of the attempt before.
     pub fn note(&mut self, container: &ObservedContainer, was_stopped: bool, has_sandbox: bool) {
         if container.state != ContainerState::Exited || self.counted.as_deref() == Some(&container.id) {
             return;
@@ -50,7 +50,8 @@ impl CrashBackoff {
         self.counted = Some(container.id.clone());
     }
 
-    /// Resets the back-off and doesn't count this attempt, because the whole pod restarts or the image has changed.
+    /// Resets the back-off and doesn't count this attempt, because the whole pod restarts or the
+    /// image has changed.
     pub fn start_over(&mut self, container: &ObservedContainer) {
         self.counted = Some(container.id.clone());
         self.reset();
@@ -72,8 +73,8 @@ impl CrashBackoff {
         }
     }
 
-    /// Returns the time at which the exited container may restart. Returns `now` if the exit time is well in the
-    /// future, which means that the clock has been set back.
+    /// Returns the time at which the exited container may restart.
+    /// Returns `now` if the exit time is well in the future, which means that the clock has been set back.
     pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
         let from = container.finished_at.unwrap_or(container.created_at);
         if self.is_served || from.duration_since(now).as_secs() > MAX_SECONDS {

@@ -58,8 +58,8 @@ const ALWAYS: [&str; 5] = [
 /// The two resize conditions, which are present only while they are true.
 pub(crate) const RESIZING: &str = "PodResizeInProgress";
 const PENDING: &str = "PodResizePending";
-/// The condition that shows whether all containers are restarting. Only pods with a `RestartAllContainers` rule have
-/// it.
+/// The condition that shows whether all containers are restarting.
+/// Only pods with a `RestartAllContainers` rule have it.
 const RESTARTING_ALL: &str = "AllContainersRestarting";
 
 /// This condition is set by whichever component disrupts the pod, not only by the agent.

@@ -101,8 +101,9 @@ impl Builder<'_> {
         }
     }
 
-    /// Whether the successor of the reported container is being started, because its image has changed. A kubelet stops
-    /// and starts them in one `SyncPod` and reports nothing in between, so only a probe or a failure makes the pod unready.
+    /// Whether the successor of the reported container is being started, because its image has changed. A
+    /// kubelet stops and starts them in one `SyncPod` and reports nothing in between, so only a probe or a
+    /// failure makes the pod unready.
     fn gets_new_image(&self, container: &PodContainer, old: &ContainerStatus) -> bool {
         let name = container.name();
         let is_outdated = |attempt: &ObservedContainer| {
@@ -117,8 +118,8 @@ impl Builder<'_> {
             && self.observed.attempts(name).any(is_outdated)
     }
 
-    /// Returns the actual resources of a running container, and the declared ones of any other. As upstream, limits
-    /// from the pod show only for a container that has a limit of its own.
+    /// Returns the actual resources of a running container, and the declared ones of any other.
+    /// As upstream, limits from the pod show only for a container that has a limit of its own.
     fn resources(&self, name: &str, latest: &ObservedContainer) -> ResourceRequirements {
         let declared = self.model.declared_resources(name);
         let actual = self
@@ -226,7 +227,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Returns the status of a container that was removed for a restart of the whole pod and isn't recreated yet.
+    /// Returns the status of a container that was removed for a restart of the whole pod and
+    /// isn't recreated yet.
     fn removed_for_restart(&self, container: &PodContainer) -> Option<ContainerStatus> {
         if !self.model.can_restart_all()
             || self.observed.latest(container.name()).is_some()
@@ -260,7 +262,8 @@ impl Builder<'_> {
         container: &PodContainer,
         latest: &ObservedContainer,
     ) -> Option<(String, String)> {
-        // The API server doesn't let a container of an `OnFailure` pod leave the state `terminated` after an exit with 0.
+        // The API server doesn't let a container of an `OnFailure` pod leave the state
+        // `terminated` after an exit with 0.
         let ends =
             self.state.cause.is_some() || self.model.is_deleted() || self.model.api_phase_is_terminal();
         let failure = self
@@ -356,8 +359,8 @@ impl Builder<'_> {
     }
 }
 
-/// Reports the containers of an ended pod that were about to start as terminated. Those behind an unfinished init
-/// container keep waiting. Follows `TerminatePod` in `pkg/kubelet/status/status_manager.go`.
+/// Reports the containers of an ended pod that were about to start as terminated. Those behind an unfinished
+/// init container keep waiting. Follows `TerminatePod` in `pkg/kubelet/status/status_manager.go`.
 pub(super) fn end_waiting(init: &mut [ContainerStatus], regular: &mut [ContainerStatus]) {
     let end = |state: &Option<ContainerState>| state.as_ref()?.terminated.as_ref().map(|end| end.exit_code);
     let is_waiting = |status: &ContainerStatus| status.state.as_ref().is_some_and(|s| s.waiting.is_some());

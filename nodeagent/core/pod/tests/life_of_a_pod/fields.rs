@@ -1,4 +1,5 @@
-//! Walks the schema of a pod's spec. Each field must change what the node does, or be listed as handled elsewhere.
+//! Walks the schema of a pod's spec. Each field must change what the node does, or be listed as
+//! handled elsewhere.
 
 use super::Story;
 use nodeagent_pod_core::admission::{NodeState, verdict};
@@ -41,7 +42,8 @@ const ELSEWHERE: [&str; 8] = [
 
 type Field = (&'static str, &'static str);
 
-/// Returns the fields of a type in `core.v1`, each with its own type. An inlined type stays the owner of its fields.
+/// Returns the fields of a type in `core.v1`, each with its own type.
+/// An inlined type stays the owner of its fields.
 fn fields(owner: &'static str) -> Vec<(Field, Option<&'static str>)> {
     let header = format!("@core.v1.{owner}");
     let lines = SCHEMA

@@ -1,5 +1,5 @@
-//! Scenarios for the pod state machine: a pod, a fake runtime that executes every action, and the actions that are
-//! planned.
+//! Scenarios for the pod state machine: a pod, a fake runtime that executes every action, and the actions
+//! that are planned.
 
 mod configuration;
 mod fields;

@@ -1,8 +1,9 @@
-//! Caches the responses of upstream resolvers, because a busy node looks up the same few names again and again.
+//! Caches the responses of upstream resolvers, because a busy node looks up the same few names
+//! again and again.
 //!
 //! Invariants:
-//! - A cached response is used only for an identical query, including its EDNS options: a response that one client
-//!   accepts may be too large for another.
+//! - A cached response is used only for an identical query, including its EDNS options: a response that one
+//!   client accepts may be too large for another.
 //! - TTLs count down while a response is cached, as they do in a resolver.
 //! - Failures and truncated responses are never cached.
 
@@ -10,7 +11,8 @@ use super::wire::{RecordTtl, number, question_end, records};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of cached responses, similar to CoreDNS's. A full cache evicts the response that expires first.
+/// The maximum number of cached responses, similar to CoreDNS's.
+/// A full cache evicts the response that expires first.
 const MAX_ENTRIES: usize = 10_000;
 /// The longest time that a response is cached. This is the default of CoreDNS in clusters.
 const MAX_SECONDS: u32 = 30;
@@ -53,7 +55,8 @@ impl DnsCache {
                 .get_mut(record.ttl_at..record.ttl_at + 4)?
                 .copy_from_slice(&left);
         }
-        // Copy the query's ID and the letter case of its name into the response, because some clients check both.
+        // Copy the query's ID and the letter case of its name into the response, because some
+        // clients check both.
         let end = question_end(query)?;
         response.get_mut(..2)?.copy_from_slice(query.get(..2)?);
         response.get_mut(12..end)?.copy_from_slice(query.get(12..end)?);

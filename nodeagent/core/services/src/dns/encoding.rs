@@ -10,8 +10,8 @@ const EDNS_BYTES: u16 = 11;
 /// A compression pointer to the name of the question, which follows the header.
 const QUESTION_NAME: u16 = 0xc00c;
 
-/// Encodes `reply` in at most `limit` bytes. If it is larger, it keeps as many records as fit and is marked as truncated,
-/// as in CoreDNS. Clients without TCP, such as musl before 1.2.4, then still get addresses.
+/// Encodes `reply` in at most `limit` bytes. If it is larger, it keeps as many records as fit and is marked
+/// as truncated, as in CoreDNS. Clients without TCP, such as musl before 1.2.4, then still get addresses.
 pub(super) fn encode(mut reply: Message, limit: u16) -> Option<Vec<u8>> {
     let (bytes, header) = emit(&reply, limit).ok()?;
     if !header.metadata.truncation {
@@ -55,8 +55,8 @@ fn emit(message: &Message, limit: u16) -> Result<(Vec<u8>, Header), ProtoError> 
     Ok((bytes, header))
 }
 
-/// A record that refers to the question for its name. The library compresses only the first 120 names of a message,
-/// which leaves room for less than a third of the addresses of a large headless Service.
+/// A record that refers to the question for its name. The library compresses only the first 120 names of a
+/// message, which leaves room for less than a third of the addresses of a large headless Service.
 struct Answer<'a> {
     record: &'a Record,
     is_of_question: bool,

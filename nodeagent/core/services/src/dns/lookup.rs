@@ -149,8 +149,8 @@ impl DnsZone {
         }
     }
 
-    /// Looks up a name for a PTR query. It scans all Services and slices, because such queries are too rare to justify
-    /// an index by address.
+    /// Looks up a name for a PTR query. It scans all Services and slices, because such queries are too rare
+    /// to justify an index by address.
     pub(super) fn find_pointer<'a>(&'a self, labels: &'a [&'a str]) -> Lookup<'a> {
         let Some(address) = reversed_address(labels) else {
             return self.find(labels);

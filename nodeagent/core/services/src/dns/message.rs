@@ -28,7 +28,8 @@ pub enum DnsOutcome {
     Ignore,
 }
 
-/// Answers `query` from the zone. With `over_udp`, the response is limited to the size that the client accepts.
+/// Answers `query` from the zone. With `over_udp`, the response is limited to the size that the
+/// client accepts.
 pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
     let Ok(request) = Message::from_vec(query) else {
         return malformed(query);
@@ -49,7 +50,8 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
     let kind = question.query_type();
     let found = match kind {
         RecordType::PTR => zone.find_pointer(&labels),
-        // The other records of a custom name, such as those for mail or ACME, stay with its real name servers.
+        // The other records of a custom name, such as those for mail or ACME, stay with its real
+        // name servers.
         RecordType::A | RecordType::AAAA => zone.find_host(&labels),
         _ => zone.find(&labels),
     };
@@ -95,8 +97,9 @@ fn labels(name: &str) -> Vec<&str> {
     name.split('.').filter(|label| !label.is_empty()).collect()
 }
 
-/// Adds the chain of CNAME records that begins with `target`, and the addresses at its end. If the chain leaves the
-/// cluster, returns the question for the upstream resolvers. A chain that ends without addresses adds nothing.
+/// Adds the chain of CNAME records that begins with `target`, and the addresses at its end. If
+/// the chain leaves the cluster, returns the question for the upstream resolvers. A chain that
+/// ends without addresses adds nothing.
 fn follow(zone: &DnsZone, reply: &mut Message, question: &Query, target: &str) -> Option<Query> {
     let mut question = question.clone();
     let mut target = target.to_ascii_lowercase();
@@ -132,13 +135,14 @@ fn chase(mut reply: Message, question: Query) -> DnsOutcome {
     }
 }
 
-/// Builds the response to `query` from `reply` and the upstream resolver's `answer` for the CNAME's target. Returns
-/// `None` if the resolver has failed.
+/// Builds the response to `query` from `reply` and the upstream resolver's `answer` for the CNAME's target.
+/// Returns `None` if the resolver has failed.
 pub fn finish_chase(query: &[u8], reply: &[u8], answer: &[u8], over_udp: bool) -> Option<Vec<u8>> {
     let [request, reply, answer] = [query, reply, answer].map(|bytes| Message::from_vec(bytes).ok());
     let mut reply = reply?;
     let answer = answer?;
-    // The Service exists even if its target doesn't. After NXDOMAIN, clients would try their next search domain.
+    // The Service exists even if its target doesn't.
+    // After NXDOMAIN, clients would try their next search domain.
     if !matches!(
         answer.metadata.response_code,
         ResponseCode::NoError | ResponseCode::NXDomain

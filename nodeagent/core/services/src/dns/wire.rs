@@ -1,5 +1,5 @@
-//! Reads parts of a DNS message without decoding all of it: the name in the question, and the offsets of the TTLs.
-//! Source: RFC 1035, section 4.
+//! Reads parts of a DNS message without decoding all of it: the name in the question, and the offsets of the
+//! TTLs. Source: RFC 1035, section 4.
 
 const HEADER: usize = 12;
 /// Marks a compression pointer: the name continues elsewhere in the message.

@@ -53,7 +53,8 @@ pub(super) struct EndpointRecord {
     pub(super) address: IpAddr,
     /// The endpoint's DNS label below the Service's name: its hostname, or its address with dashes.
     pub(super) label: String,
-    /// The sorted ports. A slice's endpoints share one list, because there may be thousands of ports and endpoints.
+    /// The sorted ports. A slice's endpoints share one list, because there may be thousands of
+    /// ports and endpoints.
     pub(super) ports: Arc<[PortRecord]>,
 }
 
@@ -153,8 +154,8 @@ impl DnsZone {
         let ports: Arc<[PortRecord]> = ports.into();
         let mut addresses = BTreeSet::new();
         for endpoint in slice.endpoints.iter().flatten() {
-            // An unset condition counts as ready. With `publishNotReadyAddresses`, endpoints are already marked as
-            // ready.
+            // An unset condition counts as ready. With `publishNotReadyAddresses`, endpoints are already
+            // marked as ready.
             let ready = endpoint
                 .conditions
                 .as_ref()
@@ -234,7 +235,8 @@ impl DnsZone {
     }
 }
 
-/// Formats an address as a DNS label, such as `10-0-0-1` or `fd00--1`. A label can't begin or end with a dash.
+/// Formats an address as a DNS label, such as `10-0-0-1` or `fd00--1`.
+/// A label can't begin or end with a dash.
 pub(super) fn dashed(address: IpAddr) -> String {
     let label = address.to_string().replace(['.', ':'], "-");
     let zero_if = |needed: bool| if needed { "0" } else { "" };

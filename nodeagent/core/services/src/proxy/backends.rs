@@ -18,8 +18,8 @@ pub(super) struct Backend {
 #[derive(Debug, Default)]
 pub(super) struct Backends {
     ready: BTreeSet<Backend>,
-    /// The ready endpoints whose topology hints name this node, or else its zone. If this set is empty, any endpoint
-    /// can be used.
+    /// The ready endpoints whose topology hints name this node, or else its zone.
+    /// If this set is empty, any endpoint can be used.
     hinted: BTreeSet<Backend>,
     /// Endpoints that are terminating but still serving.
     terminating: BTreeSet<Backend>,
@@ -82,8 +82,8 @@ impl Backends {
         found
     }
 
-    /// The ready endpoints, or the terminating ones if none is ready. With `local_only` (traffic policy `Local`), only
-    /// endpoints on this node are considered.
+    /// The ready endpoints, or the terminating ones if none is ready.
+    /// With `local_only` (traffic policy `Local`), only endpoints on this node are considered.
     pub(super) fn for_policy(&self, local_only: bool) -> Vec<Backend> {
         let of = |list: &BTreeSet<Backend>| -> Vec<Backend> {
             list.iter().filter(|b| !local_only || b.local).copied().collect()
@@ -114,8 +114,8 @@ impl Backends {
     }
 }
 
-/// Collects the endpoints whose topology hints name this node or zone. Hints are used only if every ready endpoint has
-/// a hint. Source: `pkg/proxy/topology.go` (1.36).
+/// Collects the endpoints whose topology hints name this node or zone.
+/// Hints are used only if every ready endpoint has a hint. Source: `pkg/proxy/topology.go` (1.36).
 struct HintedBackends {
     all_have_hints: bool,
     here: BTreeSet<Backend>,

@@ -1,4 +1,5 @@
-//! Carries session affinity over a rewrite of the table. Only the kernel knows which client has which endpoint.
+//! Carries session affinity over a rewrite of the table.
+//! Only the kernel knows which client has which endpoint.
 
 use super::frame::TABLE;
 
@@ -15,8 +16,8 @@ impl ClientMap {
         format!("list map {} {TABLE} {}", self.ip, self.name)
     }
 
-    /// Returns the statement that adds the clients of a listing again, each with its remaining time. Returns `None` if
-    /// there are none.
+    /// Returns the statement that adds the clients of a listing again, each with its remaining time.
+    /// Returns `None` if there are none.
     pub fn restoration(&self, listing: &str) -> Option<String> {
         let (_, rest) = listing.split_once("elements = {")?;
         let (elements, _) = rest.split_once('}')?;
@@ -26,8 +27,9 @@ impl ClientMap {
     }
 }
 
-/// Turns `KEY timeout T expires E : VALUE` into `KEY timeout E : VALUE`. The kernel rejects an `E` above `T`, which it
-/// lists after a Service's timeout was raised. A client with less than a second is left out: a timeout of zero never ends.
+/// Turns `KEY timeout T expires E : VALUE` into `KEY timeout E : VALUE`. The kernel rejects an `E` above `T`,
+/// which it lists after a Service's timeout was raised. A client with less than a second is left out: a
+/// timeout of zero never ends.
 fn remaining(element: &str) -> Option<String> {
     let (key, rest) = element.trim().split_once(" timeout ")?;
     let (_, rest) = rest.split_once(" expires ")?;

@@ -1,8 +1,8 @@
 //! UDP flows that the kernel still sends to endpoints that are gone.
 //!
-//! A client that keeps its source port keeps its connection tracking entry, and with it the endpoint that was chosen
-//! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but entries are also deleted when the Service has
-//! no endpoints or is gone, so that clients get an error instead of silence.
+//! A client that keeps its source port keeps its connection tracking entry, and with it the endpoint that was
+//! chosen once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but entries are also deleted
+//! when the Service has no endpoints or is gone, so that clients get an error instead of silence.
 
 use netlink::{Flow, Protocol};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +33,8 @@ type Frontend = (Option<IpAddr>, u16);
 
 type Endpoints = BTreeSet<(IpAddr, u16)>;
 
-/// The serving endpoints of each UDP frontend of one Service. Traffic policies and topology hints are ignored here,
-/// because an existing flow stays valid as long as its endpoint is serving.
+/// The serving endpoints of each UDP frontend of one Service. Traffic policies and topology hints are ignored
+/// here, because an existing flow stays valid as long as its endpoint is serving.
 pub(super) type UdpFrontends = BTreeMap<Frontend, Endpoints>;
 
 /// A Service's key, and its endpoints behind one frontend. `None` if the Service has just left that frontend.

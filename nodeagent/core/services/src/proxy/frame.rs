@@ -18,8 +18,9 @@ const SNAT_PRIORITY: i32 = 100;
 
 /// Returns the `nft` statements that recreate the table with only its fixed hooks, maps and sets.
 ///
-/// The chain `to_loopback` is the kubelet's rule for CVE-2020-8558 (`pkg/kubelet/kubelet_network_linux.go`). Host ports
-/// need `route_localnet`, with which pods could otherwise reach programs that listen only on the node's loopback.
+/// The chain `to_loopback` is the kubelet's rule for CVE-2020-8558 (`pkg/kubelet/kubelet_network_linux.go`).
+/// Host ports need `route_localnet`, with which pods could otherwise reach programs that listen only on the
+/// node's loopback.
 pub(super) fn frame(settings: &ProxySettings) -> String {
     let ip = settings.family.header();
     let address = settings.family.address_type();
@@ -100,8 +101,8 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
     )
 }
 
-/// Returns an `nft` transaction that lets the control plane's traffic pass the table of an earlier process, until that
-/// table is replaced. It fails if there is no table.
+/// Returns an `nft` transaction that lets the control plane's traffic pass the table of an earlier process,
+/// until that table is replaced. It fails if there is no table.
 pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<String> {
     let servers = reserved.control_plane().filter(|server| family.has(server.ip()));
     let servers: BTreeSet<String> = servers
@@ -115,8 +116,9 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
     (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())
 }
 
-/// Returns base chains that keep a pod's `hostPort` from taking the node's cluster DNS, whose address is a local one. They
-/// run before the rules for host ports. Translating a connection to its own destination ends the search.
+/// Returns base chains that keep a pod's `hostPort` from taking the node's cluster DNS, whose
+/// address is a local one. They run before the rules for host ports. Translating a connection to
+/// its own destination ends the search.
 fn own_dns_hooks(settings: &ProxySettings) -> String {
     let ip = settings.family.header();
     let own = settings
@@ -138,12 +140,13 @@ fn own_dns_hooks(settings: &ProxySettings) -> String {
     ["prerouting", "output"].map(chain).concat()
 }
 
-/// Returns two base chains that send the first packet of a connection to `chain`. The kernel runs the second one only if
-/// the first didn't translate the packet.
+/// Returns two base chains that send the first packet of a connection to `chain`.
+/// The kernel runs the second one only if the first didn't translate the packet.
 ///
-/// A transaction is atomic, but a packet's lookups are not. A packet can get its chain before a commit and look for its
-/// endpoint after it, in a map that the Service has left. The connection would be refused. The second attempt sees only
-/// the new rules. It needs its own base chain, because the kernel picks the generation of rules when it enters one.
+/// A transaction is atomic, but a packet's lookups are not. A packet can get its chain before a commit and
+/// look for its endpoint after it, in a map that the Service has left. The connection would be refused. The
+/// second attempt sees only the new rules. It needs its own base chain, because the kernel picks the
+/// generation of rules when it enters one.
 fn nat_hook(hook: &str, priority: i32, chain: &str) -> String {
     let base_chain = |name: &str, priority: i32| {
         format!(

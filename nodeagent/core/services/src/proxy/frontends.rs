@@ -23,8 +23,8 @@ use std::sync::Arc;
 
 /// The number of endpoint IDs for session affinity.
 const IDS: u32 = 0x3fff;
-/// The fixed bits of an endpoint ID. The ID stays in the packet as its priority, so it names an unusual `tc` class, and
-/// its lowest four bits are those of best effort.
+/// The fixed bits of an endpoint ID. The ID stays in the packet as its priority, so it names an unusual `tc`
+/// class, and its lowest four bits are those of best effort.
 const ID_BASE: u32 = 0x7000_0000;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -33,7 +33,8 @@ pub const PROXY_LABELS: [&str; 3] = [OTHER_PROXY, SERVICE_NAME, HEADLESS];
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
-/// The rules of one Service on this node. `slices` are the Service's EndpointSlices of the ruleset's address family.
+/// The rules of one Service on this node. `slices` are the Service's EndpointSlices of the
+/// ruleset's address family.
 pub(super) fn part<'a>(
     settings: &ProxySettings,
     service: &Service,
@@ -125,8 +126,8 @@ pub(super) fn is_proxied(service: &Service) -> bool {
     labels.is_none_or(|labels| !labels.contains_key(OTHER_PROXY))
 }
 
-/// Returns the name of the Service whose traffic may go to this slice. As in kube-proxy, a slice that is labelled as
-/// headless gets none.
+/// Returns the name of the Service whose traffic may go to this slice.
+/// As in kube-proxy, a slice that is labelled as headless gets none.
 pub(super) fn proxied_service(slice: &EndpointSlice) -> Option<&String> {
     let labels = slice.metadata.labels.as_ref()?;
     labels
@@ -206,7 +207,8 @@ fn add_port(
             Masquerade::Everybody
         },
     };
-    // `externalTrafficPolicy: Local` applies only to external clients. Pods and the node itself can reach any endpoint.
+    // `externalTrafficPolicy: Local` applies only to external clients.
+    // Pods and the node itself can reach any endpoint.
     let all = backends.for_policy(false);
     let inside = |by| Structure {
         by,
@@ -313,7 +315,8 @@ fn add_endpoints(
     }
 }
 
-/// Hashes an endpoint to an ID, so that the ID doesn't depend on other endpoints. `attempt` resolves collisions.
+/// Hashes an endpoint to an ID, so that the ID doesn't depend on other endpoints.
+/// `attempt` resolves collisions.
 fn endpoint_id(backend: Backend, attempt: u32) -> u32 {
     let mut bytes = match backend.address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -381,7 +384,8 @@ fn external_addresses(service: &Service, spec: &ServiceSpec) -> BTreeSet<IpAddr>
     own.chain(balancer_addresses(service)).collect()
 }
 
-/// Returns the load balancer IPs whose traffic arrives with its destination unchanged (all except `ipMode: Proxy`).
+/// Returns the load balancer IPs whose traffic arrives with its destination unchanged (all except
+/// `ipMode: Proxy`).
 fn balancer_addresses(service: &Service) -> BTreeSet<IpAddr> {
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());

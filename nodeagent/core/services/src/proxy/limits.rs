@@ -1,6 +1,6 @@
-//! Limits the number of nftables entries that Services generate. The number is the product of addresses, ports and
-//! endpoints, so a few kilobytes of objects could otherwise become millions of map entries. A Service beyond a limit
-//! gets no rules.
+//! Limits the number of nftables entries that Services generate. The number is the product of addresses,
+//! ports and endpoints, so a few kilobytes of objects could otherwise become millions of map entries. A
+//! Service beyond a limit gets no rules.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const SERVICE_ENTRIES: usize = 250_000;
-/// Services with at most this many entries always get rules, and don't count towards the namespace or cluster limit.
+/// Services with at most this many entries always get rules, and don't count towards the
+/// namespace or cluster limit.
 const SMALL_ENTRIES: usize = 1_000;
 const NAMESPACE_ENTRIES: usize = 500_000;
 const CLUSTER_ENTRIES: usize = 1_000_000;
-/// The maximum number of endpoints of a port with session affinity. Each needs one of the 16,383 endpoint IDs.
+/// The maximum number of endpoints of a port with session affinity.
+/// Each needs one of the 16,383 endpoint IDs.
 const AFFINITY_ENDPOINTS: usize = 10_000;
-/// One source range counts as this many entries, because the kernel takes that much longer to add it than an endpoint.
+/// One source range counts as this many entries, because the kernel takes that much longer to add
+/// it than an endpoint.
 const SOURCE_RANGE_ENTRIES: usize = 20;
 /// Matching this many EndpointSlice ports costs as much as one entry.
 const PORTS_PER_ENTRY: usize = 1_000;

@@ -1,4 +1,5 @@
-//! The part of the ruleset for one Service: elements of maps and sets, and the shared chains that they refer to.
+//! The part of the ruleset for one Service: elements of maps and sets, and the shared chains that
+//! they refer to.
 
 use super::structure::Structure;
 use netlink::nftables::{Data, Tuple};
@@ -12,8 +13,8 @@ pub(super) const INSIDE_SERVICES: &str = "inside_services";
 pub(super) const INSIDE_NODE_PORTS: &str = "inside_nodeports";
 /// The set of frontends (Service address, protocol and port) that have `loadBalancerSourceRanges`.
 pub(super) const LIMITED: &str = "limited";
-/// The sets of allowed source ranges. There is one for each protocol, because in a set with ranges, nft 1.0.6 encodes
-/// the protocol in a way that Linux 7 rejects.
+/// The sets of allowed source ranges. There is one for each protocol, because in a set with ranges, nft 1.0.6
+/// encodes the protocol in a way that Linux 7 rejects.
 pub(super) const ALLOWED: [(&str, &str); 3] = [
     ("tcp", "allowed_tcp"),
     ("udp", "allowed_udp"),
@@ -31,8 +32,9 @@ pub(super) enum Value {
     /// The key is an element of a set.
     Member,
     Data(Data),
-    /// A frontend's source ranges, each of which forms an element together with the key. They are one value, so if two
-    /// Services share a frontend, their ranges are never mixed. That could cause overlaps, which the kernel rejects.
+    /// A frontend's source ranges, each of which forms an element together with the key. They are one value,
+    /// so if two Services share a frontend, their ranges are never mixed. That could cause overlaps, which
+    /// the kernel rejects.
     Ranges(Vec<String>),
 }
 

@@ -24,7 +24,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The maximum number of elements in one statement. It keeps lines and nft's parser stack short.
 const BATCH: usize = 200;
-/// The maximum number of unused chains that are kept for reuse. If there are more, all unused chains are removed.
+/// The maximum number of unused chains that are kept for reuse.
+/// If there are more, all unused chains are removed.
 const MAX_UNUSED_CHAINS: usize = 256;
 
 /// The `namespace/name` of a Service.
@@ -46,8 +47,9 @@ struct TrackedService {
     merged: Inputs,
 }
 
-/// The Services that need one map element, each with the value that it needs. There can be several, because Services
-/// can share pods, and within a namespace also external addresses. The Service whose name sorts last wins.
+/// The Services that need one map element, each with the value that it needs. There can be
+/// several, because Services can share pods, and within a namespace also external addresses. The
+/// Service whose name sorts last wins.
 type Claims = Vec<(ServiceKey, Value)>;
 
 /// The changed elements by map or set, each with its previous value.
@@ -60,7 +62,8 @@ pub struct Ruleset {
     services: BTreeMap<ServiceKey, TrackedService>,
     /// Services whose object or EndpointSlices have changed since the elements were last generated.
     changed: BTreeSet<ServiceKey>,
-    /// The Services that have a `healthCheckNodePort`, each with that port. A check is kept until its Service changes.
+    /// The Services that have a `healthCheckNodePort`, each with that port.
+    /// A check is kept until its Service changes.
     health_ports: BTreeMap<String, (u16, OnceLock<HealthCheck>)>,
     has_health_change: bool,
     /// The node's zone when the elements were last generated.
@@ -81,8 +84,8 @@ pub struct Ruleset {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RulesetChange {
     pub text: String,
-    /// The same transaction as netlink messages, which cost milliseconds less than a run of `nft`. `None` if it is
-    /// large, or changes chains or ranges.
+    /// The same transaction as netlink messages, which cost milliseconds less than a run of `nft`.
+    /// `None` if it is large, or changes chains or ranges.
     pub messages: Option<Vec<u8>>,
     /// Whether conntrack entries may have become stale; see [`Ruleset::take_udp_changes`].
     pub changes_udp_endpoints: bool,
@@ -237,8 +240,8 @@ impl Ruleset {
         self.rejected.iter().map(|(key, error)| (key.as_ref(), *error))
     }
 
-    /// The health checks, each with its `healthCheckNodePort`. Only the ruleset of a Service's primary family counts its
-    /// endpoints.
+    /// The health checks, each with its `healthCheckNodePort`.
+    /// Only the ruleset of a Service's primary family counts its endpoints.
     pub fn health_checks(&self) -> impl Iterator<Item = (u16, HealthCheck)> {
         self.health_ports.iter().filter_map(|(key, (port, check))| {
             if self
@@ -292,7 +295,8 @@ impl Ruleset {
         self.services.entry(key).or_default()
     }
 
-    /// Returns the key of the slice's Service. `None` if it has no Service or belongs to the other address family.
+    /// Returns the key of the slice's Service. `None` if it has no Service or belongs to the
+    /// other address family.
     fn service_of(&self, slice: &EndpointSlice) -> Option<String> {
         let name = proxied_service(slice)?;
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
@@ -310,8 +314,8 @@ impl Ruleset {
         unused
     }
 
-    /// Rechecks the size limits. A change to one Service can push another Service over or under a shared limit. That
-    /// Service is then marked as changed too.
+    /// Rechecks the size limits. A change to one Service can push another Service over or under a shared
+    /// limit. That Service is then marked as changed too.
     fn apply_limits(&mut self) {
         for key in &self.changed {
             if let Some(TrackedService { now, .. }) = self.services.get(key) {
@@ -428,7 +432,8 @@ impl Ruleset {
         (touched, changes_udp_endpoints)
     }
 
-    /// Applies `change` to the list of Services that need one element. Records the element's old value in `touched`.
+    /// Applies `change` to the list of Services that need one element.
+    /// Records the element's old value in `touched`.
     fn touch(&mut self, touched: &mut Touched, map: &str, key: Tuple, change: impl FnOnce(&mut Claims)) {
         if !touched.contains_key(map) {
             touched.insert(map.to_owned(), BTreeMap::new());

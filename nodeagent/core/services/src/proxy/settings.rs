@@ -16,7 +16,7 @@ pub struct ProxySettings {
     pub cluster_cidr: Option<IpNet>,
     /// The cluster's Service CIDR. Packets to unallocated addresses in it are rejected on the node.
     pub service_cidr: Option<IpNet>,
-    /// Addresses that the node serves itself, namely cluster DNS. Traffic to such an address goes to a Service only
-    /// while that Service has endpoints.
+    /// Addresses that the node serves itself, namely cluster DNS.
+    /// Traffic to such an address goes to a Service only while that Service has endpoints.
     pub served_locally: Vec<IpAddr>,
 }

@@ -1,4 +1,5 @@
-//! The chains and maps that Services share: one for each combination of protocol, endpoint count and selection method.
+//! The chains and maps that Services share: one for each combination of protocol, endpoint count and
+//! selection method.
 
 use nodeagent_network_core::{Family, OVERLAY, TUNNEL};
 use std::fmt::Write as _;
@@ -8,12 +9,13 @@ pub const MASQUERADE_MARK: u32 = 0x4000;
 /// The capacity of a session affinity map. Entries leave it when they time out.
 const AFFINITY_CLIENTS: usize = 65_535;
 
-/// The field in which a connection's first packet carries an endpoint ID from one rule to the next. The packet mark
-/// can't be used: other programs route by it, and CNI's `portmap` masquerades packets that have one of its bits.
+/// The field in which a connection's first packet carries an endpoint ID from one rule to the next. The
+/// packet mark can't be used: other programs route by it, and CNI's `portmap` masquerades packets that have
+/// one of its bits.
 const SCRATCH: &str = "meta priority";
 
-/// The seed for hashing IPv6 clients. It is fixed, so that hashes are the same on all nodes and after rules are
-/// rewritten.
+/// The seed for hashing IPv6 clients. It is fixed, so that hashes are the same on all nodes and
+/// after rules are rewritten.
 const CLIENT_SEED: u32 = 0x7472_6972;
 
 /// The fields by which the packet's destination is matched.
@@ -38,8 +40,9 @@ pub(super) enum Balancing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Masquerade {
     Nobody,
-    /// The node itself, whose source may be the load balancer's address. Also clients behind a tunnel, because replies
-    /// to them would bypass this node. The node's pods keep their addresses, as with kube-proxy.
+    /// The node itself, whose source may be the load balancer's address. Also clients behind a
+    /// tunnel, because replies to them would bypass this node. The node's pods keep their
+    /// addresses, as with kube-proxy.
     Nodes,
     Everybody,
 }
@@ -48,8 +51,8 @@ pub(super) enum Masquerade {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Structure {
     pub(super) by: Match,
-    /// The protocol in nftables syntax. With a chain per protocol, map keys needn't contain it. That matters because
-    /// nft spends most of its time parsing keys.
+    /// The protocol in nftables syntax. With a chain per protocol, map keys needn't contain it.
+    /// That matters because nft spends most of its time parsing keys.
     pub(super) protocol: &'static str,
     pub(super) endpoints: usize,
     pub(super) choice: Balancing,
@@ -99,8 +102,8 @@ impl Structure {
         remembers.then(|| format!("{}_{by}{}", self.protocol, self.endpoints))
     }
 
-    /// With session affinity, the map from a client and a frontend to the ID of an endpoint. Packets fill it. One map
-    /// serves all timeouts, because the kernel allocates memory for each map's capacity.
+    /// With session affinity, the map from a client and a frontend to the ID of an endpoint. Packets fill it.
+    /// One map serves all timeouts, because the kernel allocates memory for each map's capacity.
     pub(super) fn client_map(self) -> Option<String> {
         let by = match self.by {
             Match::Address => "addr",
@@ -117,7 +120,8 @@ impl Structure {
         }
     }
 
-    /// Returns the statements that add this chain and its maps to `table`. They are sent once for each structure.
+    /// Returns the statements that add this chain and its maps to `table`.
+    /// They are sent once for each structure.
     pub(super) fn definition(self, table: &str, family: Family) -> String {
         let ip = family.header();
         let mut out = String::new();
@@ -125,8 +129,8 @@ impl Structure {
         let map = self.endpoint_map();
         let destination = self.destination(ip);
         let count = self.endpoints;
-        // nft requires a protocol match here, although the dispatch has already matched it. It must be the protocol
-        // of the maps, or nft rejects further rules that use them.
+        // nft requires a protocol match here, although the dispatch has already matched it.
+        // It must be the protocol of the maps, or nft rejects further rules that use them.
         let protocol = self.protocol;
         let to = format!("meta l4proto {protocol} dnat {ip} to");
         let choices = self.choice_map();
@@ -170,8 +174,8 @@ impl Structure {
             Match::Address => format!("{ip} saddr . {ip} daddr . {protocol} dport"),
             Match::NodePort => format!("{ip} saddr . {protocol} dport"),
         };
-        // nft 1.0.6 can't update a map with two IPv6 addresses in its key, so IPv6 clients are identified by a 32-bit
-        // hash.
+        // nft 1.0.6 can't update a map with two IPv6 addresses in its key, so IPv6 clients are
+        // identified by a 32-bit hash.
         let (client, kind) = match family {
             Family::V4 => (client.clone(), client),
             Family::V6 => (

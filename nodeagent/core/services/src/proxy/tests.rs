@@ -225,7 +225,8 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
     }
 }
 
-/// Applies a transaction to the set of elements in `kernel`, as `nft` would. Panics where the kernel would reject it.
+/// Applies a transaction to the set of elements in `kernel`, as `nft` would.
+/// Panics where the kernel would reject it.
 fn apply(kernel: &mut BTreeSet<String>, text: &str) {
     for line in text.lines() {
         let Some((verb, rest)) = line.split_once(" element ip trireme-proxy ") else {

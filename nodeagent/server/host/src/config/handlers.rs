@@ -12,7 +12,8 @@ const SHIM: &str = "containerd-shim-";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeHandler {
     pub name: String,
-    /// An OCI runtime that accepts runc's command line, or a containerd shim. A bare name is looked up in `PATH`.
+    /// An OCI runtime that accepts runc's command line, or a containerd shim.
+    /// A bare name is looked up in `PATH`.
     program: PathBuf,
 }
 
@@ -62,8 +63,8 @@ impl RuntimeHandler {
         &self.program
     }
 
-    /// Returns the runtime type of a shim, such as `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`. `None`
-    /// for other programs.
+    /// Returns the runtime type of a shim, such as `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`.
+    /// `None` for other programs.
     pub fn shim_type(&self) -> Option<String> {
         let name = self.program.file_name()?.to_str()?;
         let (runtime, version) = name.strip_prefix(SHIM)?.rsplit_once('-')?;

@@ -13,7 +13,8 @@ fn with(mut object: Value, fields: &Value) -> Value {
     object
 }
 
-/// Loads a provider that appends its requests to a file. The arguments replace fields of its entry and its response.
+/// Loads a provider that appends its requests to a file.
+/// The arguments replace fields of its entry and its response.
 fn load(dir: &TempDir, entry: &Value, response: &Value) -> Result<CredentialProviders, ConfigurationError> {
     let auth = json!({"*.r.test": {"username": "u", "password": "p"}, "other.test": {"password": "other"}});
     let valid = json!({"apiVersion": VERSION, "kind": "CredentialProviderResponse", "cacheKeyType": "Image", "auth": auth});

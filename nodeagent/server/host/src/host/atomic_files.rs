@@ -1,5 +1,6 @@
-//! Updates the files of a directory atomically, like kubelet `pkg/volume/util/atomic_writer.go`. Each version of the
-//! files has its own directory, `..data` links to the current one, and the visible names link through `..data`.
+//! Updates the files of a directory atomically, like kubelet `pkg/volume/util/atomic_writer.go`.
+//! Each version of the files has its own directory, `..data` links to the current one, and the
+//! visible names link through `..data`.
 
 use nodeagent_core::{FileEntry, MountPoints};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,8 @@ pub(super) fn swap(
     version: &str,
 ) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    // The kubelet keeps these files in an `emptyDir`, so the root has that mode. Containers mount it read-only.
+    // The kubelet keeps these files in an `emptyDir`, so the root has that mode.
+    // Containers mount it read-only.
     if !is_in_use(directory) {
         set_directory(
             directory,
@@ -70,7 +72,8 @@ fn make_mount_point(directory: &Path, relative: &str, group: Option<i64>) -> io:
     Ok(())
 }
 
-/// Whether the target of `..data` is a directory of this module. Under early releases, containers could change the link.
+/// Whether the target of `..data` is a directory of this module.
+/// Under early releases, containers could change the link.
 fn is_version(target: &Path) -> bool {
     let version = target.to_str().and_then(|name| name.strip_prefix(".."));
     version.is_some_and(|version| !version.is_empty() && !version.contains('/'))

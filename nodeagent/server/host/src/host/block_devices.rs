@@ -1,4 +1,5 @@
-//! Formats, checks, mounts and grows the block devices of local volumes, like `SafeFormatAndMount` in `mount-utils`.
+//! Formats, checks, mounts and grows the block devices of local volumes, like
+//! `SafeFormatAndMount` in `mount-utils`.
 //!
 //! A device is formatted only if it is readable, isn't in use, and has no signature that `blkid` knows.
 

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Manages cgroups with the cgroupfs or systemd driver. Callers name cgroups as [`PodCgroups`] does, and this type
-/// translates the names for the driver.
+/// Manages cgroups with the cgroupfs or systemd driver.
+/// Callers name cgroups as [`PodCgroups`] does, and this type translates the names for the driver.
 #[derive(Clone, Copy)]
 pub struct Cgroups(pub CgroupDriver);
 
@@ -40,7 +40,8 @@ struct Limits {
 }
 
 impl Cgroups {
-    /// Whether pods get cgroups. In a user namespace without a delegated cgroup they don't, and have no limits.
+    /// Whether pods get cgroups. In a user namespace without a delegated cgroup they don't, and
+    /// have no limits.
     pub fn are_available() -> bool {
         delegation::are_available()
     }
@@ -100,7 +101,8 @@ impl Cgroups {
         self.set(&class_group(cgroup_root, QosClass::Guaranteed), &limits)
     }
 
-    /// Removes a cgroup and its descendants from every hierarchy. The runtime doesn't remove the cgroups of pods.
+    /// Removes a cgroup and its descendants from every hierarchy.
+    /// The runtime doesn't remove the cgroups of pods.
     pub fn remove(self, group: &str) -> io::Result<()> {
         let dirs = hierarchies(Path::new(ROOT)).into_iter();
         let dirs = dirs.map(|hierarchy| hierarchy.join(self.relative(group)));
@@ -128,7 +130,8 @@ impl Cgroups {
         names.filter_map(|name| self.0.pod_of(name.to_str()?)).collect()
     }
 
-    /// Returns a cgroup's usage. As in cAdvisor, the working set is the memory usage minus inactive file pages.
+    /// Returns a cgroup's usage. As in cAdvisor, the working set is the memory usage minus
+    /// inactive file pages.
     pub fn usage(self, group: &str) -> GroupUsage {
         let read = |controller: &str, file: &str| {
             let text =
@@ -237,12 +240,14 @@ fn set_v2(dir: &Path, limits: &Limits) -> io::Result<()> {
     write(dir, "pids.max", limits.pids)
 }
 
-/// Whether a controller of cgroup v1 is mounted. systemd leaves an empty directory for one that it can't mount.
+/// Whether a controller of cgroup v1 is mounted. systemd leaves an empty directory for one that
+/// it can't mount.
 fn has_v1(root: &Path, controller: &str) -> bool {
     root.join(controller).join("tasks").exists()
 }
 
-/// Writes the files with either driver, because systemd doesn't manage `hugetlb`. A kernel may lack that controller.
+/// Writes the files with either driver, because systemd doesn't manage `hugetlb`.
+/// A kernel may lack that controller.
 fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::Result<()> {
     if limits.is_empty() {
         return Ok(());
@@ -256,7 +261,8 @@ fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::R
     };
     fs::create_dir_all(&dir)?;
     for (size, bytes) in limits {
-        // With a limit on reservations, `mmap` fails. Without it, the program gets SIGBUS when it touches a page.
+        // With a limit on reservations, `mmap` fails.
+        // Without it, the program gets SIGBUS when it touches a page.
         for file in [
             format!("hugetlb.{size}.{suffix}"),
             format!("hugetlb.{size}.rsvd.{suffix}"),

@@ -36,7 +36,8 @@ impl dyn NodeHost {
         })
     }
 
-    /// Saves `value` unless the file has it. This replaces a damaged file, so `value` must come from a source of truth.
+    /// Saves `value` unless the file has it. This replaces a damaged file, so `value` must come
+    /// from a source of truth.
     pub async fn sync_state<T: Serialize + DeserializeOwned + PartialEq>(
         &self,
         file: &Checkpoint<T>,

@@ -1,9 +1,9 @@
-//! Restricts the permissions of the agent's directories, so that the machine's other users can't read them. This runs
-//! at every start, so it also covers directories that older versions created. A directory that also holds
-//! foreign files keeps its mode, and the agent's subdirectories are restricted in its place.
+//! Restricts the permissions of the agent's directories, so that the machine's other users can't read them.
+//! This runs at every start, so it also covers directories that older versions created. A directory that also
+//! holds foreign files keeps its mode, and the agent's subdirectories are restricted in its place.
 //!
-//! The volumes in these directories keep the modes that containers need. The runtime mounts volumes as root, so a
-//! container's user needs no access to their parent directories.
+//! The volumes in these directories keep the modes that containers need.
+//! The runtime mounts volumes as root, so a container's user needs no access to their parent directories.
 
 use crate::config::{DATA_ENTRIES, NodeAgentConfig};
 use std::fs::{self, Permissions};
@@ -12,8 +12,9 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 use support::private_directory;
 
-/// The directories in which containerd keeps the shared memory and I/O streams of pods. Their parent directories stay
-/// accessible, because a container in a user namespace must traverse them to reach its root file system.
+/// The directories in which containerd keeps the shared memory and I/O streams of pods. Their
+/// parent directories stay accessible, because a container in a user namespace must traverse them
+/// to reach its root file system.
 const RUNTIME_STATE: [&str; 2] = [
     "io.containerd.grpc.v1.cri",
     "io.containerd.sandbox.controller.v1.shim",
@@ -79,8 +80,8 @@ fn is_shared(dir: &Path, own: &[&str]) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Creates a directory and restricts its mode to at most 0750, as the kubelet does. Log collectors that don't run as
-/// root get read access through the directory's group.
+/// Creates a directory and restricts its mode to at most 0750, as the kubelet does.
+/// Log collectors that don't run as root get read access through the directory's group.
 fn group_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let mode = path.metadata()?.permissions().mode();

@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
-/// Returns the usage of the file system that holds `dir`, or its nearest existing ancestor. All values are zero if
-/// that fails.
+/// Returns the usage of the file system that holds `dir`, or its nearest existing ancestor.
+/// All values are zero if that fails.
 pub(super) fn load(dir: &Path) -> DiskLoad {
     let found = dir.ancestors().find_map(|path| {
         let device = path.metadata().ok()?.dev();

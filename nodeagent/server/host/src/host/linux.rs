@@ -1,6 +1,7 @@
 //! The [`NodeHost`] for a real Linux machine.
 //!
-//! Calls that wait for a disk belong on blocking threads. Otherwise the agent couldn't report that the disk hangs.
+//! Calls that wait for a disk belong on blocking threads.
+//! Otherwise the agent couldn't report that the disk hangs.
 
 use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
@@ -45,7 +46,8 @@ pub struct LinuxHost {
     network: PodNetworkFiles,
     pod_max_pids: Option<i64>,
     env: Env,
-    /// One lock for each file that is replaced. It is held until the replacement ends, even if the caller is cancelled.
+    /// One lock for each file that is replaced. It is held until the replacement ends, even if
+    /// the caller is cancelled.
     replacing: NamedLocks,
 }
 
@@ -86,7 +88,8 @@ impl LinuxHost {
         meminfo("MemTotal").min(self.size.memory_bytes.unwrap_or(i64::MAX))
     }
 
-    /// A node with a part of the machine's memory has what its pods leave of that part, unless the machine has less.
+    /// A node with a part of the machine's memory has what its pods leave of that part, unless
+    /// the machine has less.
     fn available_memory(&self) -> i64 {
         let available = meminfo("MemAvailable");
         if self.size.memory_bytes.is_none() {
@@ -642,8 +645,8 @@ fn meminfo(field: &str) -> i64 {
     kib << 10
 }
 
-/// Returns the machine's busy CPU time. The first line of `/proc/stat` has ticks of 10 ms for user, nice, system,
-/// idle, iowait, irq, softirq and steal.
+/// Returns the machine's busy CPU time. The first line of `/proc/stat` has ticks of 10 ms for user, nice,
+/// system, idle, iowait, irq, softirq and steal.
 fn cpu_nanoseconds() -> u64 {
     const TICK: u64 = 10_000_000;
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
@@ -656,8 +659,8 @@ fn cpu_nanoseconds() -> u64 {
         * TICK
 }
 
-/// Returns the paths of the CPUs' thermal event counters. They are masked in containers, because they are a side
-/// channel that reveals the activity of other processes.
+/// Returns the paths of the CPUs' thermal event counters. They are masked in containers, because they are a
+/// side channel that reveals the activity of other processes.
 fn thermal_counters(cpus: &Path) -> Vec<String> {
     let entries = fs::read_dir(cpus).into_iter().flatten().flatten();
     let paths = entries.map(|cpu| cpu.path().join("thermal_throttle"));

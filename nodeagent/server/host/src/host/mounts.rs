@@ -25,8 +25,8 @@ const FLAGS: [(&str, &str, MountFlags); 9] = [
     ("nosymfollow", "symfollow", MountFlags::NOSYMFOLLOW),
 ];
 
-/// Gives a directory shared propagation. Like the kubelet's `MakeRShared`, this bind-mounts it onto itself only if its
-/// mount isn't shared yet. Otherwise each mount inside would exist twice.
+/// Gives a directory shared propagation. Like the kubelet's `MakeRShared`, this bind-mounts it onto itself
+/// only if its mount isn't shared yet. Otherwise each mount inside would exist twice.
 pub(super) fn share(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     // The directory may be a link, which is never a mount point itself.
@@ -121,7 +121,8 @@ pub(super) fn map_device(device: &Path, link: &Path, map: &Path) -> io::Result<(
     Ok(())
 }
 
-/// Like [`unmount`], but `path` itself isn't unmounted lazily, which would hide that its file system is still in use.
+/// Like [`unmount`], but `path` itself isn't unmounted lazily, which would hide that its file
+/// system is still in use.
 pub(super) fn unmount_idle(path: &Path) -> io::Result<()> {
     let points = disk::mounts::below(path)?;
     let top = points.iter().min();
@@ -142,7 +143,8 @@ pub(super) fn unmount_idle(path: &Path) -> io::Result<()> {
 
 /// Unmounts everything at and below `path`.
 pub(super) fn unmount(path: &Path) -> io::Result<()> {
-    // The table of mounts is long, so it is read only if needed. `readlink` doesn't wait for a file system's server.
+    // The table of mounts is long, so it is read only if needed.
+    // `readlink` doesn't wait for a file system's server.
     match fs::read_link(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         _ => disk::mounts::unmount_below(path),

@@ -37,7 +37,8 @@ pub trait RouteTable: Send + Sync {
     async fn remove_harmful(&self, origin: &RouteOrigin) -> io::Result<()>;
     /// Compares the kernel's state with the plan, and changes what differs.
     async fn set(&self, origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet>;
-    /// Waits until devices, addresses or routes may have changed since the previous call. This method is cancel safe.
+    /// Waits until devices, addresses or routes may have changed since the previous call.
+    /// This method is cancel safe.
     async fn changed(&self);
 }
 
@@ -47,7 +48,7 @@ pub struct RoutesSet {
     pub rejected: BTreeMap<String, String>,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
-    /// Whether `RouteTable::set` generated `key` in this call. An agent and an API server on one machine share the
-    /// WireGuard device, so the other process may have replaced the key since.
+    /// Whether `RouteTable::set` generated `key` in this call. An agent and an API server on one machine
+    /// share the WireGuard device, so the other process may have replaced the key since.
     pub is_new_key: bool,
 }

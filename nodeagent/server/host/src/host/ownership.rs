@@ -25,7 +25,8 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     if ownership.only_if_root_differs && fits {
         return Ok(());
     }
-    // Change the volume's root directory last, because `OnRootMismatch` skips the whole volume if its root is correct.
+    // Change the volume's root directory last, because `OnRootMismatch` skips the whole volume if
+    // its root is correct.
     if root.is_dir() {
         disk::walk(path, |directory, name| {
             apply_to_file(&pin(directory, name)?, group)
@@ -34,7 +35,8 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     apply_to_file(&pin(CWD, path)?, group)
 }
 
-/// Opens a file without following links, because another pod on the same volume can replace it with a link at any time.
+/// Opens a file without following links, because another pod on the same volume can replace it
+/// with a link at any time.
 fn pin(directory: impl AsFd, name: impl rustix::path::Arg) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(openat(directory, name, flags, Mode::empty())?.into())

@@ -15,8 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo> {
     let (sender, result) = oneshot::channel();
     let network = network.clone();
-    // Use a throwaway thread, because entering a network namespace affects the whole thread. The socket stays in the
-    // namespace in which it was created.
+    // Use a throwaway thread, because entering a network namespace affects the whole thread.
+    // The socket stays in the namespace in which it was created.
     std::thread::Builder::new()
         .name("pod-dial".to_owned())
         .spawn(move || {

@@ -1,5 +1,5 @@
-//! Mounts and reads sub-paths of volumes safely. The kernel resolves every path inside the volume, so symbolic links
-//! can't escape it, and the resulting file descriptor is mounted, not the path.
+//! Mounts and reads sub-paths of volumes safely. The kernel resolves every path inside the volume, so
+//! symbolic links can't escape it, and the resulting file descriptor is mounted, not the path.
 
 use super::{directories, mounts};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};

@@ -26,8 +26,8 @@ impl Outcome {
     }
 }
 
-/// Runs `command` with `input` as its standard input. Dropping the future kills it. A program that isn't installed
-/// gives `NotFound`.
+/// Runs `command` with `input` as its standard input. Dropping the future kills it.
+/// A program that isn't installed gives `NotFound`.
 pub async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outcome> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let mut child = command
@@ -40,8 +40,8 @@ pub async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outcome> {
     let stdin = child.stdin.take();
     let write = async {
         if let Some(mut stdin) = stdin {
-            // Ignore a write error: it means that the program has exited early, and the program's own error is more
-            // useful.
+            // Ignore a write error: it means that the program has exited early, and the program's
+            // own error is more useful.
             let _ = stdin.write_all(input).await;
         }
     };

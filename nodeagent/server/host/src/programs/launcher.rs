@@ -1,5 +1,5 @@
-//! Launchers: scripts whose interpreter is an installed program. They stand in for it in a directory that installers
-//! write to. An installer would write through a link, and a copy would miss the package's updates.
+//! Launchers: scripts whose interpreter is an installed program. They stand in for it in a directory that
+//! installers write to. An installer would write through a link, and a copy would miss the package's updates.
 
 use std::path::Path;
 use std::{fs, io};

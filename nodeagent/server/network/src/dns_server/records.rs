@@ -34,8 +34,8 @@ pub(super) async fn sync_zone(
     }
 }
 
-/// Applies one change to the zone. If `change` panics, only the records of the changed Service or EndpointSlice are
-/// affected, and only until that object changes again.
+/// Applies one change to the zone. If `change` panics, only the records of the changed Service or
+/// EndpointSlice are affected, and only until that object changes again.
 fn update(shared: &Shared, change: impl FnOnce(&mut DnsZone)) {
     let mut zone = shared.zone.write();
     let _logged = panics::contain("DNS update", || change(&mut zone));

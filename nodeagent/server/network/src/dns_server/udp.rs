@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
-/// The maximum number of concurrent queries. Only forwarded queries stay pending for long. Queries beyond the limit are
-/// dropped, and clients retry them.
+/// The maximum number of concurrent queries. Only forwarded queries stay pending for long.
+/// Queries beyond the limit are dropped, and clients retry them.
 const MAX_QUERIES: usize = 512;
 /// The size of the receive buffer, which is larger than any query.
 const BUFFER: usize = 4096;

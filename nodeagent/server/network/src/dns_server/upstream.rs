@@ -1,5 +1,5 @@
-//! Forwards queries for external names to the node's resolvers or to those configured for a domain, and caches the
-//! responses.
+//! Forwards queries for external names to the node's resolvers or to those configured for a domain, and
+//! caches the responses.
 
 use super::tcp::{read_message, write_message};
 use kuberules::dns_settings::{Forwarding, ForwardingError};
@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an unresponsive resolver is skipped.
 const RESOLVER_COOLDOWN: Duration = Duration::from_secs(5);
-/// The health check for a resolver: a non-recursive query for the root zone's NS records, which is answered at once.
+/// The health check for a resolver: a non-recursive query for the root zone's NS records, which
+/// is answered at once.
 const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The largest datagram that resolvers send.
@@ -110,8 +111,8 @@ impl Upstream {
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
             tracing::debug!(%server, error = %failure, "failed to query an upstream resolver");
-            // Skip the resolver in future only if it also fails a health check. Otherwise one pod's queries for a slow
-            // domain could disable the resolver for all pods.
+            // Skip the resolver in future only if it also fails a health check.
+            // Otherwise one pod's queries for a slow domain could disable the resolver for all pods.
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;
             }
@@ -140,7 +141,8 @@ impl Upstream {
         silent.get(&server).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Queries a resolver over UDP. Each query has a new port and ID, so that responses can't be forged by guessing.
+    /// Queries a resolver over UDP. Each query has a new port and ID, so that responses can't be
+    /// forged by guessing.
     async fn over_udp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
         let [high, low, ..] = query else {
             return Err(io::ErrorKind::InvalidInput.into());

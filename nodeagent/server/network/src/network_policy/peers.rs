@@ -78,7 +78,8 @@ impl Peers {
                 .values()
                 .all(|pods| !pods.is_wanted || pods.watch.is_synced())
             && self.namespaces.iter().all(|watch| watch.was_synced);
-        // Watches that aren't wanted stay until the others are complete, because those may be their replacements.
+        // Watches that aren't wanted stay until the others are complete, because those may be
+        // their replacements.
         let mut spare = if is_complete { 0 } else { MAX_PEER_WATCHES };
         self.pods.retain(|_, pods| {
             let is_spare = !pods.is_wanted && spare > 0 && pods.watch.is_synced();

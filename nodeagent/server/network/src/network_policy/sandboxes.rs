@@ -38,8 +38,8 @@ impl Sandboxes {
         self.were_listed
     }
 
-    /// Returns the sandboxes that have addresses. Ready and newer sandboxes come first, so that they take precedence if
-    /// two sandboxes have the same address.
+    /// Returns the sandboxes that have addresses. Ready and newer sandboxes come first, so that they take
+    /// precedence if two sandboxes have the same address.
     pub fn pods(&self) -> Vec<LocalPod> {
         let mut all = Vec::from_iter(
             self.by_id
@@ -50,8 +50,8 @@ impl Sandboxes {
         all.into_iter().map(|sandbox| sandbox.local.clone()).collect()
     }
 
-    /// Updates the sandboxes from the runtime. A pod that is deleted from the API keeps its last labels for as long
-    /// as it runs.
+    /// Updates the sandboxes from the runtime. A pod that is deleted from the API keeps its last labels for
+    /// as long as it runs.
     pub async fn refresh(
         &mut self,
         context: &Context,
@@ -69,7 +69,8 @@ impl Sandboxes {
                 && !std::ptr::eq(sandbox.trimmed_from.as_ptr(), Arc::as_ptr(pod))
             {
                 sandbox.trimmed_from = Arc::downgrade(pod);
-                // Rules don't read a local pod's status. Keep an equal pod, because results are reused by its identity.
+                // Rules don't read a local pod's status.
+                // Keep an equal pod, because results are reused by its identity.
                 let trimmed = Pod {
                     status: None,
                     ..trim_peer(pod)
@@ -94,8 +95,8 @@ impl Sandboxes {
         if let Some(error) = &sandbox.port_error {
             return Err(error.clone());
         }
-        // Delete the conntrack entries of the address's previous owner, whose connections would otherwise bypass the
-        // policies as established ones.
+        // Delete the conntrack entries of the address's previous owner, whose connections would otherwise
+        // bypass the policies as established ones.
         for address in &sandbox.local.addresses {
             if let Err(error) = sink.end_flows_of(*address).await {
                 tracing::warn!(%error, %address, "failed to delete the conntrack entries of a reused pod address");

@@ -1,4 +1,5 @@
-//! Saves to disk which pods the NetworkPolicies select. Static pods need this to start while no API server responds.
+//! Saves to disk which pods the NetworkPolicies select.
+//! Static pods need this to start while no API server responds.
 
 use disk::Checkpoint;
 use k8s_openapi::api::core::v1::Pod;

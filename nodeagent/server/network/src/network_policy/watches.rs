@@ -17,7 +17,8 @@ use tokio::sync::watch;
 
 /// Bounds the wait for static pods, so that an unreadable manifest directory doesn't block other pods.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many namespaces stay watched without need. Dropping them restarts the watch, so they are dropped together.
+/// How many namespaces stay watched without need. Dropping them restarts the watch, so they are
+/// dropped together.
 const SPARE_NAMESPACES: usize = 8;
 
 pub(super) struct Watches {
@@ -27,7 +28,8 @@ pub(super) struct Watches {
     pub has_local_change: bool,
     policy_changes: Changes<NetworkPolicy>,
     held: watch::Receiver<Namespaces>,
-    /// A watched namespace with a policy. It proves that the cluster has one, so that all pods' addresses are checked.
+    /// A watched namespace with a policy. It proves that the cluster has one, so that all pods'
+    /// addresses are checked.
     witness: Option<String>,
     own_changes: Changes<Pod>,
     peers: Peers,
@@ -59,13 +61,14 @@ impl Watches {
         }
     }
 
-    /// Waits for the static pods to be loaded. Before that, running static pods would be treated as unknown pods.
+    /// Waits for the static pods to be loaded. Before that, running static pods would be treated
+    /// as unknown pods.
     pub async fn manifests_read(&self) {
         let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
 
-    /// Marks the changes of policies and own pods as seen. Returns whether the cluster may have a policy, or `None` until
-    /// it is known which pods are isolated.
+    /// Marks the changes of policies and own pods as seen.
+    /// Returns whether the cluster may have a policy, or `None` until it is known which pods are isolated.
     pub fn begin_round(&mut self) -> Option<bool> {
         while let Some(change) = self.policy_changes.try_recv() {
             self.has_local_change = true;
@@ -82,8 +85,8 @@ impl Watches {
         (!has_policies || self.own.bound.is_synced()).then_some(has_policies)
     }
 
-    /// Narrows the policies to the namespaces of the node's pods, of its sandboxes and of the witness. Without a witness,
-    /// only a watch of all namespaces can tell whether the cluster has a policy.
+    /// Narrows the policies to the namespaces of the node's pods, of its sandboxes and of the witness.
+    /// Without a witness, only a watch of all namespaces can tell whether the cluster has a policy.
     pub fn choose_namespaces(&mut self, context: &Context, local: &[LocalPod]) {
         // A static pod of any namespace may have to start while no API server responds.
         if context.config.static_pods.is_some() || !self.own.bound.is_synced() {
@@ -108,8 +111,8 @@ impl Watches {
         self.policies.want(wanted);
     }
 
-    /// Returns the objects for the rules of the `local` pods, and whether their peers are complete. Adapts the watches
-    /// to those pods.
+    /// Returns the objects for the rules of the `local` pods, and whether their peers are complete.
+    /// Adapts the watches to those pods.
     pub fn snapshot(
         &mut self,
         context: &Context,
@@ -182,8 +185,8 @@ fn namespace_of(key: &str) -> &str {
     key.split('/').next().unwrap_or_default()
 }
 
-/// Whether a change of one of the node's pods calls for a round. The pods are trimmed, and `local` has the known
-/// sandboxes of their namespace.
+/// Whether a change of one of the node's pods calls for a round.
+/// The pods are trimmed, and `local` has the known sandboxes of their namespace.
 fn may_change_rules(old: Option<Pod>, new: Option<Pod>, local: &[LocalPod]) -> bool {
     let name = new
         .as_ref()
@@ -232,8 +235,8 @@ fn closed_if_unknown(namespace: &str, known: Option<Vec<Arc<NetworkPolicy>>>) ->
     })
 }
 
-/// Replaces a policy that couldn't be fully decoded with one that denies all traffic. A rule with missing peers or
-/// ports would allow everything.
+/// Replaces a policy that couldn't be fully decoded with one that denies all traffic.
+/// A rule with missing peers or ports would allow everything.
 fn closed_if_unreadable(policy: Arc<NetworkPolicy>) -> Arc<NetworkPolicy> {
     if !is_unreadable(&policy.metadata) {
         return policy;

@@ -14,10 +14,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The netlink multicast group `NFNLGRP_NFTABLES`.
 const GROUP: u32 = 7;
-/// The size above which the agent unsubscribes from notifications during its own transaction. While anybody is
-/// subscribed, the kernel allocates a page for each set element in the transaction.
+/// The size above which the agent unsubscribes from notifications during its own transaction.
+/// While anybody is subscribed, the kernel allocates a page for each set element in the transaction.
 const LARGE_BYTES: usize = 32 << 10;
-/// The number of our recent `nft` processes to remember. Notifications from older processes have already been read.
+/// The number of our recent `nft` processes to remember.
+/// Notifications from older processes have already been read.
 const OWN_PROCESSES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +76,8 @@ impl Observer {
         self.shared.state.lock().own_socket = Some(port);
     }
 
-    /// Pauses the subscription if a transaction of this size is large. Hold the guard until the transaction is done.
+    /// Pauses the subscription if a transaction of this size is large.
+    /// Hold the guard until the transaction is done.
     pub fn pause_for(&self, bytes: usize) -> Option<Pause<'_>> {
         (bytes > LARGE_BYTES).then(|| {
             let mut state = self.shared.state.lock();

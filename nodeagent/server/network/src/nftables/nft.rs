@@ -1,5 +1,5 @@
-//! Writes rules to the kernel's nftables in this process's network namespace. Changes that affect only set and map
-//! elements are sent over netlink. All other changes run `nft`.
+//! Writes rules to the kernel's nftables in this process's network namespace.
+//! Changes that affect only set and map elements are sent over netlink. All other changes run `nft`.
 
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
@@ -18,7 +18,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Each line of an error is truncated to this length, because `nft` quotes the statement, which can be megabytes long.
+/// Each line of an error is truncated to this length, because `nft` quotes the statement, which
+/// can be megabytes long.
 const MAX_ERROR_LINE: usize = 200;
 
 /// The real [`RulesetSink`], which runs `nft`. The kernel applies each transaction atomically.

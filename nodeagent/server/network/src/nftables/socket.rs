@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 
-/// A netlink socket that is kept open, because closing it blocks until the kernel has cleaned up after the last change.
+/// A netlink socket that is kept open, because closing it blocks until the kernel has cleaned up
+/// after the last change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Netlink {
     socket: Arc<Mutex<Option<Socket>>>,

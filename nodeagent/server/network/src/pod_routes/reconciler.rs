@@ -18,11 +18,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// How often the kernel's state is checked even without a notification.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The minimum delay between a kernel notification and the reconciliation that it triggers. This prevents a busy loop
-/// if another program keeps undoing the changes.
+/// The minimum delay between a kernel notification and the reconciliation that it triggers.
+/// This prevents a busy loop if another program keeps undoing the changes.
 const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum delay between two reconciliations that Nodes trigger, for each Node of the cluster. A reconciliation
-/// visits all routes, so this keeps their share of the time the same at any size.
+/// The minimum delay between two reconciliations that Nodes trigger, for each Node of the cluster.
+/// A reconciliation visits all routes, so this keeps their share of the time the same at any size.
 const SYNC_INTERVAL_PER_NODE: Duration = Duration::from_micros(400);
 /// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,8 +92,9 @@ pub struct RouteReconciler<'a> {
 }
 
 impl<'a> RouteReconciler<'a> {
-    /// Creates a reconciler once the cluster's machines are known. Until then, the routes of an earlier process stay.
-    /// `nodes` must be trimmed, so that every difference between two versions of a Node is one that routes read.
+    /// Creates a reconciler once the cluster's machines are known. Until then, the routes of an earlier
+    /// process stay. `nodes` must be trimmed, so that every difference between two versions of a Node is one
+    /// that routes read.
     pub async fn new(
         settings: RouteSettings,
         reserved: watch::Receiver<Reservations>,

@@ -15,7 +15,8 @@ pub fn literal_addresses(servers: &[String]) -> BTreeSet<SocketAddr> {
     servers.iter().filter_map(|server| server.parse().ok()).collect()
 }
 
-/// Also asks the machine's resolver for names, and leaves out those that it doesn't know. Simulations can't use this.
+/// Also asks the machine's resolver for names, and leaves out those that it doesn't know.
+/// Simulations can't use this.
 pub async fn resolve(servers: &[String]) -> BTreeSet<SocketAddr> {
     let lookup = |server: String| timeout(LOOKUP_TIMEOUT, lookup_host(server));
     let answers = join_all(servers.iter().cloned().map(lookup)).await;

@@ -1,5 +1,5 @@
-//! Shares the WireGuard public keys of API servers through a ConfigMap, keyed by server address. The keys can't be
-//! stored in Node objects, because an API server's machine needn't be a node.
+//! Shares the WireGuard public keys of API servers through a ConfigMap, keyed by server address.
+//! The keys can't be stored in Node objects, because an API server's machine needn't be a node.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -18,8 +18,8 @@ use support::Env;
 const NAMESPACE: &str = "kube-system";
 /// The name of the ConfigMap, and of the Role and RoleBinding that let nodes read it.
 const NAME: &str = "trireme-wireguard";
-/// How long to wait for the API servers' keys. Nodes may read the ConfigMap only after the first server has published
-/// its key, and nodes don't need these keys to reach each other.
+/// How long to wait for the API servers' keys. Nodes may read the ConfigMap only after the first server has
+/// published its key, and nodes don't need these keys to reach each other.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ServerKeys {
@@ -62,8 +62,8 @@ impl ServerKeys {
         PublicKey::parse(map.data.as_ref()?.get(&address.to_string())?)
     }
 
-    /// Returns the keys of the other running API servers. Former servers are excluded, because their addresses may
-    /// have been reused.
+    /// Returns the keys of the other running API servers.
+    /// Former servers are excluded, because their addresses may have been reused.
     pub fn others(&self, own: Ipv4Addr) -> BTreeMap<Ipv4Addr, PublicKey> {
         let slices = self.running.store().list();
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());

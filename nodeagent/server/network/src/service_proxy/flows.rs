@@ -14,7 +14,8 @@ pub(super) struct FlowCleaner {
     changed: Notify,
 }
 
-/// A change of the rules that is in progress. No flow is judged meanwhile, because it may go to a new endpoint.
+/// A change of the rules that is in progress. No flow is judged meanwhile, because it may go to a
+/// new endpoint.
 pub(super) struct Update<'a> {
     pending: MutexGuard<'a, Option<UdpEndpoints>>,
     changed: &'a Notify,
@@ -36,8 +37,8 @@ impl FlowCleaner {
         }
     }
 
-    /// Runs one round after each change. Changes during a round share the next one. The future holds the endpoints
-    /// of all Services, so it must live as long as the ruleset.
+    /// Runs one round after each change. Changes during a round share the next one.
+    /// The future holds the endpoints of all Services, so it must live as long as the ruleset.
     pub async fn run(&self, sink: &dyn RulesetSink) -> Infallible {
         let mut endpoints = UdpEndpoints::default();
         loop {

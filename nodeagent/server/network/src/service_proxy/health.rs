@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// kube-proxy's health port, which cloud load balancers check for Services with `externalTrafficPolicy: Cluster`.
+/// kube-proxy's health port, which cloud load balancers check for Services with
+/// `externalTrafficPolicy: Cluster`.
 const NODE_PORT: u16 = 10256;
 /// kube-proxy's port for its mode and its metrics.
 const STATUS_PORT: u16 = 10249;

@@ -36,7 +36,8 @@ impl Table {
             && let Some(change) = self.rules.change()
         {
             changes_udp_endpoints = change.changes_udp_endpoints;
-            // The transaction may be empty, because a UDP Service's endpoints can change without affecting the rules.
+            // The transaction may be empty, because a UDP Service's endpoints can change without
+            // affecting the rules.
             if !change.text.is_empty()
                 && let Err(error) = sink.change(change).await
             {
@@ -58,7 +59,8 @@ impl Table {
     }
 }
 
-/// Replaces the whole table. Clients keep their session affinity if possible, but the rules never fail because of them.
+/// Replaces the whole table. Clients keep their session affinity if possible, but the rules never fail
+/// because of them.
 async fn rewrite(rules: &mut Ruleset, sink: &dyn RulesetSink) -> io::Result<()> {
     let table = rules.full();
     let mut clients = String::new();

@@ -72,8 +72,8 @@ pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> 
     found.map(credentials).collect()
 }
 
-/// Returns the node's credentials for an image: those in `registries.yaml`, in the kubelet's `config.json`, and from
-/// credential providers.
+/// Returns the node's credentials for an image: those in `registries.yaml`, in the kubelet's `config.json`,
+/// and from credential providers.
 pub(super) async fn of_node(context: &Context, image: &str) -> Vec<RegistryAuth> {
     let mut keyring = Keyring::default();
     for (name, format) in NODE_FILES {

@@ -1,12 +1,12 @@
 //! What the agent keeps in a pod's two directories, and how that is removed.
 //!
 //! - `pods/UID` in the kubelet's directory has the kubelet's layout, which other programs rely on.
-//! - `pods/UID` in the agent's data directory has the records. It is created first and removed last, so it tells which
-//!   pods are this node's. Earlier releases kept everything there, and what is there stays there.
+//! - `pods/UID` in the agent's data directory has the records. It is created first and removed last, so it
+//!   tells which pods are this node's. Earlier releases kept everything there, and what is there stays there.
 //! - A directory that a kubelet has made is used only for CSI volumes.
 //! - Only entries that some release creates are removed. A directory with anything else stays.
-//! - The mount point of a persistent volume is removed only if it is empty, as in kubelet `kubelet_volumes.go`. Files
-//!   in it were written while the volume wasn't mounted, and have no other copy.
+//! - The mount point of a persistent volume is removed only if it is empty, as in kubelet
+//!   `kubelet_volumes.go`. Files in it were written while the volume wasn't mounted, and have no other copy.
 
 use nodeagent_server_runtime::context::Context;
 use std::io;
@@ -103,8 +103,8 @@ impl PodDirectory {
         Ok(is_there.then(|| all.join(name)))
     }
 
-    /// Returns the place of something that containers can fill. It is on the disk of the agent's data, which the
-    /// operator has chosen and eviction watches.
+    /// Returns the place of something that containers can fill.
+    /// It is on the disk of the agent's data, which the operator has chosen and eviction watches.
     pub async fn writable(&self, context: &Context, inside: &Path) -> io::Result<PathBuf> {
         let own = self.own.join(inside);
         let public = self.public.join(inside);
@@ -139,7 +139,8 @@ impl PodDirectory {
     }
 }
 
-/// Returns where the pod has `inside`: its `etc-hosts`, its `containers`, or an `emptyDir` on disk. This is for reading.
+/// Returns where the pod has `inside`: its `etc-hosts`, its `containers`, or an `emptyDir` on disk.
+/// This is for reading.
 pub async fn locate(context: &Context, uid: &str, inside: &str) -> PathBuf {
     let own = context.pod_dir(uid).join(inside);
     match context.host.status(&own).await {

@@ -155,7 +155,8 @@ async fn exec_probe(context: &Context, id: &str, command: &[String], limit: Dura
             quote(&command.join(" ")),
             duration::format(i64::try_from(limit.as_nanos()).unwrap_or(i64::MAX))
         )),
-        // The command couldn't be run, which says nothing about the container's health. Upstream ignores this too.
+        // The command couldn't be run, which says nothing about the container's health.
+        // Upstream ignores this too.
         Err(error) => ProbeOutcome::Unknown(error.with_code()),
     }
 }
@@ -221,8 +222,8 @@ async fn http_probe(dial: &Dial<'_>, url: &Url, headers: &Headers, limit: Durati
     }
 }
 
-/// Sends a hook's request. Any response is a success. If the server doesn't speak TLS, the request is repeated without
-/// TLS and without credentials.
+/// Sends a hook's request. Any response is a success.
+/// If the server doesn't speak TLS, the request is repeated without TLS and without credentials.
 async fn http_hook(dial: &Dial<'_>, url: &Url, given: &Headers) -> Result<Delivery, HttpError> {
     let mut headers = http_client::headers(given, HOOK_AGENT)?;
     // Unlike its probes, the kubelet's hooks have Go's defaults: keep-alive and compression.

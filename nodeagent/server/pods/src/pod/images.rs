@@ -29,7 +29,8 @@ pub(super) struct ImageRequest<'a> {
 #[derive(Default)]
 pub(super) struct Pulls {
     failed: Mutex<BTreeMap<String, FailedPulls>>,
-    /// The IDs of images that the pod was allowed to use. This lets its containers restart while Secrets can't be read.
+    /// The IDs of images that the pod was allowed to use.
+    /// This lets its containers restart while Secrets can't be read.
     allowed: Mutex<BTreeSet<String>>,
     /// Cancelled when the pod terminates, which aborts pulls and other waits.
     pub ending: CancellationToken,
@@ -42,7 +43,8 @@ struct FailedPulls {
     last_error: String,
 }
 
-/// Makes sure that the image is present, pulling it if the policy requires. Returns early if the pod terminates.
+/// Makes sure that the image is present, pulling it if the policy requires.
+/// Returns early if the pod terminates.
 pub(super) async fn ensure(
     context: &Context,
     model: &PodModel,
@@ -105,7 +107,8 @@ async fn fetch(
             .await
             .map_err(inspect_error)?
     {
-        // The pod may not use this image. Treat it as absent, so that the pod can't learn that the node has the image.
+        // The pod may not use this image. Treat it as absent, so that the pod can't learn that
+        // the node has the image.
         present = None;
     }
     match (policy, present) {
@@ -220,8 +223,8 @@ async fn pull(
     Ok(info)
 }
 
-/// Pulls an image with the pod's credentials, then with the node's, then anonymously. If all attempts fail, reports the
-/// error for each credential, as the kubelet does.
+/// Pulls an image with the pod's credentials, then with the node's, then anonymously.
+/// If all attempts fail, reports the error for each credential, as the kubelet does.
 async fn pull_with_any_credentials(
     context: &Context,
     model: &PodModel,

@@ -1,5 +1,5 @@
-//! Keeps log files where log collectors expect them: in `pods/NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log`, with a link
-//! for each container in `containers`. Follows kubelet `kuberuntime/legacy.go`.
+//! Keeps log files where log collectors expect them: in `pods/NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log`, with
+//! a link for each container in `containers`. Follows kubelet `kuberuntime/legacy.go`.
 
 use nodeagent_core::{ObservedContainer, PodModel};
 use nodeagent_server_runtime::context::Context;

@@ -1,8 +1,8 @@
 //! Manages the workers, one for each pod.
 //!
-//! Each pod that is bound to this node gets a worker once it is admitted or rejected. So does each orphan, which is a
-//! leftover in the runtime whose pod no longer exists and which the worker removes.
-//! Orphans can only be recognized after the first complete list of pods.
+//! Each pod that is bound to this node gets a worker once it is admitted or rejected. So does each orphan,
+//! which is a leftover in the runtime whose pod no longer exists and which the worker removes. Orphans can
+//! only be recognized after the first complete list of pods.
 
 mod admission;
 mod resizing;
@@ -32,8 +32,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-/// The capacity of a worker's command queue. A worker is slow only while the runtime is. If the queue is full, the
-/// manager waits, and then continues with the latest state.
+/// The capacity of a worker's command queue. A worker is slow only while the runtime is.
+/// If the queue is full, the manager waits, and then continues with the latest state.
 const COMMAND_BACKLOG: usize = 64;
 /// The label under which panics during a pod's admission are counted.
 const ADMISSION: &str = "pod admission";
@@ -43,8 +43,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const STUCK_THRESHOLD: Duration = Duration::from_secs(300);
 
 struct Handle {
-    /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
-    /// pending.
+    /// The pod with the resources that are allocated to it.
+    /// They differ from its current requests while a resize is pending.
     pod: Arc<Pod>,
     /// Caches [`ClassShares::requested_by`] for `pod`.
     shares: Option<i64>,
@@ -171,8 +171,8 @@ impl PodManager {
         .await;
     }
 
-    /// Runs the node's pods until cancelled. The pods keep running afterwards. Static pods start at once. Other pods
-    /// wait until `services` are synced, because their environment variables refer to Services.
+    /// Runs the node's pods until cancelled. The pods keep running afterwards. Static pods start at once.
+    /// Other pods wait until `services` are synced, because their environment variables refer to Services.
     pub fn run(
         self: Arc<Self>,
         pods: Arc<Informer<Pod>>,
@@ -427,8 +427,8 @@ impl PodManager {
         }
     }
 
-    /// Treats the directories and cgroups of unknown pods as orphans. After a crash, they may exist without any
-    /// container in the runtime.
+    /// Treats the directories and cgroups of unknown pods as orphans.
+    /// After a crash, they may exist without any container in the runtime.
     async fn sweep(&self, tasks: &mut JoinSet<String>) {
         let host = &self.context.host;
         let config = &self.context.config;
@@ -449,7 +449,8 @@ impl PodManager {
             .unwrap_or_default();
         for uid in uids {
             tracing::info!(%uid, "removing what is left of a pod that no longer exists");
-            // The name of the log directory, `NAMESPACE_NAME_UID`, is the only remaining source of the pod's name.
+            // The name of the log directory, `NAMESPACE_NAME_UID`, is the only remaining source
+            // of the pod's name.
             let mut names = logs
                 .iter()
                 .filter_map(|log| log.strip_suffix(&format!("_{uid}"))?.split_once('_'));
@@ -463,8 +464,8 @@ impl PodManager {
         }
     }
 
-    /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers left, so the
-    /// search for orphans in the runtime would miss them.
+    /// Releases the devices of pods that were deleted while no agent ran.
+    /// Such pods may have no containers left, so the search for orphans in the runtime would miss them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
         let is_known = |uid: &str| self.is_known(uid);
         let context = &self.context;

@@ -1,8 +1,8 @@
 //! Static pods: manifests in a directory of the machine, which run independently of the cluster.
 //!
 //! Invariants:
-//! - Changing a manifest, apart from comments and formatting, replaces its pod. The old pod ends before the new one
-//!   starts.
+//! - Changing a manifest, apart from comments and formatting, replaces its pod.
+//!   The old pod ends before the new one starts.
 //! - While the directory can't be read, the static pods stay as they are.
 //!
 //! Follows kubelet `pkg/kubelet/config/{file.go,common.go}` (1.36).
@@ -28,7 +28,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 /// How often the directory is read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HASH: &str = "kubernetes.io/config.hash";
-/// The priority of static pods. It equals `system-node-critical`, because a static pod can't move to another node.
+/// The priority of static pods. It equals `system-node-critical`, because a static pod can't move
+/// to another node.
 const PRIORITY: i32 = 2_000_001_000;
 
 /// Keeps `statics` in sync with the manifest directory, until dropped.
@@ -99,7 +100,8 @@ struct Manifests {
     texts: BTreeMap<String, Vec<u8>>,
 }
 
-/// A file that can't be read keeps its `last` contents, because ending its pod would delete the pod's volumes.
+/// A file that can't be read keeps its `last` contents, because ending its pod would delete the
+/// pod's volumes.
 async fn read(
     context: &Context,
     dir: &Path,
@@ -171,8 +173,8 @@ struct TypeMeta {
     kind: String,
 }
 
-/// Parses a manifest into this node's static pod. `existing` holds the UIDs of the pods that the agent found at
-/// startup.
+/// Parses a manifest into this node's static pod. `existing` holds the UIDs of the pods that the
+/// agent found at startup.
 fn pod(
     text: &[u8],
     path: &Path,
@@ -194,8 +196,8 @@ fn pod(
         }
         hex::encode(&hash.finalize()[..16])
     };
-    // Earlier releases derived the UID from the manifest's raw text. Keep that UID for a pod that already exists, so
-    // that an upgrade doesn't replace the pod.
+    // Earlier releases derived the UID from the manifest's raw text.
+    // Keep that UID for a pod that already exists, so that an upgrade doesn't replace the pod.
     let mut uid = uid_of(text);
     if !existing.contains(&uid) {
         uid = uid_of(&serde_json::to_vec(pod)?);

@@ -1,4 +1,5 @@
-//! Maintains mirror pods, which represent static pods in the API. Deleting a mirror doesn't affect its static pod.
+//! Maintains mirror pods, which represent static pods in the API.
+//! Deleting a mirror doesn't affect its static pod.
 //!
 //! Follows kubelet `pkg/kubelet/pod/mirror_client.go` (1.36).
 
@@ -29,7 +30,8 @@ fn mirrored(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(MIRROR)
 }
 
-/// Ensures that the node's `pods` in the API include a mirror pod for each static pod in `statics`, until dropped.
+/// Ensures that the node's `pods` in the API include a mirror pod for each static pod in
+/// `statics`, until dropped.
 pub fn sync_mirror_pods(
     context: Arc<Context>,
     manager: Arc<PodManager>,

@@ -96,7 +96,8 @@ async fn check(context: &Context, pod: &PodView, due: &[SocketAddr], state: &mut
             state.note_open(target);
             continue;
         }
-        // A sandbox with its own kernel, or a proxy behind a redirection, serves a port without a visible listener.
+        // A sandbox with its own kernel, or a proxy behind a redirection, serves a port without a
+        // visible listener.
         match timeout_at(deadline, context.host.dial(&target.to_string())).await {
             Ok(Ok(_)) => state.note_open(target),
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => refused.push(target),

@@ -1,4 +1,5 @@
-//! Runs the probes of one pod. Each probe of each container has a task, which runs while the probe's result is needed.
+//! Runs the probes of one pod. Each probe of each container has a task, which runs while the
+//! probe's result is needed.
 
 use super::handlers;
 use super::sources;
@@ -16,8 +17,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
-/// Our first probe comes before most programs listen. A kubelet probes an unready container whenever it computes the
-/// pod's status, which happens in the first seconds (`manualTriggerCh` in `pkg/kubelet/prober`, 1.36).
+/// Our first probe comes before most programs listen. A kubelet probes an unready container
+/// whenever it computes the pod's status, which happens in the first seconds (`manualTriggerCh`
+/// in `pkg/kubelet/prober`, 1.36).
 const QUICK_RETRIES: u8 = 2;
 const QUICK_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -39,7 +41,8 @@ struct Probe {
     settings: ProbeSettings,
     pod_ips: Vec<String>,
     delay: std::time::Duration,
-    /// The kubelet's first liveness or startup probe comes after one period, so an earlier failure doesn't count.
+    /// The kubelet's first liveness or startup probe comes after one period, so an earlier
+    /// failure doesn't count.
     fails_from: Instant,
     /// Whether this is the readiness probe of a new container that isn't ready and has no initial delay.
     is_awaited: bool,

@@ -1,4 +1,5 @@
-//! Starts one container: pulls its image, builds its configuration, creates and starts it, and runs its postStart hook.
+//! Starts one container: pulls its image, builds its configuration, creates and starts it, and
+//! runs its postStart hook.
 
 use super::directory::{self, PodDirectory};
 use super::images;
@@ -104,8 +105,8 @@ async fn create(
     let _guard = shared.creating.lock().await;
     let name = container.name();
     if has_se_linux_options(model, container) && context.config.external_runtime.is_none() {
-        // Only warn, because upstream runs pods with SELinux options on nodes without SELinux, and common Helm charts
-        // rely on that.
+        // Only warn, because upstream runs pods with SELinux options on nodes without SELinux, and common
+        // Helm charts rely on that.
         let text = "seLinuxOptions are ignored: this node does not apply SELinux labels";
         context.warn(model, Some(name), "SELinuxNotEnforced", text);
     }
@@ -182,8 +183,8 @@ async fn create(
         .await
         .map_err(|error| config_error(&error))?;
     sandbox.namespaces.users = config.namespaces.users;
-    // The pod may have been resized since its cgroup was last set. On cgroup v1, the kernel rejects a container whose
-    // CPU limit exceeds the pod's. A failure is left to the pod's resize, which reports it.
+    // The pod may have been resized since its cgroup was last set. On cgroup v1, the kernel rejects a
+    // container whose CPU limit exceeds the pod's. A failure is left to the pod's resize, which reports it.
     if target.attempt > 0 || model.pod.metadata.generation > Some(1) {
         let _ = resize::limit_pod(context, model).await;
     }
@@ -295,8 +296,8 @@ async fn sub_paths(
     Ok(result)
 }
 
-/// Expands `subPathExpr` with the container's variables. An empty variable is rejected like a missing one, because it
-/// could expose the whole volume.
+/// Expands `subPathExpr` with the container's variables.
+/// An empty variable is rejected like a missing one, because it could expose the whole volume.
 fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> anyhow::Result<String> {
     let mut missing = Vec::new();
     let mut budget = Budget::new("the variables in subPathExpr", MAX_PATH_BYTES);

@@ -36,8 +36,8 @@ struct Version {
     resource_version: Option<String>,
 }
 
-/// Updates the pod's status with optimistic concurrency. On a conflict, reads the pod again and keeps what others
-/// wrote.
+/// Updates the pod's status with optimistic concurrency.
+/// On a conflict, reads the pod again and keeps what others wrote.
 pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> StatusWrite {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = pod.metadata.name.as_deref().unwrap_or_default();

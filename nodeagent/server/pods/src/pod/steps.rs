@@ -33,13 +33,13 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum size of a termination message. Upstream allows 4096 bytes per container, or 2048 if it comes from the
-/// log.
+/// The maximum size of a termination message. Upstream allows 4096 bytes per container, or 2048
+/// if it comes from the log.
 const MAX_MESSAGE: usize = 4096;
 const MAX_LOG_MESSAGE: usize = 2048;
 const LOG_MESSAGE_LINES: usize = 80;
-/// How much of a log's end is searched for the fallback termination message. This is enough for several log entries of
-/// the maximum size.
+/// How much of a log's end is searched for the fallback termination message.
+/// This is enough for several log entries of the maximum size.
 const LOG_END_BYTES: usize = 64 << 10;
 /// The key under which failures to unmount a terminated pod's volumes are counted.
 const VOLUME_TEARDOWN: &str = "volumes";
@@ -133,9 +133,11 @@ pub(super) enum ActionResult {
 pub(super) struct ActionState {
     pub volumes: PodVolumes,
     pub pulls: Pulls,
-    /// Held while a container is created, because each container's configuration may take megabytes of memory.
+    /// Held while a container is created, because each container's configuration may take
+    /// megabytes of memory.
     pub creating: tokio::sync::Mutex<()>,
-    /// Whether the pod's runtime handler has recursive read-only mounts. It is set when a container asks for one.
+    /// Whether the pod's runtime handler has recursive read-only mounts.
+    /// It is set when a container asks for one.
     pub recursive_read_only: OnceLock<bool>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
@@ -144,7 +146,8 @@ pub(super) struct ActionState {
 }
 
 impl ActionState {
-    /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as in the kubelet.
+    /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as
+    /// in the kubelet.
     pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> ActionError {
         let mut failures = self.failures.lock();
         let count = failures.entry(what.to_owned()).or_default();
@@ -153,7 +156,8 @@ impl ActionState {
         ActionError::new(reason, message, seconds)
     }
 
-    /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
+    /// Marks the container as stopping. Returns true on the first call, so that its preStop hook
+    /// runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
         self.hooked.lock().insert(id.to_owned())
     }
@@ -178,8 +182,8 @@ pub(super) fn report(result: runtime::Result<()>, what: &str) {
     }
 }
 
-/// Returns the result that marks a sandbox or container as no longer busy. If the action failed, this first waits for
-/// the back-off, because the next plan would repeat the action at once.
+/// Returns the result that marks a sandbox or container as no longer busy. If the action failed, this first
+/// waits for the back-off, because the next plan would repeat the action at once.
 pub(super) async fn free(
     id: String,
     result: runtime::Result<()>,
@@ -338,8 +342,8 @@ pub(super) async fn create_sandbox(
     Ok(())
 }
 
-/// Returns the pod's runtime handler, and its range of user IDs if it needs one. Rejects settings that the runtime
-/// would ignore.
+/// Returns the pod's runtime handler, and its range of user IDs if it needs one.
+/// Rejects settings that the runtime would ignore.
 async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(String, Option<UserRange>)> {
     let handler = handler_of(context, model).await?;
     let wants_users = users::are_wanted(model);
@@ -391,7 +395,8 @@ async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<Strin
     }
 }
 
-/// Runs the preStop hook, then stops the container, killing it after the grace period. Returns true on success.
+/// Runs the preStop hook, then stops the container, killing it after the grace period.
+/// Returns true on success.
 #[allow(clippy::too_many_arguments)]
 pub(super) async fn stop_container(
     context: &Context,
@@ -535,8 +540,8 @@ async fn remove_cgroup(context: &Context, model: &PodModel) {
     }
 }
 
-/// Removes what is left of the pod on the machine, then confirms its deletion to the API server. `Err` holds the
-/// delay until the next attempt.
+/// Removes what is left of the pod on the machine, then confirms its deletion to the API server.
+/// `Err` holds the delay until the next attempt.
 pub(super) async fn finalize(
     context: &Context,
     model: &PodModel,
@@ -557,8 +562,8 @@ pub(super) async fn finalize(
     if removed {
         return Ok(());
     }
-    // Write the final status before the pod is deleted. A pod with finalizers stays, so there the write also makes sure
-    // that nobody has overwritten its end since the plan.
+    // Write the final status before the pod is deleted. A pod with finalizers stays, so there the write also
+    // makes sure that nobody has overwritten its end since the plan.
     let stays = model
         .pod
         .metadata
@@ -611,8 +616,8 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
     }
 }
 
-/// Removes container and sandbox IDs from a runtime's error. They differ in each attempt, and would prevent equal
-/// events from being aggregated.
+/// Removes container and sandbox IDs from a runtime's error.
+/// They differ in each attempt, and would prevent equal events from being aggregated.
 pub fn without_ids(text: &str) -> String {
     const ID: usize = 64;
     let mut result = String::with_capacity(text.len());

@@ -1,10 +1,10 @@
 //! Assigns a separate range of user and group IDs to each pod with `hostUsers: false`.
 //!
-//! A pod's range is recorded in its directory and disappears with it. Containers that start later, even after the agent
-//! has restarted, get the same range.
+//! A pod's range is recorded in its directory and disappears with it.
+//! Containers that start later, even after the agent has restarted, get the same range.
 //!
-//! If a record is missing or damaged, the kernel tells the range of the pod's sandbox. Without a running sandbox, a pod
-//! uses no range, and may get any.
+//! If a record is missing or damaged, the kernel tells the range of the pod's sandbox.
+//! Without a running sandbox, a pod uses no range, and may get any.
 
 use super::directory::USERS_RECORD;
 use disk::{Checkpoint, CheckpointError};
@@ -61,8 +61,8 @@ pub(super) async fn assign(context: &Context, uid: &str) -> Result<UserRange, Us
     Ok(range)
 }
 
-/// Returns the range for a new container of the pod. `None` if its sandbox has the host's users, as have all that the
-/// first release has started.
+/// Returns the range for a new container of the pod.
+/// `None` if its sandbox has the host's users, as have all that the first release has started.
 pub(super) async fn of_sandbox(context: &Context, model: &PodModel) -> Result<Option<UserRange>, UsersError> {
     if !are_wanted(model) {
         return Ok(None);

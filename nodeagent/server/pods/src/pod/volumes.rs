@@ -1,7 +1,9 @@
-//! The volumes of one pod. Each is set up and updated independently, as planned by `nodeagent_core::VolumeTable`.
+//! The volumes of one pod. Each is set up and updated independently, as planned by
+//! `nodeagent_core::VolumeTable`.
 //!
-//! `volumes.json` in the pod's directory lists the volumes that are set up. The agent reads this file after a restart,
-//! and when it checks whether a volume is in use. If it is damaged, the volumes are set up again, which is idempotent.
+//! `volumes.json` in the pod's directory lists the volumes that are set up. The agent reads this file after a
+//! restart, and when it checks whether a volume is in use. If it is damaged, the volumes are set up again,
+//! which is idempotent.
 //!
 //! Mounts are set up in this order, and undone in reverse. Each has a directory or record before it exists.
 //!
@@ -58,7 +60,8 @@ pub(super) struct PodVolumes {
     limits: files::FileLimits,
     freshness: freshness::Freshness,
     maintenance: Maintenance,
-    /// Set if the node can't attach a further volume. The pod then fails, so that it is replaced on another node.
+    /// Set if the node can't attach a further volume.
+    /// The pod then fails, so that it is replaced on another node.
     rejection: Mutex<Option<String>>,
     /// Held while `volumes.json` is written.
     recording: tokio::sync::Mutex<()>,
@@ -101,8 +104,8 @@ impl PodVolumes {
         }
     }
 
-    /// Updates the files of each volume. Files whose source can't be read stay as they are. Returns why CSI volumes
-    /// couldn't be published again.
+    /// Updates the files of each volume. Files whose source can't be read stay as they are.
+    /// Returns why CSI volumes couldn't be published again.
     pub async fn refresh(
         &self,
         context: &Context,
@@ -111,7 +114,8 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
-        // Velero doesn't start unless each running pod has a directory, also one that an earlier release has started.
+        // Velero doesn't start unless each running pod has a directory, also one that an earlier
+        // release has started.
         if !*round && let Err(error) = PodDirectory::create(context, &model.uid).await {
             tracing::warn!(%error, "failed to create a pod's directory");
         }
@@ -139,7 +143,8 @@ impl PodVolumes {
         let dir = PodDirectory::find(context, &model.uid).await?;
         // The mount of a subPath keeps its volume's file system busy, so it goes before the driver is called.
         dir.remove_sub_paths(context).await?;
-        // This frees a full disk even while a driver is away, and makes room for the records of staged volumes.
+        // This frees a full disk even while a driver is away, and makes room for the records of
+        // staged volumes.
         dir.remove_ephemeral(context).await?;
         // The map of a block volume refers to its device, so it goes before the driver removes that.
         for root in dir.roots() {
@@ -155,7 +160,8 @@ impl PodVolumes {
         Ok(())
     }
 
-    /// Unmounts the persistent CSI volumes of a pod that may go on after a reboot. An inline one would lose its data.
+    /// Unmounts the persistent CSI volumes of a pod that may go on after a reboot.
+    /// An inline one would lose its data.
     pub async fn unmount_claims(&self, context: &Context, model: &PodModel) -> Result<(), MountError> {
         let _round = self.round.lock().await;
         let dir = PodDirectory::find(context, &model.uid).await?;
@@ -218,8 +224,8 @@ impl PodVolumes {
         }
     }
 
-    /// Restores the volume table from `volumes.json` on the first call. Volumes that no longer exist are left out, so
-    /// that they are set up again.
+    /// Restores the volume table from `volumes.json` on the first call.
+    /// Volumes that no longer exist are left out, so that they are set up again.
     async fn restore(&self, context: &Context, model: &PodModel, read: &mut bool) {
         if std::mem::replace(read, true) {
             return;

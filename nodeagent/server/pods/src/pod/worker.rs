@@ -1,6 +1,7 @@
 //! The task that owns one pod: it plans, starts the actions and processes their results.
 //!
-//! - There is one worker for each pod UID. It ends when nothing of the pod is left on the node and in the API.
+//! - There is one worker for each pod UID. It ends when nothing of the pod is left on the node
+//!   and in the API.
 //! - Actions run concurrently with each other and with the worker. Their results arrive as [`ActionResult`].
 //! - After an action, the pod is observed before the next plan, so that no action is planned twice.
 
@@ -32,10 +33,11 @@ use tracing::Instrument as _;
 
 /// The delay before a retry when the runtime or the API server fails.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often to observe and plan without any event. The manager misses a state that comes and goes between two lists.
+/// How often to observe and plan without any event.
+/// The manager misses a state that comes and goes between two lists.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
-/// the pod's deletion.
+/// How long a status may stay unwritten while it only says that containers are being created, or that the
+/// agent has seen the pod's deletion.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
 /// The same in a large cluster. Slow servers make pods start slowly, which must not cause further writes.
 const LONG_STATUS_DELAY: Duration = Duration::from_secs(5);
@@ -80,7 +82,8 @@ impl Command {
     }
 }
 
-/// A snapshot of a pod's state, which the worker publishes for the HTTP endpoints and other parts of the agent.
+/// A snapshot of a pod's state, which the worker publishes for the HTTP endpoints and other parts
+/// of the agent.
 #[derive(Debug, Clone)]
 pub struct PodView {
     pub model: Arc<PodModel>,
@@ -101,8 +104,8 @@ impl PodView {
 pub(crate) struct Worker {
     context: Arc<Context>,
     model: Arc<PodModel>,
-    /// The version of the pod whose resources apply. The response to a status write may have a resize that the manager
-    /// hasn't seen yet.
+    /// The version of the pod whose resources apply.
+    /// The response to a status write may have a resize that the manager hasn't seen yet.
     granted: Arc<Pod>,
     observed: Arc<PodObservation>,
     state: PodState,
@@ -194,8 +197,8 @@ impl Worker {
             } else {
                 self.step().await
             };
-            // Return without waiting for the remaining actions, which cancels them. Otherwise a preStop hook could keep
-            // sleeping long after its container is gone.
+            // Return without waiting for the remaining actions, which cancels them.
+            // Otherwise a preStop hook could keep sleeping long after its container is gone.
             if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
@@ -210,7 +213,8 @@ impl Worker {
         }
     }
 
-    /// Waits for a reason to plan, and refreshes the volumes meanwhile. Returns false if no command can come any more.
+    /// Waits for a reason to plan, and refreshes the volumes meanwhile.
+    /// Returns false if no command can come any more.
     async fn wait(
         &mut self,
         commands: &mut mpsc::Receiver<Command>,
@@ -318,8 +322,8 @@ impl Worker {
         self.handle_command(Command::reject(reason, message));
     }
 
-    /// Updates the pod, but ignores older versions: the response to our own write may arrive before an earlier watch
-    /// event.
+    /// Updates the pod, but ignores older versions: the response to our own write may arrive before an
+    /// earlier watch event.
     fn set_pod(&mut self, pod: Arc<Pod>) {
         let version = |pod: &Pod| -> u64 {
             let text = pod.metadata.resource_version.as_deref();
@@ -366,7 +370,8 @@ impl Worker {
             if self.state.start_time.is_some() {
                 count_termination(&self.model, container);
             }
-            // containerd may learn of an OOM kill after the exit, and its list of containers doesn't show that change.
+            // containerd may learn of an OOM kill after the exit, and its list of containers
+            // doesn't show that change.
             if container.exit_code == KILLED && container.reason == "Error" {
                 self.observe_at = Some(Instant::now() + RETRY_DELAY);
             }
@@ -472,7 +477,8 @@ impl Worker {
         let model = Arc::clone(&self.model);
         let status = status.clone();
         self.spawn(async move {
-            // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
+            // A terminal phase lets the pod's devices be allocated to others, so their drivers
+            // must release them first.
             let has_ended = is_terminal(&status);
             let result = if has_ended && !steps::release_devices(&context, &model).await {
                 StatusWrite::Failed
@@ -486,8 +492,8 @@ impl Worker {
         });
     }
 
-    /// Returns the time until which a status may wait for the next one. A pod that starts or stops quickly then needs
-    /// one write for that, and not one for each step.
+    /// Returns the time until which a status may wait for the next one.
+    /// A pod that starts or stops quickly then needs one write for that, and not one for each step.
     fn status_delay(&mut self, status: &PodStatus) -> Option<Instant> {
         let has_failure = self.state.containers.values().any(|c| c.waiting.is_some());
         let delay = match self.context.connections.is_one_of_many() && !has_failure {

@@ -23,9 +23,9 @@ pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Re
     Ok(!is_complete)
 }
 
-/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't sync to disk.
-/// Sandboxes and containers are removed too, because they keep those files in use. Does nothing if a sandbox is
-/// running. `dir` is an unused mount point at which the pause image is inspected.
+/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't
+/// sync to disk. Sandboxes and containers are removed too, because they keep those files in use. Does nothing
+/// if a sandbox is running. `dir` is an unused mount point at which the pause image is inspected.
 pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Result<()> {
     if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
         return Ok(());
@@ -48,13 +48,13 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;
     }
-    // Delete all containerd leases. An interrupted import leaves a lease that protects the damaged files from garbage
-    // collection for a day, and the next import would reuse those files.
+    // Delete all containerd leases. An interrupted import leaves a lease that protects the damaged files from
+    // garbage collection for a day, and the next import would reuse those files.
     Ok(containerd.delete_leases().await?)
 }
 
-/// Whether a 64-bit ELF file is complete: it has its header, and its section table at the end. Comparing the file with
-/// the embedded program wouldn't work, because the image may come from another release.
+/// Whether a 64-bit ELF file is complete: it has its header, and its section table at the end. Comparing the
+/// file with the embedded program wouldn't work, because the image may come from another release.
 fn is_whole(program: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| {
         let digits = program.get(at..at + bytes)?.iter().rev();

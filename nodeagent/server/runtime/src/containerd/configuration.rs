@@ -100,8 +100,8 @@ disabled_plugins = [
     )
 }
 
-/// Returns the settings whose tables depend on the version. They begin in the table of [`CRI`], and end in the table
-/// `containerd`.
+/// Returns the settings whose tables depend on the version.
+/// They begin in the table of [`CRI`], and end in the table `containerd`.
 fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool) -> String {
     let pause = toml_string(&own.pause_image);
     let snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT);
@@ -149,7 +149,8 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
 
 /// Returns the quoted paths of the drop-in files, in the order of their names.
 ///
-/// containerd 1 doesn't merge a plugin's settings. So there, a file for the CRI must be a copy of the agent's settings.
+/// containerd 1 doesn't merge a plugin's settings.
+/// So there, a file for the CRI must be a copy of the agent's settings.
 pub(super) fn imports(own: &ContainerdConfig, version: Version) -> io::Result<Vec<String>> {
     let entries = match own.drop_ins.as_ref().map(fs::read_dir) {
         None => return Ok(Vec::new()),
@@ -177,7 +178,8 @@ pub(super) fn imports(own: &ContainerdConfig, version: Version) -> io::Result<Ve
     Ok(imports)
 }
 
-/// Whether this `containerd.toml` keeps the network namespaces in the run directory, as those of earlier releases do.
+/// Whether this `containerd.toml` keeps the network namespaces in the run directory, as those of
+/// earlier releases do.
 pub(super) fn has_private_namespaces(content: &[u8]) -> bool {
     String::from_utf8_lossy(content).contains(&format!("{PRIVATE_NAMESPACES} = true"))
 }
@@ -193,7 +195,8 @@ fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> 
         }
         return text;
     }
-    // Give each handler its own state directory, because OCI runtimes store container state in different formats.
+    // Give each handler its own state directory, because OCI runtimes store container state in
+    // different formats.
     let root = match name.as_str() {
         DEFAULT => config.run_dir.join(DEFAULT),
         name => config.run_dir.join("handlers").join(name),
@@ -230,7 +233,8 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     disk::write(path, format!("{HEADER}{text}").as_bytes(), 0o644)
 }
 
-/// Writes a `hosts.toml` for each registry and removes ours for other registries. containerd reads them at each pull.
+/// Writes a `hosts.toml` for each registry and removes ours for other registries.
+/// containerd reads them at each pull.
 pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()> {
     let files = registries.hosts_files();
     fs::create_dir_all(dir)?;
@@ -256,7 +260,8 @@ pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()>
     Ok(())
 }
 
-/// Whether an agent has written this `hosts.toml`. Earlier releases wrote no header, but had one of two fixed forms.
+/// Whether an agent has written this `hosts.toml`.
+/// Earlier releases wrote no header, but had one of two fixed forms.
 fn is_generated(text: &str) -> bool {
     const PULLS: &str = "capabilities = [\"pull\", \"resolve\"]\n";
     let first = text

@@ -16,7 +16,8 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How often to check that the built-in images still exist.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often to check the built-in images in an external runtime. This is longer, because CRI-O logs every lookup.
+/// How often to check the built-in images in an external runtime.
+/// This is longer, because CRI-O logs every lookup.
 const SHARED_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The progress of importing preloaded images.
@@ -28,9 +29,9 @@ pub enum Preload {
     Complete,
 }
 
-/// Imports the built-in images if they are missing, then every archive in the `images` directory: by name, and
-/// uploaded ones last. An archive that fails is logged and skipped. Afterwards, the future keeps running, and imports
-/// the built-in images again whenever they disappear.
+/// Imports the built-in images if they are missing, then every archive in the `images` directory: by name,
+/// and uploaded ones last. An archive that fails is logged and skipped. Afterwards, the future keeps running,
+/// and imports the built-in images again whenever they disappear.
 pub async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
@@ -47,7 +48,8 @@ pub async fn preload(
             Err(error) => tracing::warn!(%error, "failed to import the built-in images"),
         }
         if !is_private {
-            // Don't retry: an external runtime has its own pause image, and the import tool may not be installed.
+            // Don't retry: an external runtime has its own pause image, and the import tool may
+            // not be installed.
             break false;
         }
         sleep(RETRY_DELAY).await;
@@ -84,7 +86,8 @@ pub async fn preload(
     }
 }
 
-/// Makes imported images survive a power loss. containerd records an image without syncing its unpacked files.
+/// Makes imported images survive a power loss. containerd records an image without syncing its
+/// unpacked files.
 pub async fn sync_images(config: &NodeAgentConfig) -> io::Result<()> {
     let dir = config.runtime_dir();
     nodeagent_server_host::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)).await
@@ -112,8 +115,8 @@ fn archives(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns when an archive was uploaded, if it is named after its digest. Such archives come last and in that order, so
-/// that a name ends up with the image that was loaded last.
+/// Returns when an archive was uploaded, if it is named after its digest.
+/// Such archives come last and in that order, so that a name ends up with the image that was loaded last.
 fn uploaded_at(archive: &Path) -> Option<std::time::SystemTime> {
     let digest = archive.file_name()?.to_str()?.strip_suffix(".tar")?;
     hex::decode(digest).ok().filter(|digest| digest.len() == 32)?;

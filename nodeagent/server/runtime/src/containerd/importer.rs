@@ -70,7 +70,8 @@ impl Importer {
     }
 }
 
-/// Imports the archive in `file`, or else that in `input`. There is no timeout, because archives can be large.
+/// Imports the archive in `file`, or else that in `input`.
+/// There is no timeout, because archives can be large.
 async fn podman_load(file: Option<&Path>, input: &[u8]) -> io::Result<Vec<String>> {
     let mut load = Command::new("podman");
     load.args(["load", "--quiet"]);

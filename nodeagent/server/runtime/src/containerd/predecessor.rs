@@ -1,5 +1,5 @@
-//! Stops a containerd that was left running when an earlier agent was killed. The kernel tells which process that is, so
-//! no file has to be intact.
+//! Stops a containerd that was left running when an earlier agent was killed.
+//! The kernel tells which process that is, so no file has to be intact.
 
 use super::{POLL_INTERVAL, STOP_TIMEOUT, signal};
 use rustix::io::Errno;
@@ -47,8 +47,8 @@ async fn listener(socket: &Path) -> Option<u32> {
     stream.peer_cred().ok()?.pid()?.try_into().ok()
 }
 
-/// Also finds a containerd that doesn't listen. That of another node on this machine may have the same arguments, but has
-/// another network namespace.
+/// Also finds a containerd that doesn't listen. That of another node on this machine may have the same
+/// arguments, but has another network namespace.
 fn started_here(program: &Path, config: &Path) -> io::Result<Vec<u32>> {
     let network = fs::read_link("/proc/thread-self/ns/net")?;
     let mut found = Vec::new();

@@ -1,7 +1,8 @@
 //! Chooses how the private containerd stores the files of images and containers.
 //!
-//! overlayfs can't keep its writable layer on another overlayfs, on NFS or on older ZFS. There, the `native` snapshotter
-//! copies the image for each container. A snapshotter that has data is never left, because containers depend on it.
+//! overlayfs can't keep its writable layer on another overlayfs, on NFS or on older ZFS. There, the `native`
+//! snapshotter copies the image for each container. A snapshotter that has data is never left, because
+//! containers depend on it.
 
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
@@ -13,7 +14,8 @@ pub(super) const DEFAULT: &str = "overlayfs";
 const NATIVE: &str = "native";
 /// It is named like containerd's own directories, so that it is removed with them after a crash.
 const TRIAL_DIR: &str = "io.containerd.trireme.overlay-trial";
-/// Records the choice of `native`. The data alone doesn't tell, because `ctr` 1.6 mounts images with the default anyway.
+/// Records the choice of `native`. The data alone doesn't tell, because `ctr` 1.6 mounts images
+/// with the default anyway.
 const NATIVE_MARK: &str = "io.containerd.trireme.native";
 
 /// Returns the snapshotter for containerd's directory `root`, or `None` for the default.

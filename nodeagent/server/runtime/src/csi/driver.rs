@@ -19,8 +19,8 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// The timeout of one request (kubelet: `csiTimeout`). An operation that takes longer, such as formatting a large disk,
-/// continues in the driver, and a retry succeeds once it is done.
+/// The timeout of one request (kubelet: `csiTimeout`). An operation that takes longer, such as formatting a
+/// large disk, continues in the driver, and a retry succeeds once it is done.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
@@ -79,7 +79,8 @@ impl Driver {
         &self.listed.name
     }
 
-    /// Whether the driver stages volumes, that is, mounts them once for the node before publishing them to pods.
+    /// Whether the driver stages volumes, that is, mounts them once for the node before
+    /// publishing them to pods.
     pub fn stages(&self) -> bool {
         self.capabilities
             .contains(&(rpc::Type::StageUnstageVolume as i32))
@@ -177,8 +178,8 @@ impl Driver {
         Ok((!all.is_empty()).then_some((disk, used)))
     }
 
-    /// Calls `NodeUnpublishVolume`. An unknown volume counts as success, because an earlier call may have unpublished
-    /// it just before a crash.
+    /// Calls `NodeUnpublishVolume`. An unknown volume counts as success, because an earlier call may have
+    /// unpublished it just before a crash.
     pub async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), DriverError> {
         let message = NodeUnpublishVolumeRequest {
             volume_id: handle.to_owned(),

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a plugin may be absent, as during an upgrade, before its devices are dropped (`endpointStopGracePeriod`).
+/// How long a plugin may be absent, as during an upgrade, before its devices are dropped
+/// (`endpointStopGracePeriod`).
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(300);
 const HEALTHY: &str = "Healthy";
 const UNKNOWN: &str = "Unknown";
@@ -190,8 +191,8 @@ impl State {
         true
     }
 
-    /// Drops the allocations of pods for which `is_here` is false, and the resources whose plugin has been gone for too
-    /// long. Returns whether the checkpoint has changed.
+    /// Drops the allocations of pods for which `is_here` is false, and the resources whose plugin has been
+    /// gone for too long. Returns whether the checkpoint has changed.
     pub fn tidy(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let mut is_new = self.table.retain(is_here);
         // Expired resources stay in `offers`, so that the node reports a capacity of 0 for them.

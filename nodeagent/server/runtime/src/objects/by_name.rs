@@ -1,6 +1,8 @@
-//! Reads ConfigMaps or Secrets by name. Follows the kubelet's `pkg/kubelet/util/manager/watch_based_manager.go`.
+//! Reads ConfigMaps or Secrets by name. Follows the kubelet's
+//! `pkg/kubelet/util/manager/watch_based_manager.go`.
 //!
-//! - The first read of an object is a request. So a pod that ends before its volumes are refreshed causes no watch.
+//! - The first read of an object is a request. So a pod that ends before its volumes are
+//!   refreshed causes no watch.
 //! - An object that a pod has pinned is watched from its second read on, until no pod pins it.
 //! - A pinned object that is immutable is kept without a watch.
 //! - While a watch fails, and beyond [`MAX_PINNED`] objects, reads are requests.

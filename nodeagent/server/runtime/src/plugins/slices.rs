@@ -1,4 +1,5 @@
-//! Deletes the ResourceSlices of DRA drivers that have left this node, so that no pod is scheduled for their devices.
+//! Deletes the ResourceSlices of DRA drivers that have left this node, so that no pod is
+//! scheduled for their devices.
 
 use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceSlice;
@@ -9,7 +10,8 @@ use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a driver may be absent, as during an upgrade, before its slices are deleted (kubelet: `wipingDelay`).
+/// How long a driver may be absent, as during an upgrade, before its slices are deleted (kubelet:
+/// `wipingDelay`).
 const WIPING_DELAY: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 

@@ -1,4 +1,5 @@
-//! Updates the number of volumes that a driver can attach, if its CSIDriver has `nodeAllocatableUpdatePeriodSeconds`.
+//! Updates the number of volumes that a driver can attach, if its CSIDriver has
+//! `nodeAllocatableUpdatePeriodSeconds`.
 //!
 //! Follows kubelet `pkg/volume/csi/csi_node_updater.go` (1.36).
 

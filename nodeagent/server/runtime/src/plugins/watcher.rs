@@ -1,7 +1,9 @@
-//! The plugin watcher: registers the drivers that put a socket into `plugins_registry`. CSI drivers are published in
-//! the node's CSINode, and their topology as node labels. DRA drivers publish their devices themselves.
+//! The plugin watcher: registers the drivers that put a socket into `plugins_registry`. CSI
+//! drivers are published in the node's CSINode, and their topology as node labels. DRA drivers
+//! publish their devices themselves.
 //!
-//! During a rolling update, a driver has several sockets. The newest one is used, and the driver goes with the last.
+//! During a rolling update, a driver has several sockets.
+//! The newest one is used, and the driver goes with the last.
 //!
 //! Follows kubelet `pkg/kubelet/pluginmanager` and `pkg/volume/csi/nodeinfomanager` (1.36).
 
@@ -295,7 +297,8 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
     }
     let nodes: Api<Node> = Api::all(context.client.clone());
     let topology: BTreeMap<&String, &String> = drivers.iter().flat_map(|driver| &driver.topology).collect();
-    // Set the node's topology labels before listing the drivers in the CSINode, because clients look up those labels.
+    // Set the node's topology labels before listing the drivers in the CSINode, because clients
+    // look up those labels.
     let ids: BTreeMap<&String, &String> = listed.iter().map(|it| (&it.name, &it.node_id)).collect();
     let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
     let annotations = json!({"csi.volume.kubernetes.io/nodeid": ids});
@@ -305,7 +308,8 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
         .await?;
     match found {
         Some(mut found) => {
-            // The ID and the topology keys of a listed driver are immutable, so a changed driver is removed first.
+            // The ID and the topology keys of a listed driver are immutable, so a changed driver
+            // is removed first.
             let is_changed = |old: &CSINodeDriver| {
                 let keys = |driver: &CSINodeDriver| driver.topology_keys.clone().unwrap_or_default();
                 let mut same_name = listed.iter().filter(|new| new.name == old.name);

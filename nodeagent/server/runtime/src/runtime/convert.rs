@@ -343,8 +343,8 @@ fn map(map: &BTreeMap<String, String>) -> HashMap<String, String> {
     map.iter().map(|(k, v)| (k.clone(), v.clone())).collect()
 }
 
-/// Builds a CRI image reference. The short name of a built-in image is expanded to its full name, because CRI-O doesn't
-/// assume Docker Hub for a name without a registry.
+/// Builds a CRI image reference. The short name of a built-in image is expanded to its full name, because
+/// CRI-O doesn't assume Docker Hub for a name without a registry.
 pub(super) fn image_spec(name: &str) -> cri::ImageSpec {
     let mut builtin = nodeagent_images::builtin_names().into_iter();
     let full_name = builtin.find(|full_name| full_name.strip_prefix("docker.io/") == Some(name));

@@ -29,7 +29,8 @@ const MAX_MESSAGE: usize = 16 << 20;
 /// The default timeout of a request. Pulls and container stops have their own.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
-/// The label that identifies this node's sandboxes and containers in a runtime that is shared with other users.
+/// The label that identifies this node's sandboxes and containers in a runtime that is shared
+/// with other users.
 const NODE_LABEL: &str = "trireme.io/node";
 
 /// A runtime that serves the CRI.
@@ -40,8 +41,8 @@ pub struct CriRuntime {
     snapshotter: Option<&'static str>,
     /// The labels that all of our sandboxes and containers have.
     own: HashMap<String, String>,
-    /// Caches the handlers of a runtime that doesn't report them in its status. It is cleared while the runtime is
-    /// down.
+    /// Caches the handlers of a runtime that doesn't report them in its status.
+    /// It is cleared while the runtime is down.
     configured: Arc<Mutex<Option<Vec<String>>>>,
     channel: MeasuredChannel,
     runtime: RuntimeServiceClient<MeasuredChannel>,
@@ -110,7 +111,8 @@ impl CriRuntime {
     /// Stops and removes all our sandboxes, and with them their containers.
     pub(crate) async fn remove_sandboxes(&self) -> Result<()> {
         for pod in self.list_pods().await?.values() {
-            // Kill the containers first. When CRI-O stops a sandbox, it waits for them for the request's whole timeout.
+            // Kill the containers first. When CRI-O stops a sandbox, it waits for them for the
+            // request's whole timeout.
             for (id, state) in &pod.containers {
                 if *state == ContainerState::Running {
                     self.stop_container(id, 0).await?;
@@ -132,8 +134,8 @@ impl CriRuntime {
         Ok(RuntimeSettings::of_containerd(&config.unwrap_or_default()))
     }
 
-    /// Returns the handlers in containerd's configuration, plus the empty name under which newer runtimes list the
-    /// default.
+    /// Returns the handlers in containerd's configuration, plus the empty name under which newer runtimes
+    /// list the default.
     async fn configured_handlers(&self) -> Result<Vec<String>> {
         let mut known = self.configured.lock().await;
         if known.is_none() {
@@ -377,7 +379,8 @@ impl Runtime for CriRuntime {
         if let Some(pid) = pid_in(&self.sandbox_status(id.to_owned(), true).await?.info) {
             return Ok(pid);
         }
-        // CRI-O starts no pause process for most pods. Use a running container, which has the same network namespace.
+        // CRI-O starts no pause process for most pods.
+        // Use a running container, which has the same network namespace.
         let running = cri::ContainerFilter {
             pod_sandbox_id: id.to_owned(),
             state: Some(cri::ContainerStateValue {
@@ -400,7 +403,8 @@ impl Runtime for CriRuntime {
         config: &ContainerConfig,
         sandbox: &SandboxConfig,
     ) -> Result<String> {
-        // Create the log's directory, as the kubelet does. containerd would create it itself, but CRI-O doesn't.
+        // Create the log's directory, as the kubelet does.
+        // containerd would create it itself, but CRI-O doesn't.
         if let Some(directory) = Path::new(&sandbox.log_directory).join(&config.log_path).parent() {
             tokio::fs::create_dir_all(directory).await.map_err(|error| {
                 RuntimeError::Failed(format!("failed to create {}: {error}", directory.display()))

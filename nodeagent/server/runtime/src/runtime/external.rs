@@ -3,7 +3,8 @@
 //! Invariants:
 //! - The agent never starts, stops or configures this runtime. It only adds one file to its CNI configuration
 //!   directory.
-//! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
+//! - The agent sees only the sandboxes and containers with its node's label, and removes only
+//!   images that it pulled.
 
 mod namespaces;
 
@@ -53,8 +54,8 @@ pub fn reach_runtime(external: &ExternalRuntime) -> BoxFuture<'_, anyhow::Result
 }
 
 impl RuntimeSettings {
-    /// Reads the settings from the configuration in containerd's verbose status. containerd 1 supports neither
-    /// `RuntimeConfig` nor listing its handlers.
+    /// Reads the settings from the configuration in containerd's verbose status.
+    /// containerd 1 supports neither `RuntimeConfig` nor listing its handlers.
     pub fn of_containerd(config: &Value) -> Self {
         let runtimes = &config["containerd"]["runtimes"];
         let default = config["containerd"]["defaultRuntimeName"].as_str();
@@ -111,8 +112,8 @@ pub async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) -> String
     }
 }
 
-/// Returns a message if another CNI configuration would be used instead of the agent's. Runtimes use the configuration
-/// whose file name sorts first.
+/// Returns a message if another CNI configuration would be used instead of the agent's.
+/// Runtimes use the configuration whose file name sorts first.
 pub async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHost) -> Option<String> {
     if config.network_plugin.is_some() {
         return None;
@@ -131,8 +132,8 @@ pub async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHost) -> O
     })
 }
 
-/// Removes what a stopped agent has put outside its own directories: sandboxes in the machine's runtime, network
-/// namespaces, CNI files and slices. Images stay. This function is idempotent.
+/// Removes what a stopped agent has put outside its own directories: sandboxes in the machine's runtime,
+/// network namespaces, CNI files and slices. Images stay. This function is idempotent.
 ///
 /// # Errors
 /// When the runtime doesn't respond, or something can't be removed.

@@ -1,9 +1,9 @@
-//! An in-memory runtime: containers "run" until their scripted end. Nothing is slow or lost unless the simulation
-//! causes it.
+//! An in-memory runtime: containers "run" until their scripted end.
+//! Nothing is slow or lost unless the simulation causes it.
 //!
-//! The name of the image determines what a container does: `fake/exit-<code>-after-<seconds>` ends by itself, all
-//! others run until they are stopped. On a simulated node, containers that are meant to complete also do so, at once.
-//! The state survives the agent, as with a real runtime, if the `Arc` is kept.
+//! The name of the image determines what a container does: `fake/exit-<code>-after-<seconds>` ends by itself,
+//! all others run until they are stopped. On a simulated node, containers that are meant to complete also do
+//! so, at once. The state survives the agent, as with a real runtime, if the `Arc` is kept.
 
 use super::cri::REQUEST_TIMEOUT;
 use super::{
@@ -27,7 +27,8 @@ use std::time::Duration;
 use support::WallClock;
 use tokio::sync::Notify;
 
-/// The user of every image on a simulated node, so that `runAsNonRoot` holds, and of images with the tag `nobody`.
+/// The user of every image on a simulated node, so that `runAsNonRoot` holds, and of images with
+/// the tag `nobody`.
 const NOBODY: i64 = 65534;
 
 /// How often, and how many times, a new sandbox looks for the node's pod CIDRs.
@@ -89,7 +90,8 @@ pub struct FakeRuntime {
 
 #[cfg(feature = "simulation")]
 impl FakeRuntime {
-    /// Creates a runtime whose pods get addresses that begin with the three octets `pod_prefix`, such as `10.244.1`.
+    /// Creates a runtime whose pods get addresses that begin with the three octets `pod_prefix`,
+    /// such as `10.244.1`.
     pub fn new(clock: Arc<dyn WallClock>, pod_prefix: &str) -> Self {
         let range = format!("{pod_prefix}.0/24").parse::<IpNet>().ok();
         Self {
@@ -146,8 +148,8 @@ impl FakeRuntime {
 }
 
 impl FakeRuntime {
-    /// Creates the runtime of a simulated node. Its pods get addresses from the CIDRs that the agent configures on
-    /// `host`.
+    /// Creates the runtime of a simulated node. Its pods get addresses from the CIDRs that the agent
+    /// configures on `host`.
     pub fn of_simulated_node(clock: Arc<dyn WallClock>, host: Arc<FakeHost>) -> Self {
         Self {
             clock,
@@ -226,8 +228,8 @@ impl State {
             .ok_or_else(|| RuntimeError::NotFound(format!("container {id}")))
     }
 
-    /// Returns one free address of each range. Like the `host-local` plugin, it goes round the range, and leaves out
-    /// the addresses of the network, the gateway and the broadcast.
+    /// Returns one free address of each range. Like the `host-local` plugin, it goes round the range, and
+    /// leaves out the addresses of the network, the gateway and the broadcast.
     fn addresses(&mut self, ranges: &[IpNet]) -> Option<Vec<String>> {
         let host_bits = ranges
             .iter()

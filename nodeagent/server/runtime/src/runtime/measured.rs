@@ -1,4 +1,5 @@
-//! A gRPC channel that counts and times the calls to the runtime (`pkg/kubelet/kuberuntime/instrumented_services.go`).
+//! A gRPC channel that counts and times the calls to the runtime
+//! (`pkg/kubelet/kuberuntime/instrumented_services.go`).
 
 use futures::future::BoxFuture;
 use http::{Request, Response};

@@ -1,7 +1,7 @@
 //! Measures the volumes and logs of pods.
 //!
-//! Walking a directory is expensive, and a network file system may never respond. So each measurement runs in its own
-//! task, at most once at a time, and its result is used for a minute, as in the kubelet.
+//! Walking a directory is expensive, and a network file system may never respond. So each measurement runs in
+//! its own task, at most once at a time, and its result is used for a minute, as in the kubelet.
 
 use futures::future::join_all;
 use nodeagent_core::{MountedVolume, claim_name, has_files};
@@ -94,7 +94,8 @@ impl Disks {
             .retain(|_, known| !known.task.is_finished() || known.started.elapsed() < MAX_AGE * 10);
     }
 
-    /// With `walk`, only the directory's own files count as used, and otherwise those of the whole file system.
+    /// With `walk`, only the directory's own files count as used, and otherwise those of the
+    /// whole file system.
     async fn measure(&self, context: &Context, directory: PathBuf, walk: bool) -> Option<Measured> {
         let host = Arc::clone(&context.host);
         self.cached(directory.clone(), async move {

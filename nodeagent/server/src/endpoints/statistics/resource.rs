@@ -1,4 +1,5 @@
-//! Serves `/metrics/resource`, which metrics-server reads (`pkg/kubelet/metrics/collectors/resource_metrics.go`).
+//! Serves `/metrics/resource`, which metrics-server reads
+//! (`pkg/kubelet/metrics/collectors/resource_metrics.go`).
 
 use super::{running_pods, seconds};
 use crate::endpoints::Endpoints;

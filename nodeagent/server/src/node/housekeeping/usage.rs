@@ -17,7 +17,8 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct PodFiles {
     volumes: BTreeMap<String, DiskUsage>,
     logs: BTreeMap<String, DiskUsage>,
-    /// `/etc/hosts` and the termination messages. Containers can write to them, and they are on the node's disk.
+    /// `/etc/hosts` and the termination messages. Containers can write to them, and they are on
+    /// the node's disk.
     mounted: DiskUsage,
     /// The containers' writable layers, which are on the image file system.
     layers: BTreeMap<String, DiskUsage>,
@@ -34,7 +35,8 @@ pub(super) async fn measure(
     if !signal.is_of_disk() {
         let class = qos_class(&view.model.pod);
         let group = PodCgroups::new(&context.config.cgroup_root, class, &view.model.uid).pod;
-        // Use the pod's cgroup. Unlike the containers' cgroups, it also counts tmpfs files that exited containers left.
+        // Use the pod's cgroup. Unlike the containers' cgroups, it also counts tmpfs files that exited
+        // containers left.
         let usage = context.host.group_usage(&group).await;
         return match signal {
             Signal::Pids => usage.processes,

@@ -35,8 +35,8 @@ pub async fn serve(archive: &Path) -> (String, String) {
     (url, digest.to_owned())
 }
 
-/// Puts TLS in front of a registry, and returns its `host:port`. Clients need a certificate. Writes `ca.pem`, `cert.pem`
-/// and `key.pem` for them into the directory.
+/// Puts TLS in front of a registry, and returns its `host:port`. Clients need a certificate.
+/// Writes `ca.pem`, `cert.pem` and `key.pem` for them into the directory.
 pub async fn behind_tls(url: &str, dir: &Path) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -4,7 +4,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The pause between two polls grows in long waits, because many conditions start a program such as `ctr` or `nft`.
+/// The pause between two polls grows in long waits, because many conditions start a program such
+/// as `ctr` or `nft`.
 const MIN_POLL: Duration = Duration::from_millis(20);
 const MAX_POLL: Duration = Duration::from_millis(100);
 

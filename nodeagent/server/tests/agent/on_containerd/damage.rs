@@ -1,4 +1,5 @@
-//! All files that the agent has written to a real disk are damaged at once. `on_fakes/damage.rs` damages each by itself.
+//! All files that the agent has written to a real disk are damaged at once.
+//! `on_fakes/damage.rs` damages each by itself.
 
 use super::layouts::{assert_marked, run_pod_with_volumes};
 use super::{VOLUME, World, eventually, is_ready, ran_in_a_namespace, streams};

@@ -10,7 +10,8 @@ const IMAGE: &str = "localhost/test/busybox:1";
 /// The trial sandbox has had the first addresses.
 const SERVER: [&str; 2] = ["10.244.77.3", "[fd00:244::3]"];
 
-/// Runs a web server with a probe. Returns how many of `targets` the first command of its init container reached.
+/// Runs a web server with a probe. Returns how many of `targets` the first command of its init
+/// container reached.
 async fn reached(world: &World, name: &str, targets: &[&str]) -> usize {
     let seconds = if name.starts_with("denied") { 2 } else { 20 };
     let fetch = |target| {
@@ -46,8 +47,8 @@ fn shell(command: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Waits until `show` prints the same lines as before the damage. Chains count only by their rules, because unused
-/// ones stay empty and aren't made again.
+/// Waits until `show` prints the same lines as before the damage.
+/// Chains count only by their rules, because unused ones stay empty and aren't made again.
 async fn comes_back(damage: &str, show: &str) {
     let state = || shell(&format!("({show}) | grep -vE '^\\s*(chain .*|[}}]|)$' | sort"));
     let before = state();

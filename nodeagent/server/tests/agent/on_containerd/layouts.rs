@@ -1,4 +1,5 @@
-//! Pods end and no data is lost, however the agent's directories are laid out. All of them also hold foreign files.
+//! Pods end and no data is lost, however the agent's directories are laid out.
+//! All of them also hold foreign files.
 
 use super::{VOLUME, World, eventually, is_ready, provisioned_claim, ran_in_a_namespace, streams};
 use crate::node::faults::sample;
@@ -60,7 +61,8 @@ pub fn assert_marked(files: &[PathBuf]) {
     }
 }
 
-/// Runs a pod with each kind of volume that outlives it. Returns its CSI driver, and a marker file in each volume.
+/// Runs a pod with each kind of volume that outlives it.
+/// Returns its CSI driver, and a marker file in each volume.
 pub async fn run_pod_with_volumes(world: &World) -> (StorageDriver, Vec<PathBuf>) {
     let config = &world.config;
     let driver = StorageDriver::default();

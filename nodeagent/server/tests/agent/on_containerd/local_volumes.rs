@@ -1,4 +1,5 @@
-//! Local volumes on a disk and behind a link, on a node whose data isn't on the disk of the kubelet's directory.
+//! Local volumes on a disk and behind a link, on a node whose data isn't on the disk of the
+//! kubelet's directory.
 
 use super::layouts::uid;
 use super::{World, eventually, is_ready, ran_in_a_namespace};

@@ -11,7 +11,8 @@ fn shell(script: &str) -> String {
     String::from_utf8(output.expect("sh").stdout).expect("text")
 }
 
-/// Appends a plugin that notes each pod's namespace. Like Istio's, it fails for a pod that the API doesn't have.
+/// Appends a plugin that notes each pod's namespace.
+/// Like Istio's, it fails for a pod that the API doesn't have.
 fn chain_plugin(cni: &NetworkPlugin, notes: &Path) {
     let script = format!(
         "#!/bin/sh\ncase $CNI_COMMAND$CNI_ARGS in ADD*trireme-trial*) exit 1;; ADD*) printf %s \"$CNI_NETNS\" > {};; esac\nexec {}\n",

@@ -1,5 +1,5 @@
-//! Each file that an agent has written is damaged in turn, or can't be read. Other pods start and end as before, and
-//! nothing that a running pod holds is given away.
+//! Each file that an agent has written is damaged in turn, or can't be read.
+//! Other pods start and end as before, and nothing that a running pod holds is given away.
 
 use super::{RiggedRuntime, World, eventually};
 use crate::node::device_driver::DeviceDriver;

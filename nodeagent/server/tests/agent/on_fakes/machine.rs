@@ -129,7 +129,8 @@ async fn the_pod_that_holds_a_scarce_resource_is_evicted_although_it_has_crashed
     ] {
         let mut world = World::new().await;
         world.config.eviction_interval = Duration::from_millis(300);
-        // The eviction ends each shortage. A disk's condition must end with it, and the others must outlast it.
+        // The eviction ends each shortage. A disk's condition must end with it, and the others
+        // must outlast it.
         let is_of_disk = group == GroupUsage::default();
         if is_of_disk {
             world.config.eviction_pressure_transition = Duration::ZERO;

@@ -81,7 +81,8 @@ fn no_connection_is_refused_while_endpoints_change() {
         rules.set_slice("ns/web-1", None, Some(pods([false, true])));
         world.apply(&rules.full());
         let attempts = AtomicUsize::new(0);
-        // The agent pauses between two changes. Here, the attempt in progress ends before the next change begins.
+        // The agent pauses between two changes. Here, the attempt in progress ends before the
+        // next change begins.
         let next_attempt = || {
             let before = attempts.load(Ordering::SeqCst);
             while attempts.load(Ordering::SeqCst) == before {

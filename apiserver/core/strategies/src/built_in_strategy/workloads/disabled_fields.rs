@@ -1,6 +1,8 @@
-//! Removes the fields of features that are off by default in 1.36 (`DropDisabledPodFields` in `pkg/api/pod/util.go`).
+//! Removes the fields of features that are off by default in 1.36 (`DropDisabledPodFields` in
+//! `pkg/api/pod/util.go`).
 //!
-//! As in upstream, an object that already uses a feature may go on using it. So an upgrade changes no pod template.
+//! As in upstream, an object that already uses a feature may go on using it.
+//! So an upgrade changes no pod template.
 
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::tree;

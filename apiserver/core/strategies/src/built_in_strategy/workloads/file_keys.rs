@@ -1,7 +1,7 @@
 //! Treats an absent `fileKeyRef.optional` of an environment variable as equal to `false`.
 //!
-//! Upstream defaults the field to `false`. Stored templates lack it, and a default would roll out their pods. So an
-//! update that differs only in this respect keeps what is stored.
+//! Upstream defaults the field to `false`. Stored templates lack it, and a default would roll out their pods.
+//! So an update that differs only in this respect keeps what is stored.
 
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::tree;

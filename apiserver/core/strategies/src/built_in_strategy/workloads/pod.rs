@@ -49,8 +49,8 @@ pub(in super::super) fn set_condition_times(pod: &mut Value, now: &str) {
     }
 }
 
-/// Merges the label keys of an affinity term or spread constraint into its selector, with the pod's own label values
-/// (`applyMatchLabelKeysAndMismatchLabelKeys`). A missing selector stays missing, and matches no pod.
+/// Merges the label keys of an affinity term or spread constraint into its selector, with the pod's own label
+/// values (`applyMatchLabelKeysAndMismatchLabelKeys`). A missing selector stays missing, and matches no pod.
 fn label_keys(mut term: Edit<'_, PodAffinityTerm<'static>>, labels: Map<'_, &str>) {
     let matching = term.view().match_label_keys().iter().map(|key| (key, "In"));
     let differing = term.view().mismatch_label_keys().iter().map(|key| (key, "NotIn"));
@@ -115,7 +115,8 @@ pub(super) fn update_subresource(subresource: &str, new: &mut Value, old: &Value
             keep_all_but_status(new, old);
             let old = Pod::new(old);
             keep_omitted(Pod::edit(new).status(), old.status());
-            // Agents of earlier releases report the static pod's class, and admission can give its mirror another one.
+            // Agents of earlier releases report the static pod's class, and admission can give
+            // its mirror another one.
             if old.metadata().annotations().get(MIRROR).is_some() {
                 Pod::edit(new)
                     .status()
@@ -138,7 +139,8 @@ fn resize(containers: Items<'_, Container<'static>>, wanted: List<'_, Container<
     }
 }
 
-/// Keeps the QoS class and the observed generations if the request omits them, as clients do that don't know them.
+/// Keeps the QoS class and the observed generations if the request omits them, as clients do that
+/// don't know them.
 fn keep_omitted(mut status: Edit<'_, PodStatus<'static>>, old: PodStatus<'_>) {
     if status.view().qos_class().is_empty() {
         status.copy_from(old, PodStatus::QOS_CLASS);

@@ -134,7 +134,8 @@ fn times(spec: JobSpec<'_>, status: JobStatus<'_>, path: &FieldPath) -> ErrorLis
             "must be equal to or after `startTime`",
         ));
     }
-    // Suspending a Job clears its start time. Unlike upstream, let it finish if its last pods end at that moment.
+    // Suspending a Job clears its start time. Unlike upstream, let it finish if its last pods end
+    // at that moment.
     let never_starts =
         spec.suspend() == Some(true) && (spec.completions() == Some(0) || is_true(status, SUSPENDED));
     if is_finished(status) && status.start_time().is_none() && !never_starts {

@@ -1,4 +1,5 @@
-//! Validates IP addresses and CIDRs, and warns about unusual spellings (`apimachinery/pkg/util/validation/ip.go`).
+//! Validates IP addresses and CIDRs, and warns about unusual spellings
+//! (`apimachinery/pkg/util/validation/ip.go`).
 
 use std::net::IpAddr;
 
@@ -44,7 +45,8 @@ fn unmapped(net: IpNet) -> IpNet {
     unmapped.unwrap_or(net)
 }
 
-/// Validates an address that all programs read alike. IPv6 needn't be in canonical form (`IsValidIPForLegacyField`).
+/// Validates an address that all programs read alike.
+/// IPv6 needn't be in canonical form (`IsValidIPForLegacyField`).
 pub(in crate::validation) fn ip(text: &str, path: &FieldPath) -> ErrorList {
     let why = match text.parse() {
         Ok(address) if is_mapped(address) => "must not be an IPv4-mapped IPv6 address",
@@ -98,7 +100,8 @@ fn canonical(text: &str, wanted: String, path: &FieldPath) -> ErrorList {
     Vec::from_iter((text != wanted).then(error))
 }
 
-/// Warns about an address that isn't in canonical form (`GetWarningsForIP`). `path` is only called for a warning.
+/// Warns about an address that isn't in canonical form (`GetWarningsForIP`).
+/// `path` is only called for a warning.
 pub(in crate::validation) fn ip_warning(text: &str, path: impl FnOnce() -> FieldPath) -> Option<String> {
     let address = sloppy_ip(text)?;
     let wanted = address.to_canonical();

@@ -48,8 +48,8 @@ pub(super) fn validate(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Checks that an established CRD doesn't get an unusable CA bundle. A new CRD may have a placeholder, which an injector
-/// replaces later.
+/// Checks that an established CRD doesn't get an unusable CA bundle.
+/// A new CRD may have a placeholder, which an injector replaces later.
 pub(super) fn ca_bundle_update(new: Spec<'_>, old: Spec<'_>) -> Option<FieldError> {
     let [new, old] = [new, old].map(|spec| spec.conversion().webhook().client_config().ca_bundle());
     (!is_usable(new) && is_usable(old)).then(|| {

@@ -1,5 +1,5 @@
-//! Validates schemas below `allOf`, `anyOf`, `oneOf` and `not`. They may only restrict fields that the structural
-//! schema describes (`pkg/apiserver/schema/{validation,complete}.go`).
+//! Validates schemas below `allOf`, `anyOf`, `oneOf` and `not`. They may only restrict fields that the
+//! structural schema describes (`pkg/apiserver/schema/{validation,complete}.go`).
 
 use apiserver_objects_core::custom::subschema;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
@@ -28,8 +28,8 @@ const DESCRIBING: [(Field<Schema<'static>>, &str); 13] = [
 
 /// Validates the `allOf`, `anyOf`, `oneOf` and `not` schemas of one schema node.
 pub(super) fn restrictions(schema: Schema<'_>, path: &FieldPath, errors: &mut ErrorList) {
-    // An `anyOf` that only restates `x-kubernetes-int-or-string` may specify types. Such an `anyOf` may be in this
-    // schema or in the first item of its `allOf`.
+    // An `anyOf` that only restates `x-kubernetes-int-or-string` may specify types.
+    // Such an `anyOf` may be in this schema or in the first item of its `allOf`.
     let first = schema.all_of().first().filter(|first| is_int_or_string(*first));
     for (alternative, at) in alternatives(schema, is_int_or_string(schema), path) {
         let skip_any_of = first.is_some() && at == path.child("allOf").index(0);
@@ -86,7 +86,8 @@ fn nested(schema: Schema<'_>, skip_any_of: bool, path: &FieldPath, errors: &mut 
     }
 }
 
-/// Checks that every field in the root's `allOf`, `anyOf`, `oneOf` and `not` is also in the structural schema.
+/// Checks that every field in the root's `allOf`, `anyOf`, `oneOf` and `not` is also in the
+/// structural schema.
 pub(super) fn complete(schema: Schema<'_>, path: &FieldPath, errors: &mut ErrorList) {
     for (alternative, from) in alternatives(schema, false, path) {
         described(alternative, schema, path, &from, errors);

@@ -1,4 +1,5 @@
-//! Validates the `x-kubernetes-validations` of a schema: their fields, their expressions and their estimated cost.
+//! Validates the `x-kubernetes-validations` of a schema: their fields, their expressions and
+//! their estimated cost.
 
 use apiserver_objects_core::custom::{field_path, rule_environment};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};

@@ -27,7 +27,8 @@ pub(super) enum Depth {
     AllErrors,
 }
 
-/// The keywords that the root may have if there is a status subresource, which validates only a part of the object.
+/// The keywords that the root may have if there is a status subresource, which validates only a
+/// part of the object.
 const WITH_STATUS: [&str; 22] = [
     "description",
     "type",

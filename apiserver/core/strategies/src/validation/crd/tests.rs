@@ -1,4 +1,5 @@
-//! What upstream accepts and rejects is in `tests/verdicts/extensions.yaml`. These tests cover what it can't store.
+//! What upstream accepts and rejects is in `tests/verdicts/extensions.yaml`.
+//! These tests cover what it can't store.
 
 use apiserver_objects_core::field_error::ErrorList;
 use jsontree::{Value, json};

@@ -70,8 +70,8 @@ pub(in crate::validation) fn claim_status(object: &Value) -> ErrorList {
     errors
 }
 
-/// Validates a new allocation. An existing one can't be modified, and a claim that is being deleted can't get new
-/// reservations.
+/// Validates a new allocation. An existing one can't be modified, and a claim that is being deleted can't get
+/// new reservations.
 pub(in crate::validation) fn claim_status_update(new: &Value, old: &Value) -> ErrorList {
     let claim = ResourceClaim::new(new);
     let is_deleted = claim.metadata().deletion_timestamp().is_some();

@@ -1,7 +1,7 @@
 //! Selects the validation of pods, and of the kinds that create, scale and protect them.
 //!
-//! A rule either looks at one object, or compares it with the old one. An update may keep the violations of the first
-//! sort that the stored object has. This stands for upstream's validation options, such as
+//! A rule either looks at one object, or compares it with the old one. An update may keep the violations of
+//! the first sort that the stored object has. This stands for upstream's validation options, such as
 //! `AllowIndivisibleHugePagesValues`, and keeps objects usable that an earlier release accepted.
 
 use apiserver_objects_core::field_error::{ErrorList, FieldPath};

@@ -227,7 +227,8 @@ pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates the label keys of an affinity term or a spread constraint (`ValidateMatchLabelKeysAndMismatchLabelKeys`).
+/// Validates the label keys of an affinity term or a spread constraint
+/// (`ValidateMatchLabelKeysAndMismatchLabelKeys`).
 fn label_keys(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     use PodAffinityTerm as Term;
     let mut errors = ErrorList::new();

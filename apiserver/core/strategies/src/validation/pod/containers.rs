@@ -1,5 +1,5 @@
-//! Validates the regular, init and ephemeral containers of a pod (`validateContainers`, `validateInitContainers`,
-//! `validateEphemeralContainers`).
+//! Validates the regular, init and ephemeral containers of a pod (`validateContainers`,
+//! `validateInitContainers`, `validateEphemeralContainers`).
 
 use std::collections::BTreeSet;
 
@@ -147,7 +147,8 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Rejects whitespace around a pod's image. Templates aren't checked, because they may use `" "` as a placeholder.
+/// Rejects whitespace around a pod's image. Templates aren't checked, because they may use `" "`
+/// as a placeholder.
 pub(super) fn image_padding(container: Container<'_>, path: &FieldPath) -> Option<FieldError> {
     let image = container.image();
     let why = "must not have leading or trailing whitespace";

@@ -142,7 +142,8 @@ pub(super) fn bulk_sources(container: Container<'_>, path: &FieldPath) -> ErrorL
     errors
 }
 
-/// Validates a `fieldRef`. `allowed` lists the supported paths without a subscript (`validateObjectFieldSelector`).
+/// Validates a `fieldRef`. `allowed` lists the supported paths without a subscript
+/// (`validateObjectFieldSelector`).
 pub(super) fn field_reference(
     reference: ObjectFieldSelector<'_>,
     allowed: &[&str],

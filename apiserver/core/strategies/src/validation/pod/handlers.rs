@@ -57,8 +57,8 @@ fn probe(probe: Probe<'_>, is_readiness: bool, spec: PodSpec<'_>, path: &FieldPa
     errors
 }
 
-/// Validates the handler of a hook or probe. They have the same fields, except that only hooks have `sleep` and only
-/// probes have `grpc`.
+/// Validates the handler of a hook or probe. They have the same fields, except that only hooks have `sleep`
+/// and only probes have `grpc`.
 fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;

@@ -1,4 +1,5 @@
-//! Validates the volume mounts and block devices of containers (`ValidateVolumeMounts`, `ValidateVolumeDevices`).
+//! Validates the volume mounts and block devices of containers (`ValidateVolumeMounts`,
+//! `ValidateVolumeDevices`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +46,8 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
     errors
 }
 
-/// Validates `subPath` and `subPathExpr`. As in upstream, some errors are reported at `list_path`, the mount list.
+/// Validates `subPath` and `subPathExpr`. As in upstream, some errors are reported at
+/// `list_path`, the mount list.
 fn sub_path(mount: VolumeMount<'_>, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let plain = mount.sub_path();

@@ -1,7 +1,8 @@
 //! Validates the settings that depend on a pod's operating system (`validateWindows`, `validateLinux`,
 //! `validateWindowsHostProcessPod`, `validateWindowsSecurityContextOptions`).
 //!
-//! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because this module forbids them.
+//! PodSecurity skips checks of Linux settings in Windows pods.
+//! That is safe only because this module forbids them.
 
 use std::sync::LazyLock;
 

@@ -1,5 +1,5 @@
-//! Validates the in-tree volume sources for network storage and cloud disks (`validateISCSIVolumeSource` and its
-//! neighbours). Pods and PersistentVolumes share these rules.
+//! Validates the in-tree volume sources for network storage and cloud disks (`validateISCSIVolumeSource` and
+//! its neighbours). Pods and PersistentVolumes share these rules.
 
 use std::sync::LazyLock;
 

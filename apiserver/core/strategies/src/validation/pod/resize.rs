@@ -115,7 +115,8 @@ fn containers<'a>(new: PodSpec<'a>, old: PodSpec<'a>, path: &FieldPath) -> Error
     errors
 }
 
-/// Reports requests and limits that a resize removed from the pod or container at `path`. `what` starts the message.
+/// Reports requests and limits that a resize removed from the pod or container at `path`.
+/// `what` starts the message.
 fn removed(
     now: ResourceRequirements,
     before: ResourceRequirements,

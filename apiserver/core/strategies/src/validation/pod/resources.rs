@@ -194,7 +194,8 @@ fn claim_names(resources: ResourceRequirements<'_>, known: &BTreeSet<&str>, path
         if !request.is_empty() {
             errors.extend(check::label(request, &path.child("request")));
         }
-        // An entry without `request` uses the whole claim, so it overlaps with every other entry for that claim.
+        // An entry without `request` uses the whole claim, so it overlaps with every other entry
+        // for that claim.
         let overlaps = |(known, part): &(&str, &str)| {
             *known == name && (part.is_empty() || request.is_empty() || *part == request)
         };

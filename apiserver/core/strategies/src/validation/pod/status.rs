@@ -68,8 +68,8 @@ fn lists<'a>() -> [kubeview::Field<PodStatus<'a>>; 3] {
     ]
 }
 
-/// Returns the containers of one of the [`lists`], except for ephemeral ones, which have neither restarts nor resources.
-/// This parses the spec, which most updates don't need.
+/// Returns the containers of one of the [`lists`], except for ephemeral ones, which have neither restarts nor
+/// resources. This parses the spec, which most updates don't need.
 fn containers<'a>(spec: PodSpec<'a>, list: &str) -> Option<Containers<'a>> {
     if list == PodStatus::CONTAINER_STATUSES.name() {
         return Some(spec.containers());

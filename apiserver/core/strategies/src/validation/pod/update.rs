@@ -34,7 +34,8 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     }
     if let Some(error) = deadline(new, old, &path) {
         errors.push(error);
-        // As in upstream, an invalid new deadline ends the validation early, but removing the deadline doesn't.
+        // As in upstream, an invalid new deadline ends the validation early, but removing the
+        // deadline doesn't.
         if new.active_deadline_seconds().is_some() {
             return errors;
         }
@@ -63,7 +64,8 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
+/// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when
+/// the pod is created.
 pub(in super::super) fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
     let new = new.metadata().annotations();
     let old = old.metadata().annotations();
@@ -120,8 +122,8 @@ fn only_removed_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> E
     added.into_iter().map(rejection).collect()
 }
 
-/// Checks that a pod with scheduling gates only narrows its node selection. Then resets the node selection in `spec` to
-/// that of `old`.
+/// Checks that a pod with scheduling gates only narrows its node selection.
+/// Then resets the node selection in `spec` to that of `old`.
 fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let selector = spec.view().node_selector();

@@ -62,7 +62,8 @@ const SOURCES: [(Field<Volume>, Check); 30] = [
     (Volume::IMAGE, image),
 ];
 
-/// Returns the valid volumes, and the errors of the others. `pod` is the pod's name, or `None` for a template.
+/// Returns the valid volumes, and the errors of the others.
+/// `pod` is the pod's name, or `None` for a template.
 pub(super) fn all<'a>(spec: PodSpec<'a>, pod: Option<&str>, path: &FieldPath) -> (Volumes<'a>, ErrorList) {
     let mut volumes = Volumes::new();
     let mut errors = ErrorList::new();
@@ -335,7 +336,8 @@ fn projected(source: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates a `serviceAccountToken` projection. As in upstream, errors in its `path` are reported at the volume.
+/// Validates a `serviceAccountToken` projection. As in upstream, errors in its `path` are
+/// reported at the volume.
 fn token_source(token: Token<'_>, volume_path: &FieldPath, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let seconds = token.expiration_seconds().unwrap_or(0);

@@ -170,7 +170,8 @@ fn access_and_source(spec: VolumeSpec<'_>, name: &str, path: &FieldPath) -> Erro
     let mut count = 0;
     for field in SOURCES.into_iter().filter(|&field| spec.has(field)) {
         count += 1;
-        // Upstream doesn't count `flexVolume` as a second source, and has other names for two fields in errors.
+        // Upstream doesn't count `flexVolume` as a second source, and has other names for two
+        // fields in errors.
         if count == 1 || field == VolumeSpec::FLEX_VOLUME {
             let shown = if field == VolumeSpec::GCE_PERSISTENT_DISK {
                 "persistentDisk"
@@ -202,7 +203,8 @@ fn access_and_source(spec: VolumeSpec<'_>, name: &str, path: &FieldPath) -> Erro
     errors
 }
 
-/// Validates a source by the rules for a pod's volume, and by those for the fields that only PersistentVolumes have.
+/// Validates a source by the rules for a pod's volume, and by those for the fields that only
+/// PersistentVolumes have.
 fn source<'a>(spec: VolumeSpec<'a>, field: Field<VolumeSpec<'a>>, name: &str, path: &FieldPath) -> ErrorList {
     if field == VolumeSpec::CSI {
         return csi(spec.csi(), path);
@@ -269,7 +271,8 @@ fn csi(source: Csi<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Validates an update of a PersistentVolume. Its source, volume mode and, once set, node affinity are immutable.
+/// Validates an update of a PersistentVolume. Its source, volume mode and, once set, node
+/// affinity are immutable.
 pub(in crate::validation) fn volume_update(new: &Value, old: &Value) -> ErrorList {
     let [new, old] = [new, old].map(|volume| PersistentVolume::new(volume).spec());
     let mut errors = ErrorList::new();

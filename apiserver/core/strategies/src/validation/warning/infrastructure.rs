@@ -178,8 +178,8 @@ fn quota(quota: ResourceQuota<'_>) -> Vec<String> {
         .collect()
 }
 
-/// Warns if a TLS Secret lacks a certificate or a key, with the messages of Go's `tls.X509KeyPair`. Unlike upstream, it
-/// doesn't check that the key belongs to the certificate.
+/// Warns if a TLS Secret lacks a certificate or a key, with the messages of Go's `tls.X509KeyPair`.
+/// Unlike upstream, it doesn't check that the key belongs to the certificate.
 fn tls_secret(secret: Secret<'_>) -> Option<String> {
     if secret.type_() != "kubernetes.io/tls" {
         return None;

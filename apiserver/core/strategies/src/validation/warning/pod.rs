@@ -16,7 +16,8 @@ use super::super::pod::{CONTAINER_SECCOMP, SECCOMP};
 use super::{deprecated_label, deprecated_labels_in_term, fractional, fractional_storage};
 use crate::validation::check::{ip_warning, items};
 
-/// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
+/// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most
+/// this many others.
 const MAX_COMPARED: usize = 100;
 /// The most warnings about overlapping paths in one volume, or about overlapping ports in one pod.
 const MAX_PAIRS: usize = 16;
@@ -182,7 +183,8 @@ fn annotations(pod: PodTemplateSpec<'_>, is_pod: bool, path: &FieldPath) -> Vec<
             warn(&key, why);
         }
         let key = [app_armor::ANNOTATION, name].concat();
-        // By now, a pod's annotation has been copied to the container's field, unless the pod has the same profile.
+        // By now, a pod's annotation has been copied to the container's field, unless the pod has
+        // the same profile.
         let profile = pod
             .metadata()
             .annotations()

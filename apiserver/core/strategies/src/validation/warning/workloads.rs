@@ -1,4 +1,5 @@
-//! Warnings about pods and the kinds that create them (the strategies' `WarningsOnCreate` and `WarningsOnUpdate`).
+//! Warnings about pods and the kinds that create them (the strategies' `WarningsOnCreate` and
+//! `WarningsOnUpdate`).
 
 use apiserver_objects_core::field_error::FieldPath;
 use apiserver_objects_core::pod::template_path;
@@ -13,8 +14,8 @@ use kubeview::{Object, Read, View};
 use super::{fractional_storage, pod};
 use crate::validation::check::items;
 
-/// Returns the warnings for a created or updated object. As in upstream, workloads get warnings on update only if their
-/// generation changes, and pods never do.
+/// Returns the warnings for a created or updated object.
+/// As in upstream, workloads get warnings on update only if their generation changes, and pods never do.
 pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = Vec::from_iter(name(group, plural, new).filter(|_| old.is_none()));
     let Some(at) = template_path(group, plural) else {

@@ -1,4 +1,5 @@
-//! The nftables rules in a pod's network namespace. Each fault has a table, which counts the packets that it meets.
+//! The nftables rules in a pod's network namespace.
+//! Each fault has a table, which counts the packets that it meets.
 
 use super::{Sandbox, name};
 use crate::cluster::forwarder::{self, PORT};

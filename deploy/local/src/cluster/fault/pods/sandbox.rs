@@ -43,8 +43,8 @@ impl Sandbox {
                 .parse()
                 .ok()?,
         )?;
-        // A killed node leaves its files, and their pids may belong to others by now. A shim has the id of its sandbox as
-        // an argument, which also tells a sandbox from a container.
+        // A killed node leaves its files, and their pids may belong to others by now.
+        // A shim has the id of its sandbox as an argument, which also tells a sandbox from a container.
         let shim = pause.parent()?;
         let id = bundle.file_name()?.as_encoded_bytes();
         let arguments = std::fs::read(format!("/proc/{}/cmdline", shim.pid)).ok()?;
@@ -85,7 +85,8 @@ impl Sandbox {
         families
     }
 
-    /// Signals the processes of the pod's containers. They are stopped first, so that none forks or sees another end.
+    /// Signals the processes of the pod's containers.
+    /// They are stopped first, so that none forks or sees another end.
     pub fn signal(&self, signal: Signal) {
         let mut stopped = BTreeSet::new();
         loop {
@@ -102,7 +103,8 @@ impl Sandbox {
         stopped.iter().for_each(|process| process.signal(signal));
     }
 
-    /// The path of the pod's network namespace. It is `None` once the pod has ended, because its pid may be reused.
+    /// The path of the pod's network namespace. It is `None` once the pod has ended, because its
+    /// pid may be reused.
     pub(super) fn network(&self) -> Option<PathBuf> {
         self.exists().then(|| network_of(self.pause))
     }

@@ -34,8 +34,8 @@ fn is_delegated(root: &Path) -> bool {
         && access(root.join("cgroup.subtree_control"), Access::WRITE_OK).is_ok()
 }
 
-/// Moves the processes of a container's root cgroup into a leaf. On version 2, only the machine's root may have both
-/// processes and controllers for its children. That one has no `cgroup.type`, and is left alone.
+/// Moves the processes of a container's root cgroup into a leaf. On version 2, only the machine's root may
+/// have both processes and controllers for its children. That one has no `cgroup.type`, and is left alone.
 pub(super) fn vacate(root: &Path) -> io::Result<()> {
     if !is_v2(root) || !root.join("cgroup.type").exists() {
         return Ok(());

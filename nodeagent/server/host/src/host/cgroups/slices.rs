@@ -1,4 +1,5 @@
-//! Manages cgroups as transient systemd slices, because a systemd reload undoes limits written to cgroup files.
+//! Manages cgroups as transient systemd slices, because a systemd reload undoes limits written to
+//! cgroup files.
 //!
 //! This module runs `busctl` to make the same D-Bus calls as the kubelet's `opencontainers/cgroups/systemd`.
 

@@ -21,8 +21,8 @@ pub struct CgroupStatistics {
     pub threads: Option<u64>,
     /// The I/O by the path of the block device.
     pub devices: BTreeMap<String, DeviceIo>,
-    /// The received and the transmitted traffic of each interface in the network namespace of the cgroup's first
-    /// process.
+    /// The received and the transmitted traffic of each interface in the network namespace of the
+    /// cgroup's first process.
     pub interfaces: BTreeMap<String, (Traffic, Traffic)>,
 }
 
@@ -73,7 +73,8 @@ impl Machine<'_> {
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect();
         let read = |id: String| {
-            // Runtimes add a prefix to the ID, and systemd a suffix. CRI-O's monitor has a cgroup with the same ID.
+            // Runtimes add a prefix to the ID, and systemd a suffix.
+            // CRI-O's monitor has a cgroup with the same ID.
             let name = names
                 .iter()
                 .find(|name| name.contains(&id) && !name.contains("conmon"))?;
@@ -119,7 +120,8 @@ impl Machine<'_> {
                 ..CgroupStatistics::default()
             }
         } else {
-            // Newer kernels fill the files of the throttling policy only for devices that have a throttling rule.
+            // Newer kernels fill the files of the throttling policy only for devices that have a
+            // throttling rule.
             let policies = ["bfq", "throttle"].map(|policy| {
                 let operations = file("blkio", &format!("blkio.{policy}.io_serviced_recursive"));
                 (

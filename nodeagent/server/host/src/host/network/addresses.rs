@@ -7,10 +7,12 @@ use std::io;
 use std::net::IpAddr;
 use tokio::sync::Mutex;
 
-/// The label on the addresses that the agent adds. Cleanup finds them by this label, without needing the configuration.
+/// The label on the addresses that the agent adds.
+/// Cleanup finds them by this label, without needing the configuration.
 pub(super) const LABEL: &str = "lo:trireme";
 
-/// Assigns `wanted` to the loopback device, and removes the agent's other addresses. Returns whether it added any.
+/// Assigns `wanted` to the loopback device, and removes the agent's other addresses.
+/// Returns whether it added any.
 pub async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     // The DNS server and the network reconciler both call this when the agent starts.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
@@ -35,8 +37,8 @@ pub async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
             // An existing address can't be labelled, so it is removed and added again.
             (IpNet::V4(_), is_present) if !labelled.contains(address) => {
                 changes.extend(is_present.then(|| change(Verb::Delete, Address::from(*address))));
-                // Use host scope. Otherwise the kernel would pick this address as the source of packets on devices that
-                // have no address, such as Calico's.
+                // Use host scope. Otherwise the kernel would pick this address as the source of packets on
+                // devices that have no address, such as Calico's.
                 let address = Address {
                     scope: Scope::HOST,
                     label: Some(LABEL.to_owned()),

@@ -84,7 +84,8 @@ pub(super) fn is_configuration(name: &str) -> bool {
     EXTENSIONS.iter().any(|end| name.ends_with(end))
 }
 
-/// Puts the plugins of `own` into the configuration `found`. Returns `None` if that isn't a list of the same network.
+/// Puts the plugins of `own` into the configuration `found`.
+/// Returns `None` if that isn't a list of the same network.
 fn merged(own: &Value, found: &Value) -> Option<Value> {
     let mut list = (found["name"] == own["name"]).then(|| found.clone())?;
     list["cniVersion"] = own["cniVersion"].clone();
@@ -98,7 +99,8 @@ fn merged(own: &Value, found: &Value) -> Option<Value> {
     Some(list)
 }
 
-/// Returns the node's CNI network name. Names differ by node, because nodes on one machine share the CNI result cache.
+/// Returns the node's CNI network name. Names differ by node, because nodes on one machine share
+/// the CNI result cache.
 pub(super) fn network_name(node_name: &str) -> String {
     format!("trireme-{node_name}")
 }
@@ -145,7 +147,8 @@ impl PodNetworkFiles {
         }
     }
 
-    /// Configures the network for new pods, and reattaches running pods to the bridge if the bridge was changed.
+    /// Configures the network for new pods, and reattaches running pods to the bridge if the
+    /// bridge was changed.
     pub async fn configure(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
         self.write(ranges, mtu)?;
         let ports = ports_of_network(&network_name(&self.node_name)).await?;

@@ -70,8 +70,9 @@ async fn loopback_entries() -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     entries(|name| name.starts_with("cni-loopback-")).await
 }
 
-/// Whether the cached CNI result for a sandbox's loopback device is this node's. All users of containerd share the loopback
-/// network. A result is ours if its sandbox has a cache file in `own`, or if our private containerd had its namespace.
+/// Whether the cached CNI result for a sandbox's loopback device is this node's. All users of containerd
+/// share the loopback network. A result is ours if its sandbox has a cache file in `own`, or if our private
+/// containerd had its namespace.
 fn is_own_loopback(entry: &[u8], own: &[PathBuf], run_dir: &Path) -> bool {
     let entry: serde_json::Value = serde_json::from_slice(entry).unwrap_or_default();
     let is_own = |id: &str| {
@@ -83,8 +84,8 @@ fn is_own_loopback(entry: &[u8], own: &[PathBuf], run_dir: &Path) -> bool {
         || namespace.is_some_and(|path| Path::new(path).starts_with(run_dir.join("containerd")))
 }
 
-/// Whether a cache file belongs to `network`. A prefix check isn't enough, because one network's name can begin with
-/// another's.
+/// Whether a cache file belongs to `network`. A prefix check isn't enough, because one network's name can
+/// begin with another's.
 fn is_of_network(file: &str, network: &str) -> bool {
     let sandbox = file
         .strip_prefix(network)

@@ -1,8 +1,9 @@
-//! The machine's CNI directories, which the agent shares with other runtimes and with the installers of plugins.
+//! The machine's CNI directories, which the agent shares with other runtimes and with the
+//! installers of plugins.
 //!
 //! - The built-in network doesn't move into a directory that has another network. One would hide the other.
-//! - After a boot, the network's configuration is hidden until the routes to other pods are there. A pod's packets would
-//!   otherwise take the default route, unencrypted.
+//! - After a boot, the network's configuration is hidden until the routes to other pods are there.
+//!   A pod's packets would otherwise take the default route, unencrypted.
 //! - The directories are never removed, because a containerd that watches them would stop.
 
 use super::cni::{self, CNI_FILE, HIDDEN_FILE};
@@ -21,7 +22,8 @@ enum SharingError {
     Io(#[from] io::Error),
 }
 
-/// Prepares the directories for the agent's containerd. If the built-in network can't share them, it gets private ones.
+/// Prepares the directories for the agent's containerd.
+/// If the built-in network can't share them, it gets private ones.
 pub fn prepare(config: &mut NodeAgentConfig) -> io::Result<()> {
     if let Some(plugin) = &config.network_plugin {
         // The node may have had the built-in network before.

@@ -4,8 +4,8 @@ use super::tools::{read, run};
 use nodeagent_core::{AllowedTraffic, BaseChain, Family, accepts_nothing_new, firewall_changes};
 use std::io;
 
-/// The command that edits firewalld's trusted zone. Pod CIDRs are added to that zone, as is usual with k3s and Docker.
-/// The change lasts until firewalld is reloaded.
+/// The command that edits firewalld's trusted zone. Pod CIDRs are added to that zone, as is usual with k3s
+/// and Docker. The change lasts until firewalld is reloaded.
 const FIREWALLD: &str = "firewall-cmd --zone=trusted";
 /// An exit code of iptables. Wrong arguments, missing permissions and a held lock have other ones.
 const OTHER_PROBLEM: i32 = 1;
@@ -21,12 +21,12 @@ pub async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&
             changed.push("iptables");
         }
     }
-    // Detect firewalld by its nftables chains. Asking over D-Bus could reach a firewalld that manages another network
-    // namespace.
+    // Detect firewalld by its nftables chains. Asking over D-Bus could reach a firewalld that manages another
+    // network namespace.
     if chains.iter().any(BaseChain::is_of_firewalld) {
         for pods in &allowed_traffic.pods {
-            // The query fails if the CIDR is in no zone, or while firewalld starts. A CIDR that the administrator has
-            // put in a zone is left there.
+            // The query fails if the CIDR is in no zone, or while firewalld starts.
+            // A CIDR that the administrator has put in a zone is left there.
             let zone = run(&format!("firewall-cmd --get-zone-of-source={pods}"), "").await?;
             if !zone.success {
                 read(&format!("{FIREWALLD} --add-source={pods}")).await?;
@@ -53,8 +53,8 @@ pub async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&
     Ok(changed)
 }
 
-/// Allows pod traffic in the legacy iptables backend, for which the kernel sends no change notifications. Returns
-/// whether any rule was changed.
+/// Allows pod traffic in the legacy iptables backend, for which the kernel sends no change notifications.
+/// Returns whether any rule was changed.
 pub async fn open_legacy(allowed_traffic: &AllowedTraffic) -> io::Result<bool> {
     let mut changed = false;
     for (family, name) in [(Family::V4, "ip"), (Family::V6, "ip6")] {

@@ -1,4 +1,5 @@
-//! Remembers across reboots which Node has which WireGuard key and address. Routes never wait for a write of the file.
+//! Remembers across reboots which Node has which WireGuard key and address.
+//! Routes never wait for a write of the file.
 
 use crate::{foreign_files, tasks};
 use disk::Checkpoint;

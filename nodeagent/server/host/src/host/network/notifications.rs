@@ -12,7 +12,8 @@ const QUEUE_BYTES: usize = 4 << 20;
 const DATAGRAM_BYTES: usize = 8192;
 
 pub struct Subscription {
-    /// The netlink socket. tokio's `UdpSocket` works for any datagram socket, and the alternatives need unsafe code.
+    /// The netlink socket. tokio's `UdpSocket` works for any datagram socket, and the
+    /// alternatives need unsafe code.
     socket: UdpSocket,
     port: u32,
     groups: u32,
@@ -31,7 +32,8 @@ impl Subscription {
         let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
         let port = SocketAddrNetlink::try_from(rustix::net::getsockname(&socket)?)?.pid();
-        // Forcing the buffer size fails in a user namespace. In that case, request a size within the system's limit.
+        // Forcing the buffer size fails in a user namespace.
+        // In that case, request a size within the system's limit.
         sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES))?;
         let subscription = Self {

@@ -1,4 +1,5 @@
-//! Restores the rules for host ports. The CNI plugin `portmap` writes them only once, when a sandbox is created.
+//! Restores the rules for host ports. The CNI plugin `portmap` writes them only once, when a
+//! sandbox is created.
 
 use super::kernel::links;
 use super::tools::{nat_rules, run_command};
@@ -12,8 +13,8 @@ pub struct HostPortRules {
     network: String,
     /// Searched before the directory of the standard plugins.
     plugin_directory: PathBuf,
-    /// The sandboxes whose rules were restored, with their cache files. They are tracked because a sandbox that the
-    /// runtime was removing during the restore leaves its restored rules behind.
+    /// The sandboxes whose rules were restored, with their cache files. They are tracked because a sandbox
+    /// that the runtime was removing during the restore leaves its restored rules behind.
     restored: Vec<(PathBuf, PortMappings)>,
 }
 
@@ -44,8 +45,8 @@ impl HostPortRules {
         let ipv6 = nat_rules("ip6tables").await;
         let listings = [ipv4, ipv6.unwrap_or_default()];
         let links = links().await?;
-        // Keep the sandboxes that lack their rules and still have a bridge port. The cache also lists sandboxes from
-        // before the last boot.
+        // Keep the sandboxes that lack their rules and still have a bridge port.
+        // The cache also lists sandboxes from before the last boot.
         sandboxes.retain(|(_, mappings, port)| {
             links.get(port.name()).is_some() && !listings.iter().any(|listing| mappings.is_in(listing))
         });

@@ -13,16 +13,16 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-/// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server. Both must
-/// have stopped, and the pods of the node must have ended. This function is idempotent.
+/// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server.
+/// Both must have stopped, and the pods of the node must have ended. This function is idempotent.
 ///
 /// Forwarding stays on, because other programs may rely on it by now.
 pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
     Box::pin(async move {
         if let Some(network) = node_name.map(cni::network_name) {
             remove_host_ports(&network).await?;
-            // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
-            // delay.
+            // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's
+            // devices only after a delay.
             let mut devices = cni_cache::ports_of_network(&network).await?;
             devices.extend(cni_cache::shapers_of_network(&network).await?);
             let removals = Vec::from_iter(devices.into_iter().map(Change::DeleteLink));
@@ -44,7 +44,8 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
         routes::set_routes(&origin, &PodRoutes::default()).await?;
         addresses::claim(&[]).await?;
         let links = links().await?;
-        // Other container engines use the same bridge name. So keep a bridge that still has ports, or that no agent made.
+        // Other container engines use the same bridge name.
+        // So keep a bridge that still has ports, or that no agent made.
         let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
         let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
         let removals = Vec::from_iter(unused.map(|name| Change::DeleteLink(name.to_owned())));

@@ -1,4 +1,5 @@
-//! Programs the kernel's routes to the pods of other nodes. A route that the kernel rejects doesn't block the others.
+//! Programs the kernel's routes to the pods of other nodes.
+//! A route that the kernel rejects doesn't block the others.
 
 use super::grants::Grants;
 use super::kernel::{apply, apply_each, links, own_routes};
@@ -126,7 +127,8 @@ impl RouteTable for KernelRoutes {
             sysctls::allow_asymmetric_routes(origin.uplink.device.as_deref());
         }
         set.rejected = set_routes(origin, plan).await?;
-        // An overlay failure doesn't make this node unready, because nodes on the same link are still reachable.
+        // An overlay failure doesn't make this node unready, because nodes on the same link are
+        // still reachable.
         if let Err(error) = overlay {
             for route in plan.others.values().filter(|route| route.uses_overlay()) {
                 set.rejected.insert(
@@ -180,7 +182,8 @@ pub(super) async fn set_routes(
         return Ok(rejected);
     }
     let is_permitted = capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN);
-    // A change also fails if the other process on this machine has just made it. So ask the kernel what is left.
+    // A change also fails if the other process on this machine has just made it.
+    // So ask the kernel what is left.
     let left = pending_changes(origin, plan).await?;
     let left: BTreeSet<Change> = left.into_iter().map(|(change, _)| change).collect();
     for ((change, node), result) in changes.iter().zip(results) {
@@ -191,7 +194,8 @@ pub(super) async fn set_routes(
             Ok(()) => "the kernel hasn't made the change".to_owned(),
             Err(error) => error.to_string(),
         };
-        // A missing policy routing rule is an error, because pod traffic to other machines would then be unencrypted.
+        // A missing policy routing rule is an error, because pod traffic to other machines would
+        // then be unencrypted.
         if matches!(change, Change::Rule(Verb::Add, _)) || !is_permitted {
             return Err(io::Error::other(format!("{change}: {text}")));
         }

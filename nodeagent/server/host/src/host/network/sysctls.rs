@@ -16,8 +16,8 @@ const MOST_CONNECTIONS: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 const CONNECTIONS_PER_CORE: usize = 32_768;
 const LEAST_CONNECTIONS: usize = 131_072;
 
-/// Enables IP forwarding, and passes bridged packets through netfilter. Without the latter, a Service's reply between
-/// two pods on one bridge would skip the reverse NAT. Returns the settings that had to be changed.
+/// Enables IP forwarding, and passes bridged packets through netfilter. Without the latter, a Service's reply
+/// between two pods on one bridge would skip the reverse NAT. Returns the settings that had to be changed.
 pub fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static str>> {
     let mut changed = Vec::new();
     for family in families {
@@ -41,8 +41,9 @@ pub fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static str>> {
     Ok(changed)
 }
 
-/// Keeps the NAT entry of a half-closed connection for at least an hour. With the kernel's 60 s, a client that has closed
-/// its side would lose a slow response from a Service. Does nothing until the module `nf_conntrack` is loaded.
+/// Keeps the NAT entry of a half-closed connection for at least an hour. With the kernel's 60 s, a client
+/// that has closed its side would lose a slow response from a Service. Does nothing until the module
+/// `nf_conntrack` is loaded.
 pub fn track_half_closed_connections() -> io::Result<()> {
     let seconds = fs::read_to_string(CLOSE_WAIT).ok();
     match seconds.and_then(|seconds| seconds.trim().parse::<u32>().ok()) {
@@ -51,8 +52,8 @@ pub fn track_half_closed_connections() -> io::Result<()> {
     }
 }
 
-/// Raises the limit of tracked connections to kube-proxy's, because the kernel drops new connections at the limit. It
-/// belongs to the whole machine, so a node in a network namespace can't write it.
+/// Raises the limit of tracked connections to kube-proxy's, because the kernel drops new connections at the
+/// limit. It belongs to the whole machine, so a node in a network namespace can't write it.
 pub fn track_enough_connections() -> io::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = (cores * CONNECTIONS_PER_CORE).max(LEAST_CONNECTIONS);
@@ -83,13 +84,14 @@ pub(crate) async fn load_bridge_module() {
     }
 }
 
-/// Changes strict reverse path filtering to loose on the tunnel devices and the uplink. With a tunnel, a reply can
-/// arrive on a different device than the one that sent the request.
+/// Changes strict reverse path filtering to loose on the tunnel devices and the uplink.
+/// With a tunnel, a reply can arrive on a different device than the one that sent the request.
 pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
     let file = |device: &str| format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
     let mode = |device: &str| fs::read(file(device)).ok()?.first().copied();
     for device in [OVERLAY, TUNNEL].into_iter().chain(uplink) {
-        // The effective `rp_filter` mode is the maximum of the device's setting and the `all` setting. 1 means strict.
+        // The effective `rp_filter` mode is the maximum of the device's setting and the `all` setting.
+        // 1 means strict.
         if mode(device).is_some_and(|own| Some(own).max(mode("all")) == Some(b'1'))
             && let Err(error) = fs::write(file(device), "2")
         {
@@ -98,8 +100,8 @@ pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
     }
 }
 
-/// Makes the machine ignore router advertisements from pods (CVE-2020-10749). Only newer versions of the CNI plugin do
-/// that, and a repaired bridge isn't the plugin's. Does nothing without the bridge or without IPv6.
+/// Makes the machine ignore router advertisements from pods (CVE-2020-10749). Only newer versions of the CNI
+/// plugin do that, and a repaired bridge isn't the plugin's. Does nothing without the bridge or without IPv6.
 pub fn ignore_routers_among_pods() -> io::Result<()> {
     let file = format!("/proc/sys/net/ipv6/conf/{POD_BRIDGE}/accept_ra");
     match fs::read(&file) {
@@ -108,8 +110,8 @@ pub fn ignore_routers_among_pods() -> io::Result<()> {
     }
 }
 
-/// Sets `accept_ra` to 2. Otherwise a forwarding machine ignores router advertisements, and would lose its default
-/// route.
+/// Sets `accept_ra` to 2. Otherwise a forwarding machine ignores router advertisements, and would
+/// lose its default route.
 fn keep_router_advertisements() -> io::Result<()> {
     for device in fs::read_dir("/proc/sys/net/ipv6/conf")? {
         let file = device?.path().join("accept_ra");

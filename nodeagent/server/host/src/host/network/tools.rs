@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool or a netlink request that takes longer than this is considered hung. Even the largest supported rulesets load
-/// in a fraction of this time.
+/// A tool or a netlink request that takes longer than this is considered hung.
+/// Even the largest supported rulesets load in a fraction of this time.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a command whose words are separated by spaces. A program that isn't installed gives `NotFound`.

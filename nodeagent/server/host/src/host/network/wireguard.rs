@@ -11,7 +11,8 @@ use std::io;
 /// The number of peers per `wg set` call, which keeps the command line within its limit.
 const PEERS_AT_ONCE: usize = 500;
 
-/// Creates the device unless it exists. Like `wg-quick`, this uses `wireguard-go` if the kernel has no WireGuard.
+/// Creates the device unless it exists. Like `wg-quick`, this uses `wireguard-go` if the kernel
+/// has no WireGuard.
 pub(super) async fn create() -> io::Result<()> {
     let exists = async || io::Result::Ok(links().await?.get(TUNNEL).is_some());
     if exists().await? {

@@ -1,6 +1,7 @@
 //! Admits or rejects the pods that have no worker yet.
 //!
-//! - A pod that an earlier agent has started stays, whatever has become of the node's labels, resources or pressure.
+//! - A pod that an earlier agent has started stays, whatever has become of the node's labels,
+//!   resources or pressure.
 //! - Rejection and preemption are final, so they never rest on a cached Node.
 
 use super::{ADMISSION, Command, PodManager, Standing, WorkerTask, uid};
@@ -15,7 +16,8 @@ use std::time::Duration;
 use support::panics;
 use tokio::time::{Instant, timeout};
 
-/// How long the manager waits for the facts that confirm a verdict. After a failure, it doesn't ask for as long.
+/// How long the manager waits for the facts that confirm a verdict.
+/// After a failure, it doesn't ask for as long.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -149,7 +151,8 @@ impl PodManager {
         if needs_node(pod) {
             let cached = || context.own_node.cache.get()?.get(&context.config.node_name);
             let node = round.fresh.clone().or_else(cached)?;
-            // The devices of plugins are counted when they are allocated, which can wait for an absent plugin.
+            // The devices of plugins are counted when they are allocated, which can wait for an
+            // absent plugin.
             for (name, amount) in node
                 .status
                 .iter()

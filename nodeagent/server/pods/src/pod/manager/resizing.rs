@@ -7,7 +7,8 @@ use std::sync::Arc;
 use support::panics;
 
 impl PodManager {
-    /// Takes a new version of a pod. A resize is left to [`Self::grant_resizes`]. Returns false if there is no worker.
+    /// Takes a new version of a pod. A resize is left to [`Self::grant_resizes`].
+    /// Returns false if there is no worker.
     pub(super) async fn update(&self, pod: &Arc<Pod>) -> bool {
         {
             let mut workers = self.workers.lock();
@@ -39,7 +40,8 @@ impl PodManager {
         }
     }
 
-    /// Tries all pending resizes, and leaves room for the `reserved` pods. Returns whether it has granted one.
+    /// Tries all pending resizes, and leaves room for the `reserved` pods.
+    /// Returns whether it has granted one.
     pub(super) async fn grant_resizes(&self, reserved: &[Arc<Pod>]) -> bool {
         let mut queue = Vec::new();
         for handle in self.workers.lock().values() {
@@ -75,7 +77,8 @@ impl PodManager {
         has_granted
     }
 
-    /// Records the decision on a version of a pod, and sends both to its worker. Returns false if there is none.
+    /// Records the decision on a version of a pod, and sends both to its worker.
+    /// Returns false if there is none.
     async fn notify_worker(&self, pod: &Arc<Pod>, resize_pending: Option<ResizePending>) -> bool {
         let granted = self.workers.lock().get_mut(uid(pod)).map(|handle| {
             handle.resize = resize_pending.clone().map(|pending| Resize {

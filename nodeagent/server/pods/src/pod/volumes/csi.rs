@@ -24,7 +24,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
-/// How long an attempt to mount waits for the volume to be attached. The next attempt follows without back-off.
+/// How long an attempt to mount waits for the volume to be attached.
+/// The next attempt follows without back-off.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTACH_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -99,7 +100,8 @@ pub(super) async fn set_up(
     Ok(target)
 }
 
-/// Records that the pod wants the volume, and waits until that is attached. Returns the driver's spec and the publish context.
+/// Records that the pod wants the volume, and waits until that is attached.
+/// Returns the driver's spec and the publish context.
 async fn hold(
     context: &Context,
     model: &PodModel,
@@ -193,8 +195,8 @@ async fn publish(
     Ok(published?)
 }
 
-/// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
-/// In any case, this repairs the volume's records.
+/// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and
+/// information. In any case, this repairs the volume's records.
 pub(super) async fn republish(
     context: &Context,
     model: &PodModel,
@@ -344,8 +346,8 @@ pub(super) async fn find(context: &Context, driver: &str) -> Result<Driver, Moun
         .ok_or_else(|| MountError::NoDriver(driver.to_owned()))
 }
 
-/// Returns the spec of the driver's CSIDriver object. If there is no such object, the defaults apply: volumes must be
-/// attached, and the driver gets no information about pods.
+/// Returns the spec of the driver's CSIDriver object. If there is no such object, the defaults apply: volumes
+/// must be attached, and the driver gets no information about pods.
 async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
     let all: Api<CSIDriver> = Api::all(context.client.clone());
     let found = all.get_opt(&volume.driver).await?;

@@ -1,5 +1,5 @@
-//! The records of the volumes that were passed to CSI drivers, and the paths that belong to them. Each record is the file
-//! `vol_data.json` in its own directory.
+//! The records of the volumes that were passed to CSI drivers, and the paths that belong to them.
+//! Each record is the file `vol_data.json` in its own directory.
 //!
 //! | record | path for the driver |
 //! |---|---|
@@ -10,8 +10,8 @@
 //! | `plugins/kubernetes.io/csi/volumeDevices/NAME/data` | `plugins/kubernetes.io/csi/volumeDevices/staging/NAME` |
 //!
 //! The first is a pod's hold. It keeps a volume attached and staged, even while the pod only waits for it.
-//! The last two are for block volumes. Earlier releases used the two above for these, and what is there stays there.
-//! A volume whose record can't be read counts as in use.
+//! The last two are for block volumes. Earlier releases used the two above for these, and what is there stays
+//! there. A volume whose record can't be read counts as in use.
 
 use crate::pod::directory;
 use disk::{Checkpoint, CheckpointError};
@@ -34,7 +34,8 @@ const RECORD: &str = "vol_data.json";
 const REMEDY: &str = "if the agent doesn't rebuild it from the PersistentVolume, unmount the volume everywhere on this node and remove the file";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the parents of the directories of a pod's file systems, block volumes and holds, in the order of their removal.
+/// Returns the parents of the directories of a pod's file systems, block volumes and holds, in
+/// the order of their removal.
 pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 3] {
     [
         directory::kubelet_pods(context)
@@ -196,12 +197,13 @@ pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &Path) ->
     context.host.remove_if_empty(dir).await.map(drop)
 }
 
-/// Returns the node's `volumesInUse`: the attached volumes that must not be detached. While a record can't be read, a
-/// volume leaves the list only if the agent has released it.
+/// Returns the node's `volumesInUse`: the attached volumes that must not be detached.
+/// While a record can't be read, a volume leaves the list only if the agent has released it.
 pub async fn in_use(context: &Context) -> Vec<String> {
     let mut names = BTreeSet::new();
     let mut problem = None;
-    // The pods come first, because the record of a staged volume may be written just before that of its last pod goes.
+    // The pods come first, because the record of a staged volume may be written just before that
+    // of its last pod goes.
     for are_staged in [false, true] {
         let dirs = if are_staged {
             staged_dirs(context).await

@@ -1,7 +1,8 @@
 //! Stages a CSI volume once for all pods of the node, and unstages it after the last one.
 //!
 //! - A volume has a record for as long as the driver may have staged it.
-//! - A pod ends even if its volume can't be unstaged. That is retried, and the volume stays attached meanwhile.
+//! - A pod ends even if its volume can't be unstaged.
+//!   That is retried, and the volume stays attached meanwhile.
 //! - The caller of each function for one volume holds that volume's lock.
 
 use super::MountError;

@@ -8,8 +8,8 @@ use std::io;
 use std::path::Path;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The total size limit for a pod's ConfigMap, Secret, downward API and projected volumes. Most of them are kept in
-/// memory that doesn't count against the pod's limits.
+/// The total size limit for a pod's ConfigMap, Secret, downward API and projected volumes.
+/// Most of them are kept in memory that doesn't count against the pod's limits.
 const MAX_POD_BYTES: usize = 128 << 20;
 /// The maximum number of a pod's volumes whose files are assembled concurrently.
 const PARALLEL_VOLUMES: usize = 4;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-/// One in this many refreshes skips nothing, and so repairs the files. By default, that is the kubelet's minute.
+/// One in this many refreshes skips nothing, and so repairs the files.
+/// By default, that is the kubelet's minute.
 const FULL_EVERY: u32 = 3;
 
 #[derive(Default)]

@@ -39,8 +39,8 @@ pub(super) async fn set_up(
     } else if !host.is_mount_point(&target).await? {
         apply_fs_group(context, model, volume, &source).await?;
     }
-    // A bind mount would show empty directories in place of data that earlier releases have shown. So the runtime gets
-    // the directory itself.
+    // A bind mount would show empty directories in place of data that earlier releases have shown.
+    // So the runtime gets the directory itself.
     if !is_device && host.has_inner_mounts(&source).await? {
         let text = format!(
             "The volume {} has mounts inside {}, so its mountOptions don't apply, and backup programs don't find it.",
@@ -98,7 +98,8 @@ pub(super) async fn apply_fs_group(
     Ok(())
 }
 
-/// Grows the file system on a block device. A directory can already use its whole disk. The caller holds the lock.
+/// Grows the file system on a block device. A directory can already use its whole disk.
+/// The caller holds the lock.
 pub(super) async fn expand(context: &Context, volume: &ClaimedVolume, local: &LocalVolume) -> io::Result<()> {
     if volume.is_block || !is_device(context, local).await? {
         return Ok(());

@@ -1,8 +1,9 @@
-//! The directories of locally provisioned volumes, which are created at the first mount and removed when the volume
-//! is deleted.
+//! The directories of locally provisioned volumes, which are created at the first mount and removed when the
+//! volume is deleted.
 //!
-//! The provisioner only creates the PersistentVolume, whose path is a subdirectory of the node's volumes directory,
-//! named after the volume. The provisioner asks the agent to remove that subdirectory with `DELETE /volumes/NAME`.
+//! The provisioner only creates the PersistentVolume, whose path is a subdirectory of the node's volumes
+//! directory, named after the volume. The provisioner asks the agent to remove that subdirectory with
+//! `DELETE /volumes/NAME`.
 
 use super::{record_in, sharing};
 use crate::pod::{PodManager, directory};
@@ -42,8 +43,8 @@ pub(super) fn is_provisioned(context: &Context, path: &Path) -> bool {
     path.parent() == Some(&context.config.volumes_dir()) && name.is_some_and(is_name)
 }
 
-/// Creates the directory of a provisioned volume that has never been used. Returns whether `path` is a provisioned
-/// volume.
+/// Creates the directory of a provisioned volume that has never been used.
+/// Returns whether `path` is a provisioned volume.
 pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) -> io::Result<bool> {
     if !is_provisioned(context, path) {
         return Ok(false);

@@ -95,7 +95,8 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
-        // Cap the token's lifetime at the requested one, because it would seem longer if the node's clock is behind.
+        // Cap the token's lifetime at the requested one, because it would seem longer if the
+        // node's clock is behind.
         .map_or(requested, |life| life.min(requested));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(MAX_ROTATION_INTERVAL);
     Ok(Token { text, rotate_at })

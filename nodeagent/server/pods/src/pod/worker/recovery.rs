@@ -1,5 +1,5 @@
-//! Starts a pod's worker again after a panic. Like a restarted agent, the new worker rebuilds its state from the
-//! runtime and the disk. The pod's containers keep running.
+//! Starts a pod's worker again after a panic. Like a restarted agent, the new worker rebuilds its state from
+//! the runtime and the disk. The pod's containers keep running.
 
 use super::{Command, UNIT, Worker};
 use std::sync::Arc;
@@ -40,7 +40,8 @@ impl Worker {
         }
     }
 
-    /// Creates a replacement worker. It keeps only the state that came from commands, because those aren't sent again.
+    /// Creates a replacement worker. It keeps only the state that came from commands, because
+    /// those aren't sent again.
     async fn successor(mut self) -> Self {
         self.tasks.shutdown().await;
         let pod = Arc::clone(&self.model.pod);

@@ -8,8 +8,8 @@ use std::{fs, io};
 const NAMESPACES: &str = "/var/run/netns";
 const DATABASE: &str = "io.containerd.metadata.v1.bolt/meta.db";
 
-/// Removes the namespaces of the containerd with this root. Their names are random, so a namespace is ours if the record
-/// of a sandbox has its path. containerd stores those records as plain JSON.
+/// Removes the namespaces of the containerd with this root. Their names are random, so a namespace is ours if
+/// the record of a sandbox has its path. containerd stores those records as plain JSON.
 pub(super) async fn remove(root: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(NAMESPACES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
