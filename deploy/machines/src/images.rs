@@ -176,7 +176,7 @@ fn why(error: &anyhow::Error) -> String {
 
 async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let real: _ = real_nodes();
+    let real = real_nodes();
     Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 

@@ -101,7 +101,7 @@ async fn fill(
     let mut objects = Objects::default();
     let mut unreadable = BTreeMap::new();
     let mut items: Vec<Stored> = Vec::new();
-    let mut more: _ = true;
+    let mut more = true;
     while more || !items.is_empty() {
         let fetching = async {
             if more {

@@ -54,7 +54,7 @@ pub struct WantedRelease {
 impl WantedRelease {
     fn parse(node: &Node) -> anyhow::Result<Self> {
         let mut release: Self = node.read("release")?;
-        let line: _ = node.line;
+        let line = node.line;
         ensure!(
             release.from.starts_with('/') || release.from.starts_with("https://"),
             "line {line}: release: `from` must be an HTTPS URL or an absolute path"

@@ -257,7 +257,7 @@ pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) ->
 
 pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let real: _ = real_nodes();
+    let real = real_nodes();
     Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 

@@ -212,9 +212,9 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
         None => Ok(Value::Object(Map::new())),
     };
     let mut raw: &[u8] = &[];
-    let mut single: _ = None;
-    let mut list: _ = Vec::new();
-    let mut flag: _ = None;
+    let mut single = None;
+    let mut list = Vec::new();
+    let mut flag = None;
     let mut reader = Reader::new(bytes);
     while let Some((number, item)) = reader.next()? {
         match (kind, number, &item) {

@@ -252,7 +252,7 @@ fn expression<'a, V: View<'a>>(
     path: &FieldPath,
 ) -> Option<FieldError> {
     let text: &str = holder.get_as(field);
-    let path: _ = path.child(field);
+    let path = path.child(field);
     if text.trim().is_empty() {
         return Some(FieldError::required(&path, format!("{field} is not specified")));
     }

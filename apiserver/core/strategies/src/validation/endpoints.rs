@@ -144,7 +144,7 @@ fn hints(hints: EndpointHints<'_>, path: &FieldPath) -> ErrorList {
     ] {
         // Hints for zones and for nodes have the same field.
         let list: List<'_, ForZone<'_>> = hints.get_as(field);
-        let path: _ = path.child(field);
+        let path = path.child(field);
         if let Some(error) = check::at_most(list.len(), MAX_HINTS, &path) {
             errors.push(error);
             break;

@@ -95,7 +95,7 @@ pub(super) fn webhook_rule(rule: RuleWithOperations<'_>, path: &FieldPath) -> Er
         (RuleWithOperations::RESOURCES, "resource"),
     ] {
         let values: List<'_, &str> = rule.get_as(field);
-        let path: _ = path.child(field);
+        let path = path.child(field);
         if values.is_empty() {
             errors.push(FieldError::required(&path, ""));
         }

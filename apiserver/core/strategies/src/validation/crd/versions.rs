@@ -168,7 +168,7 @@ fn scale(scale: Scale<'_>, path: &FieldPath) -> ErrorList {
     ];
     let errors = fields.into_iter().filter_map(|(field, prefixes, parents)| {
         let text: &str = scale.get_as(field);
-        let path: _ = path.child(field);
+        let path = path.child(field);
         if prefixes.iter().any(|prefix| text.starts_with(prefix))
             || (text.is_empty() && field == Scale::LABEL_SELECTOR_PATH)
         {

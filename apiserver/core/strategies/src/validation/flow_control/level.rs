@@ -103,7 +103,7 @@ fn queuing(settings: Queuing<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for field in [Queuing::QUEUE_LENGTH_LIMIT, Queuing::QUEUES, Queuing::HAND_SIZE] {
         let number: i64 = settings.get_as(field);
-        let is_hand: _ = field == Queuing::HAND_SIZE;
+        let is_hand = field == Queuing::HAND_SIZE;
         let why = if number <= 0 {
             "must be positive".to_owned()
         } else if field == Queuing::QUEUES && queues > MAX_QUEUES {
