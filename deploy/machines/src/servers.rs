@@ -4,9 +4,12 @@ use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
-use crate::revocation::revoke_node;
+use crate::revocation::{is_running, revoke_node};
+use crate::setup::CONTROL_PLANE;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Machine, Quorum, host};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use proto::etcdserverpb::Member;
 use serde_json::json;
 use std::net::IpAddr;
@@ -20,9 +23,21 @@ use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::StoreClient;
 use trireme_host::output::print_json;
+use trireme_roles::server_label::SERVER_LABEL;
 
 /// Connect timeout for checking that a server to be removed is really down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a machine that has neither a store member nor a record isn't removed.
+#[derive(Debug, thiserror::Error)]
+enum NotRemovable {
+    #[error("no server `{0}`; `trireme server list` lists them")]
+    Unknown(String),
+    #[error("{0} is a worker; `trireme remove {0}` removes it")]
+    Worker(String),
+    #[error("the node {0} is still running; run `trireme leave --force` on it first")]
+    Running(String),
+}
 
 /// Returns a store membership client with this server's configuration. It tries the local member first.
 ///
@@ -189,7 +204,14 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         (Some(member), _) if !member.name.is_empty() => &member.name,
         (_, [machine]) => &machine.name,
         (Some(_), _) => name,
-        (None, []) => bail!("no server `{name}`; `trireme server list` lists them"),
+        // A dedicated store member has no access to the API.
+        (None, []) if server.store_only => return Err(NotRemovable::Unknown(name.to_owned()).into()),
+        (None, []) => {
+            let nodes = kube::Api::<Node>::all(client_of(&env, &directories.admin())?);
+            let node = api::bounded(nodes.get_opt(name)).await?;
+            check_former_server(name, node.as_ref())?;
+            name
+        }
         (None, _) => bail!("several servers are called `{name}`; name one by its address"),
     };
     let has_node = owns_node(name, &machines, &records::current(&notes).await?);
@@ -234,6 +256,19 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
     Ok(())
 }
 
+/// Checks that `node` is that of a server that is gone. A restore leaves nothing else of the former servers.
+fn check_former_server(name: &str, node: Option<&Node>) -> Result<(), NotRemovable> {
+    let node = node.ok_or_else(|| NotRemovable::Unknown(name.to_owned()))?;
+    let labels = node.labels();
+    if !labels.contains_key(SERVER_LABEL) && !labels.contains_key(CONTROL_PLANE) {
+        return Err(NotRemovable::Worker(name.to_owned()));
+    }
+    if is_running(node) {
+        return Err(NotRemovable::Running(name.to_owned()));
+    }
+    Ok(())
+}
+
 /// Whether the Node `name` belongs to the server with the records `own`, and not to a successor.
 fn owns_node(name: &str, own: &[Machine], current: &[Machine]) -> bool {
     let is_namesake =
@@ -243,7 +278,31 @@ fn owns_node(name: &str, own: &[Machine], current: &[Machine]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Machine, owns_node};
+    use super::{CONTROL_PLANE, Machine, Node, NotRemovable, SERVER_LABEL, check_former_server, owns_node};
+    use serde_json::json;
+
+    #[test]
+    fn without_a_record_only_the_silent_node_of_a_server_is_removed() {
+        let check = |label: &str, status: &str| {
+            let node = json!({"metadata": {"labels": {label: ""}},
+                "status": {"conditions": [{"type": "Ready", "status": status}]}});
+            let node: Node = serde_json::from_value(node).unwrap();
+            check_former_server("a", Some(&node))
+        };
+        check(SERVER_LABEL, "Unknown").unwrap();
+        check(CONTROL_PLANE, "Unknown").unwrap();
+        for status in ["True", "False"] {
+            assert!(matches!(
+                check(SERVER_LABEL, status),
+                Err(NotRemovable::Running(_))
+            ));
+        }
+        assert!(matches!(check("other", "Unknown"), Err(NotRemovable::Worker(_))));
+        assert!(matches!(
+            check_former_server("a", None),
+            Err(NotRemovable::Unknown(_))
+        ));
+    }
 
     #[test]
     fn a_removed_server_leaves_the_node_to_the_server_that_has_taken_its_name() {

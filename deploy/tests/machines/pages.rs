@@ -143,6 +143,7 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
         let said = std::fs::read_to_string(&log).unwrap_or_default();
         (said.matches(STOPPED).count() == 2).then_some(()).ok_or(said)
     });
+    let gone = cluster.machine("m3").name().to_owned();
     let server = cluster.machine("m1");
     assert!(revision(server) > reset);
     assert_eq!(
@@ -152,6 +153,12 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
     // The workers have been running all the time.
     server.kubectl("create deployment hello --image=trireme/hello:1 --replicas=2");
     server.kubectl("rollout status deployment/hello --timeout=150s");
+    // Of the third server, only the Node is left.
+    let get_node = format!("get node {gone} --ignore-not-found");
+    server.kubectl_until(&get_node, |node| node.contains("NotReady"));
+    let said = server.trireme(&format!("server remove {gone}"));
+    assert!(said.contains("are revoked"), "{said}");
+    assert_eq!(server.kubectl(&get_node), "");
 }
 
 /// What a server logs when it has found the recovered cluster.

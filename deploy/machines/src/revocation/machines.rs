@@ -24,10 +24,8 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let node = node.with_context(|| {
         format!("there is no node `{name}`; `trireme keys revoke --node {name}` keeps a deleted one from registering again")
     })?;
-    // A node that reports a problem is running too. Only a silent one has the status Unknown.
-    let is_running = node_readiness(&node).is_some_and(|ready| ready.status != "Unknown");
     ensure!(
-        options.force || !is_running,
+        options.force || !is_running(&node),
         "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
     );
     // Revoke first, because an agent with a valid certificate would register the Node again.
@@ -37,6 +35,11 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     println!("node {name} is removed");
     println!("a join token that it may still have works until it expires: see `trireme token list`");
     Ok(())
+}
+
+/// Whether a node reports, even if it reports a problem. Only a silent one has the status Unknown.
+pub fn is_running(node: &Node) -> bool {
+    node_readiness(node).is_some_and(|ready| ready.status != "Unknown")
 }
 
 /// Revokes a node's certificates that were issued until now.
