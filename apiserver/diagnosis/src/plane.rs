@@ -76,13 +76,9 @@ pub fn store(store: &Store) -> Option<Finding> {
             ""
         };
         let cause = format!("The store works without some of its members{risk}.{why}");
-        Finding::failing(
-            "store",
-            &cause,
-            known.map_or("Start the missing members, or replace them.", |(_, remedy)| {
-                remedy
-            }),
-        )
+        let replace = "Start the missing members. If one is gone for good, run `trireme server remove NAME`, \
+                       and then join a new machine.";
+        Finding::failing("store", &cause, known.map_or(replace, |(_, remedy)| remedy))
     } else if full.is_some() {
         let cause = "The disk or the quota of a store member is full, so it refuses writes that add data.";
         Finding::failing("store", cause, MAKE_ROOM)
@@ -124,7 +120,7 @@ pub fn absent_api_server(machine: &str, address: &str) -> Finding {
     Finding::warning(
         "apiserver",
         &cause,
-        "Start that server, or remove it from the cluster.",
+        "Start that server. If it is gone for good, run `trireme server remove NAME`.",
     )
     .evidence(&format!(
         "{address} isn't among the endpoints of the Service kubernetes"

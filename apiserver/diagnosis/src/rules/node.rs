@@ -36,7 +36,8 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .or_else(|| all_cordoned(context, node))?,
         "Unknown" => {
             let cause = format!("It stopped reporting {} ago.", span(context.lasted(node, ready)));
-            let mut finding = Finding::failing("node", &cause, CHECK).evidence(ready.message());
+            let mut finding =
+                Finding::failing("node", &cause, &check_or_remove(node)).evidence(ready.message());
             finding.silent_in = Some(
                 metadata(node)
                     .labels()
@@ -56,9 +57,22 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             );
             Finding::failing("node", &cause, remedy).evidence(ready.message())
         }
-        _ => Finding::failing("node", "It has never reported.", CHECK).evidence("It has no condition Ready"),
+        _ => Finding::failing("node", "It has never reported.", &check_or_remove(node))
+            .evidence("It has no condition Ready"),
     };
     Some(finding.of_cluster())
+}
+
+/// Returns the remedy for a node that doesn't report.
+fn check_or_remove(node: &Value) -> String {
+    let command = match metadata(node).labels().get(CONTROL_PLANE) {
+        Some(_) => "server remove",
+        None => "remove",
+    };
+    format!(
+        "{CHECK} If it is gone for good, run `trireme {command} {}` on a server.",
+        metadata(node).name()
+    )
 }
 
 fn pressure(node: &Value, is_joining: bool) -> Option<Finding> {

@@ -3,7 +3,12 @@ an outage:
   Node b: {like: Node a}
   Node c: {like: Node a}
   Node d: {like: Node a, metadata: {labels: {topology.kubernetes.io/zone: west}}}
-  problems: ["It and 2 other nodes have stopped", "Node d: It stopped"]
+  problems: ["It and 2 other nodes have stopped", "Node d: It stopped | `trireme remove d`"]
+a lost server:
+  Node a:
+    metadata: {labels: {node-role.kubernetes.io/control-plane: ""}}
+    status: {conditions: [{type: Ready, status: Unknown}]}
+  problems: ["Node a: It stopped | `trireme server remove a`"]
 a node without a status:
   Node a: {status: null}
   problems: ["never reported"]
