@@ -11,6 +11,7 @@
 pub mod apply;
 mod apply_release;
 mod encryption;
+mod locations;
 pub mod node;
 pub mod release;
 pub mod server;

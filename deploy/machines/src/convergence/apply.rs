@@ -1,7 +1,7 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and
 //! waits for the machines.
 
-use super::encryption;
+use super::{encryption, locations};
 use crate::access::Access;
 use crate::backup;
 use crate::desired::files::{self, Contents};
@@ -11,6 +11,7 @@ use crate::desired::settings::{self, Settings, changes};
 use crate::desired::state::{NodeSettings, State};
 use crate::named_files::NamedFiles;
 use crate::overview::Overview;
+use crate::records;
 use crate::upgrade::TURN_TIMEOUT;
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
@@ -196,6 +197,9 @@ async fn apply_settings(
     );
     lines.iter().for_each(|line| println!("{}", printable(line)));
     note_machines(file, &before);
+    for note in locations::notes(file, &records::current(&record.store).await?, &nodes) {
+        println!("{}", printable(&note));
+    }
     let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
     if !changes {
         println!("the settings are those of revision {}", state.revision);

@@ -1,0 +1,68 @@
+//! Compares the regions and zones of a cluster file with those of the machines. `apply` changes neither.
+
+use apiserver_server::store_health::Machine;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use std::collections::BTreeMap;
+use trireme_config::config_file::cluster::{ClusterFile, values};
+use trireme_config::flags::Location;
+use trireme_config::members::DEDICATED;
+
+/// Returns a note for each machine to which the file gives another region or zone than it has.
+pub(super) fn notes(file: &ClusterFile, servers: &[Machine], nodes: &[Node]) -> Vec<String> {
+    let mut locations = BTreeMap::new();
+    for node in nodes {
+        locations.insert(node.name_any(), Location::of_labels(node.labels()));
+    }
+    for server in servers {
+        let name = server.name.strip_prefix(DEDICATED).unwrap_or(&server.name);
+        locations.insert(name.to_owned(), Location::from(server));
+    }
+    locations
+        .iter()
+        .filter_map(|(name, location)| note(file, name, location))
+        .collect()
+}
+
+fn note(file: &ClusterFile, name: &str, location: &Location) -> Option<String> {
+    let listed = file.machines.iter().find(|machine| machine.name == name);
+    let mut flags = Vec::new();
+    for (key, present) in [("region", &location.region), ("zone", &location.zone)] {
+        let own = listed.filter(|machine| machine.flags.contains_key(key));
+        let wanted = values(own.map_or(&file.nodes, |machine| &machine.flags), key).next();
+        if let Some(wanted) = wanted.filter(|wanted| present.as_deref() != Some(*wanted)) {
+            flags.push(format!("--{key} {wanted}"));
+        }
+    }
+    (!flags.is_empty()).then(|| {
+        format!(
+            "note: `apply` doesn't change a region or zone; on {name}, repeat `init` or `join` with `{}`",
+            flags.join(" ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterFile, Machine, Node, notes};
+    use serde_json::json;
+
+    #[test]
+    fn only_a_region_or_zone_that_differs_is_noted() {
+        let text = "apiVersion: trireme.io/v1\nkind: Cluster\nnodes: {region: eu}\n\
+                    machines: [{name: m1, role: server, zone: a}, {name: w1, region: us}, {name: absent}]";
+        let file = ClusterFile::parse(text).unwrap().unwrap();
+        let server = Machine {
+            name: "m1".to_owned(),
+            ..Machine::default()
+        };
+        let nodes = ["w1", "w2"].map(|name| {
+            let node = json!({"metadata": {"name": name, "labels": {"topology.kubernetes.io/region": "us"}}});
+            serde_json::from_value::<Node>(node).unwrap()
+        });
+        let found = notes(&file, &[server], &nodes);
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert!(found[0].contains("on m1,") && found[0].ends_with("`--region eu --zone a`"));
+        assert!(found[1].contains("on w2,") && found[1].ends_with("`--region eu`"));
+    }
+}
