@@ -115,7 +115,7 @@ impl Rollout {
     }
 
     /// Formats the revision, and a line for each server and for some nodes.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self, is_ready: impl Fn(&Progress) -> bool) -> Vec<String> {
         let mut lines = vec![format!("settings: revision {}", self.revision)];
         lines.extend(self.undone.iter().map(|failure| format!("  {}", undone(failure))));
         lines.extend(self.failed_upgrade.iter().map(|failure| format!("  {failure}")));
@@ -133,10 +133,16 @@ impl Rollout {
                 .and_then(|id| id.get(..ID_DIGITS))
                 .unwrap_or("-");
             let release = machine.release.as_deref().unwrap_or("-");
-            lines.push(format!(
-                "  {:<30} {id:<ID_DIGITS$}  {release}  {}",
-                machine.title(),
+            // The last report of a dead machine still says that all is well.
+            let state = if machine.standing == Standing::Current && !machine.deviates() && !is_ready(machine)
+            {
+                "not ready".to_owned()
+            } else {
                 machine.state()
+            };
+            lines.push(format!(
+                "  {:<30} {id:<ID_DIGITS$}  {release}  {state}",
+                machine.title()
             ));
         }
         if machines.len() > shown {

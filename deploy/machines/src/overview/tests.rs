@@ -2,6 +2,8 @@ use super::problems::Reports;
 use super::round_trips::mean_ms;
 use super::servers::failed_checks;
 use super::{Leader, Overview, Part, Section, StoreMember, regions};
+use crate::desired::rollout::{self, Progress, Rollout};
+use crate::desired::state::Report;
 use crate::diagnosis::Error;
 use apiserver_server::store_health::Quorum;
 use serde_json::json;
@@ -243,4 +245,28 @@ fn a_round_trip_is_the_mean_between_two_scrapes() {
     assert_eq!(mean_ms(&scrape(1.0, 1000), &scrape(1.24, 1003), "a1"), Some(80.0));
     assert_eq!(mean_ms(&scrape(1.0, 1000), &scrape(1.0, 1000), "a1"), None);
     assert_eq!(mean_ms("", &scrape(1.0, 1000), "a"), None);
+}
+
+#[test]
+fn a_dead_machine_is_not_listed_as_up_to_date() {
+    for (healthy, state) in [(true, "  up to date"), (false, "  not ready")] {
+        let mut overview = cluster(&[healthy], &[healthy]);
+        overview.nodes.push(Part {
+            name: "m".to_owned(),
+            healthy,
+            ..Part::default()
+        });
+        let machines = [rollout::Part::Server, rollout::Part::Node].map(|part| Progress {
+            address: "10.0.0.0".to_owned(),
+            ..Progress::new("m".to_owned(), part, Some(Report::default()), 0)
+        });
+        overview.settings = Some(Rollout {
+            revision: 0,
+            undone: None,
+            machines: machines.into(),
+            failed_upgrade: None,
+        });
+        let text = overview.lines().join("\n");
+        assert_eq!(text.matches(state).count(), 2, "{text}");
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::regions::{Left, Region};
 use super::{AFTER_REMOVAL, Overview, Part, Section, StoreMember};
+use crate::desired::rollout::{self, Progress};
 use crate::diagnosis;
 use apiserver_server::store_health::Quorum;
 use diagnosis_core::{Scope, Verdict};
@@ -49,7 +50,7 @@ impl Overview {
                 "settings",
                 self.settings
                     .iter()
-                    .flat_map(|settings| settings.lines())
+                    .flat_map(|settings| settings.lines(|machine| self.is_machine_ready(machine)))
                     .collect(),
             ),
             Vec::from_iter(disabled),
@@ -66,6 +67,16 @@ impl Overview {
         .flatten()
         .map(|line| printable(line))
         .collect()
+    }
+
+    fn is_machine_ready(&self, machine: &Progress) -> bool {
+        match machine.part {
+            rollout::Part::Server => self.is_well(&machine.address).is_ok(),
+            rollout::Part::Node => self
+                .nodes
+                .iter()
+                .any(|node| node.name == machine.name && node.healthy),
+        }
     }
 
     fn store_lines(&self) -> Vec<String> {
