@@ -137,7 +137,11 @@ impl Machine {
         if let Some(previous) = installed.iter().find_map(|installed| installed.previous.as_ref()) {
             println!("  the previous program is {}", previous.display());
         }
-        self.steps.finish("this machine runs the new release");
+        self.steps.finish(if is_new {
+            "this machine runs the new release"
+        } else {
+            "this release was already installed, and has been restarted"
+        });
         Ok(())
     }
 
