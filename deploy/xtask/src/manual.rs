@@ -50,13 +50,24 @@ pub fn build(root: &Path) -> anyhow::Result<PathBuf> {
     Ok(site)
 }
 
+/// Returns the chapters' relative paths. [`build`] checks that they link to no other Markdown file.
+///
+/// # Errors
+/// When the summary can't be read.
+pub fn chapters(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let summary = summary(root)?;
+    Ok(links(&summary).map(PathBuf::from).collect())
+}
+
+/// Returns the summary, with links that start at `root`.
+fn summary(root: &Path) -> anyhow::Result<String> {
+    let text = read(&root.join(SUMMARY))?;
+    Ok(text.replace("](", "](docs/").replace("](docs/../", "]("))
+}
+
 /// Copies the chapters and the files that they link to into `pages`. Returns the chapters' relative paths.
 fn stage(root: &Path, pages: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    // mdBook wants the summary at the top.
-    let summary = read(&root.join(SUMMARY))?
-        .replace("](", "](docs/")
-        .replace("](docs/../", "](");
-    let chapters = Vec::from_iter(links(&summary).map(PathBuf::from));
+    let chapters = chapters(root)?;
     let mut files = Vec::new();
     for entry in fs::read_dir(root.join("docs"))? {
         files.push(entry?.path());
@@ -86,7 +97,8 @@ fn stage(root: &Path, pages: &Path) -> anyhow::Result<Vec<PathBuf>> {
         fs::create_dir_all(copy.parent().context("a file is in a folder")?)?;
         fs::write(copy, fs::read(file)?)?;
     }
-    fs::write(pages.join("SUMMARY.md"), &summary)?;
+    // mdBook wants the summary at the top.
+    fs::write(pages.join("SUMMARY.md"), summary(root)?)?;
     Ok(chapters)
 }
 

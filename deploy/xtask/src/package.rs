@@ -9,7 +9,7 @@ pub mod image;
 
 use crate::paths::Paths;
 use crate::platform::Platform;
-use crate::{bill_of_materials, notices, rocksdb, shell};
+use crate::{bill_of_materials, manual, notices, rocksdb, shell};
 use anyhow::{Context as _, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -281,15 +281,12 @@ impl Release {
             write(&prefix.join(file), unit.as_bytes())?;
         }
         let documents = prefix.join("share/doc/trireme");
-        for file in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md"] {
-            write(&documents.join(file), &fs::read(root.join(file))?)?;
-        }
+        copy_manual(root, &documents)?;
         notices::write(root, self.platform, &documents)?;
         write(
             &documents.join("bill-of-materials.cdx.json"),
             &fs::read(self.directory.join(bill))?,
         )?;
-        copy_directory(&root.join("docs"), &documents.join("docs"))?;
         copy_directory(&root.join("deploy/monitoring"), &documents.join("monitoring"))
     }
 
@@ -361,6 +358,14 @@ fn write(path: &Path, content: &[u8]) -> anyhow::Result<()> {
         .with_context(|| format!("writing {}", path.display()))
 }
 
+/// Copies `docs` and the manual's other chapters. They keep their paths, so that links between them work.
+fn copy_manual(root: &Path, to: &Path) -> anyhow::Result<()> {
+    for chapter in manual::chapters(root)? {
+        write(&to.join(&chapter), &fs::read(root.join(&chapter))?)?;
+    }
+    copy_directory(&root.join("docs"), &to.join("docs"))
+}
+
 fn copy_directory(from: &Path, to: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(from).with_context(|| format!("reading {}", from.display()))? {
         let entry = entry?;
@@ -428,12 +433,24 @@ fn newest_version(symbols: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PACKAGING, fill, kibibytes, maintainer, newest_version, parse, readable_by_all};
+    use super::{
+        PACKAGING, copy_manual, fill, kibibytes, maintainer, newest_version, parse, readable_by_all,
+    };
     use crate::platform::Platform;
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::{Path, PathBuf};
     use std::process::{Command, Output};
     use tempfile::TempDir;
+
+    #[test]
+    fn the_packaged_manual_has_the_chapters_outside_of_docs() {
+        let xtask = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"));
+        let directory = tempfile::tempdir().expect("a folder");
+        copy_manual(&xtask.join("../.."), directory.path()).expect("copied");
+        for file in ["README.md", "RELEASING.md", "deploy/README.md", "docs/SUMMARY.md"] {
+            assert!(directory.path().join(file).is_file(), "{file}");
+        }
+    }
 
     #[test]
     fn options_choose_the_build_and_the_machine() {
