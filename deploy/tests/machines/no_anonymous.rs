@@ -24,8 +24,7 @@ fn start_join_balancer_upgrade_and_status_work_without_anonymous_requests() {
 
     node.start(&format!("join {} --token {}", server.address, tokens.node));
     node.says("ready", 1);
-    let said = server.trireme(&format!("upgrade --binary {}", env!("CARGO_BIN_EXE_trireme")));
-    assert!(said.contains("was already installed"), "{said}");
+    server.trireme(&format!("upgrade --binary {}", env!("CARGO_BIN_EXE_trireme")));
 
     server.start("balancer --kubeconfig /etc/trireme/admin.conf --listen 127.0.0.1:7443");
     wait("a successful probe of the balancer", || {

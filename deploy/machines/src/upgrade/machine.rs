@@ -137,11 +137,7 @@ impl Machine {
         if let Some(previous) = installed.iter().find_map(|installed| installed.previous.as_ref()) {
             println!("  the previous program is {}", previous.display());
         }
-        self.steps.finish(if is_new {
-            "this machine runs the new release"
-        } else {
-            "this release was already installed, and has been restarted"
-        });
+        self.steps.finish("this machine runs the new release");
         Ok(())
     }
 
