@@ -115,6 +115,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Adds the likely cause to `error` if no machine runs. A failed `up` can leave the network without
+    /// machines, which passes [`Self::ensure_started`].
+    pub fn note_if_down(&self, error: anyhow::Error) -> anyhow::Error {
+        let mut machines = self.profile.machines();
+        if machines.any(|machine| self.processes.find(&machine.name).is_some()) {
+            return error;
+        }
+        let name = &self.profile.name;
+        error.context(format!(
+            "cluster `{name}` isn't running (`trireme start -p {name}` starts it)"
+        ))
+    }
+
     /// Checks that the cluster is neither stopped nor paused.
     /// Call this before sending API requests, which would get no response.
     pub fn ensure_serving(&self) -> anyhow::Result<()> {
@@ -403,6 +416,14 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
     plan_places(&mut profile, options)?;
     let is_new = profile.machines().next().is_none();
+    for (flag, size) in [
+        ("--store-disk", options.store_disk),
+        ("--volume-disk", options.volume_disk),
+    ] {
+        if is_new && size.is_some() {
+            preflight::check_disks(flag, Path::new("/dev"))?;
+        }
+    }
     profile.node_size = options.limits.size((!is_new).then_some(profile.node_size));
     profile.api_faults = options.has_api_faults((!is_new).then_some(profile.api_faults))?;
     plan_machines(&mut profile, options)?;

@@ -27,7 +27,9 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
         Which::Local(profile) => {
             let cluster = Cluster::open(&profile)?;
             cluster.ensure_started()?;
-            cluster.load_image(&bytes::Bytes::from(archive))?
+            cluster
+                .load_image(&bytes::Bytes::from(archive))
+                .map_err(|error| cluster.note_if_down(error))?
         }
         Which::Any(_) => {
             single_threaded()?.block_on(async { images::load(&access::open(target)?, &archive).await })?

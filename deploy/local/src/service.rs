@@ -183,7 +183,9 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
     {
         return Ok(Access::remote(&kubeconfig::read(&file)?)?.client);
     }
-    Cluster::open(name)?.client()
+    let cluster = Cluster::open(name)?;
+    cluster.ensure_serving()?;
+    cluster.client().map_err(|error| cluster.note_if_down(error))
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -27,7 +27,8 @@ fn a_local_cluster_replaces_nothing_that_is_lost_and_deletes_only_its_own_files(
         }
         fs::rename(&aside, &path).expect("moved back");
     }
-    world.trireme(&["start"]);
+    let started = world.trireme(&["start"]);
+    assert!(!started.contains("creating keys"), "{started}");
     assert_eq!(
         world.kubectl(&["get", "secret", "kept", "-o=jsonpath={.data.key}"]),
         "dmFsdWU="

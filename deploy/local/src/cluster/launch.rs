@@ -40,9 +40,12 @@ impl Cluster {
     pub(super) async fn launch_machines(&self, steps: &Steps, outage: &Outage) -> anyhow::Result<()> {
         let first = self.first_server()?;
         if !self.profile.is_supervised(first) {
-            steps
-                .step("creating keys and certificates", async { self.ensure_keys() })
-                .await?;
+            let title = if integrity::holds_store(&self.profile.store()) {
+                "checking keys and certificates"
+            } else {
+                "creating keys and certificates"
+            };
+            steps.step(title, async { self.ensure_keys() }).await?;
         }
         steps.step("creating the network", self.make_machines()).await?;
         let real = self
