@@ -18,7 +18,10 @@ pub fn towards(other: &str) -> anyhow::Result<IpAddr> {
         socket.connect(other)?;
         Ok(socket.local_addr()?.ip())
     };
-    find().with_context(|| format!("this machine has no route to {other}; choose its address with --address"))
+    find().with_context(|| match other {
+        ELSEWHERE => "this machine has no default route; choose its address with --address".to_owned(),
+        _ => format!("this machine has no route to {other}; choose its address with --address"),
+    })
 }
 
 #[cfg(test)]
@@ -68,6 +71,9 @@ mod tests {
             ] {
                 assert!(!is_local(foreign.parse().unwrap()), "{foreign}");
             }
+            crate::command::run("ip", &["address", "flush", "dev", "eth0"]).unwrap();
+            let error = super::towards(super::ELSEWHERE).unwrap_err();
+            assert!(error.to_string().contains("no default route"), "{error}");
         });
         inside.join().unwrap();
     }

@@ -389,8 +389,9 @@ async fn get_ready(
             .context("failed to label the node")?;
     }
     steps.finish("ready");
+    let sudo = trireme_host::sudo::user().map_or("", |_| "sudo ");
     println!(
-        "\nkubectl --kubeconfig {} get nodes\n",
+        "\n{sudo}kubectl --kubeconfig {} get nodes\n",
         directories.admin().display()
     );
     crate::backup::commands::announce(&client, server).await;

@@ -91,7 +91,11 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
         return findings;
     }
     if let Some(network) = &subject.network {
-        findings.push(ranges(subject, network, routes().as_deref()));
+        let routes = routes();
+        findings.push(ranges(subject, network, routes.as_deref()));
+        if subject.node.is_some() {
+            findings.extend(routes.and_then(|routes| service_route(network, &routes)));
+        }
     }
     if subject.node.is_some() {
         findings.push(name_servers(
@@ -185,6 +189,19 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
     RANGES.ok(format!("pods {pods}, Services {services}"))
 }
 
+/// Warns if no route covers the Service range. The kernel looks for a route before a cluster IP is
+/// translated, so the machine's own connections fail without one.
+fn service_route(network: &ClusterNetwork, routes: &[Route]) -> Option<Finding> {
+    let services = IpNet::V4(network.service_cidr.v4);
+    let is_routed = routes.iter().any(|route| route.destination.contains(&services));
+    (!is_routed).then(|| {
+        Check("routes").warning(
+            "there is no default route, so this machine and its hostNetwork pods can't reach cluster IPs",
+            "run `ip route add default via GATEWAY`; the gateway doesn't have to forward anything",
+        )
+    })
+}
+
 /// Checks that `text`, the content of resolv.conf(5), lists a name server.
 fn name_servers(text: Option<&str>) -> Finding {
     let check = Check("name-servers");
@@ -275,6 +292,20 @@ mod tests {
             (ranges(&new, &network, None), Unknown),
         ] {
             assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+    }
+
+    #[test]
+    fn a_node_needs_a_route_that_covers_the_service_range() {
+        for (to, verdict) in [
+            ("0.0.0.0/0", None),
+            ("10.96.0.0/12", None),
+            ("10.0.0.0/24", Some(Warning)),
+            ("::/0", Some(Warning)),
+        ] {
+            let route = Route::new(to.parse().expect("a range"), 0);
+            let finding = super::service_route(&ClusterNetwork::default(), &[route]);
+            assert_eq!(finding.map(|finding| finding.verdict), verdict, "{to}");
         }
     }
 
