@@ -274,6 +274,13 @@ fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
         None => Promise::checked(NAME, format!("{counted} in all"), Vec::new()),
         // Most of a seed's faults must count too, or a wrong target would pass.
         Some(first) if !record.is_drawn || counted < idle.len() => Promise::unchecked(NAME, first),
-        Some(_) => Promise::checked(NAME, format!("{counted} count; {}", idle.join("; ")), Vec::new()),
+        Some(_) => Promise::checked(
+            NAME,
+            format!(
+                "{counted} had an effect, which is enough for a seed; {}",
+                idle.join("; ")
+            ),
+            Vec::new(),
+        ),
     }
 }

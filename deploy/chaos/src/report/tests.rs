@@ -263,6 +263,10 @@ fn a_fault_without_an_effect_is_not_counted_as_survived() {
         }
         let report = evaluate(record, &KEPT, None);
         assert_eq!(report.verdict, verdict);
+        assert_eq!(
+            report.to_string().contains("enough for a seed"),
+            verdict == Verdict::Passed
+        );
         assert!(
             report
                 .to_string()
