@@ -26,7 +26,8 @@ const PULLS: &[Meaning] = &[
         "Check the registry's name, and the node's DNS and network. On a local cluster, `trireme image load` needs no registry."),
     ("too many requests|toomanyrequests", "the registry limits requests", "Sign in with imagePullSecrets, or use a mirror."),
     ("unauthorized|forbidden|denied|authorization failed|no basic auth", "the registry denies access",
-        "Check the repository's name. If it is private, add its credentials to imagePullSecrets."),
+        "Check the repository's name. If it is private, add its credentials to imagePullSecrets, \
+         or to /etc/trireme/registries.yaml on the node."),
     ("no match for platform|no matching manifest", "it isn't built for the node's platform", "Push the image for that platform, or select other nodes."),
     ("not found|manifest unknown", "the registry doesn't have it", "Correct the name or the tag, or push the image."),
 ];
@@ -312,9 +313,6 @@ fn after_exit(code: i64) -> &'static str {
         }
         139 => "The program crashed with a segmentation fault.",
         143 => "It was stopped with SIGTERM. Look for a failing probe, or for what else sends that signal.",
-        _ => {
-            "Correct what its log complains about: its settings, or a service that it needs. `exec format error` means that \
-             the image is for another architecture."
-        }
+        _ => "Correct what its log complains about: its settings, or a service that it needs.",
     }
 }

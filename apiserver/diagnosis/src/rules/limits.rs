@@ -48,6 +48,7 @@ pub(super) fn autoscaler(context: &Context<'_>, scaler: &Value) -> Option<Findin
     let limited = condition(scaler, "ScalingLimited");
     (limited.status() == "True"
         && limited.reason() == "TooManyReplicas"
+        && !is_within_targets(scaler)
         && context.lasted(scaler, limited) >= 2 * GRACE_PERIOD)
         .then(|| {
             Finding::warning(
@@ -57,6 +58,19 @@ pub(super) fn autoscaler(context: &Context<'_>, scaler: &Value) -> Option<Findin
             )
             .evidence(limited.message())
         })
+}
+
+/// Whether every metric is a utilization that meets its target. `ScalingLimited` outlasts the load by the
+/// stabilization window. `ScaleDownStabilized` can't tell, because an overload that varies has it too.
+fn is_within_targets(scaler: &Value) -> bool {
+    scaler["spec"]["metrics"].as_array().is_some_and(|metrics| {
+        metrics.iter().enumerate().all(|(index, metric)| {
+            let status = &scaler["status"]["currentMetrics"][index];
+            let current = status["resource"]["current"]["averageUtilization"].as_i64();
+            let target = metric["resource"]["target"]["averageUtilization"].as_i64();
+            current.is_some() && current <= target
+        })
+    })
 }
 
 pub(super) fn disruption_budget(context: &Context<'_>, budget: &Value) -> Option<Finding> {

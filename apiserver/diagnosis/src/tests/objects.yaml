@@ -124,6 +124,20 @@ a small volume:
 an autoscaler without requests:
   HorizontalPodAutoscaler web: {status: {conditions: [{type: ScalingActive, status: "False", message: missing request for cpu}]}}
   problems: ["lack the request"]
+an autoscaler at its maximum:
+  HorizontalPodAutoscaler web:
+    spec: {metrics: [{resource: {target: {averageUtilization: 50}}}]}
+    status:
+      conditions: [{type: ScalingLimited, status: "True", reason: TooManyReplicas}]
+      currentMetrics: [{resource: {current: {averageUtilization: 90}}}]
+  problems: ["than maxReplicas allows"]
+an idle autoscaler in its stabilization window:
+  HorizontalPodAutoscaler web:
+    spec: {metrics: [{resource: {target: {averageUtilization: 50}}}]}
+    status:
+      conditions: [{type: ScalingLimited, status: "True", reason: TooManyReplicas}]
+      currentMetrics: [{resource: {current: {averageUtilization: 0}}}]
+  problems: []
 a strict disruption budget:
   PodDisruptionBudget web: {status: {disruptionsAllowed: 0, desiredHealthy: 2}}
   problems: ["blocks drains"]

@@ -47,7 +47,7 @@ a wrong registry:
 a private image:
   Pod web-1: {status: {conditions: [], containerStatuses: [{name: app, state: {waiting: {reason: ImagePullBackOff}}}]}}
   events: [[Pod web-1, Failed, 'Failed to pull image "app:1": reference "r/timeout:1": pull access denied']]
-  problems: ["Failing pull | denies access"]
+  problems: ["Failing pull | denies access | registries.yaml"]
 a private CA:
   Pod web-1: {status: {conditions: [], containerStatuses: [{name: app, state: {waiting: {reason: ImagePullBackOff}}}]}}
   events: [[Pod web-1, Failed, 'Failed to pull image "app:1": x509: certificate signed by unknown authority']]
