@@ -622,3 +622,16 @@ pub async fn add_node(name: &str) -> anyhow::Result<()> {
     cluster.profile.save()?;
     cluster.launch().await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Cluster, Profile};
+
+    #[test]
+    fn an_error_says_that_no_machine_runs() {
+        let saved = r#"{"version":1,"name":"never-started","slot":7,"nodes":[],"registry_mirrors":[]}"#;
+        let cluster = Cluster::new(Profile::parse(saved).expect("a known format"));
+        let error = cluster.note_if_down(anyhow::anyhow!("no socket"));
+        assert!(error.to_string().contains("isn't running"), "{error}");
+    }
+}
