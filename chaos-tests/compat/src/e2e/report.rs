@@ -5,6 +5,8 @@ use results::Figures;
 use serde::Deserialize;
 use std::fmt;
 
+const INVARIANT_METRICS: &str = "Invariant Metrics";
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Report {
@@ -78,6 +80,11 @@ impl Outcome {
                 ("It", "passed") => outcome.passed += 1,
                 (_, "passed" | "skipped" | "pending") => {}
                 ("It", _) => outcome.failures.push(spec.describe()),
+                // This test's body is empty. It always passes, and its real check runs after the suite.
+                ("ReportAfterSuite", _) if spec.leaf_node_text == INVARIANT_METRICS => {
+                    outcome.passed = outcome.passed.saturating_sub(1);
+                    outcome.failures.push(spec.describe());
+                }
                 _ => outcome.suite_failures.push(spec.describe()),
             }
         }
@@ -138,6 +145,17 @@ mod tests {
 
     const PASSED: (&str, &str) = ("It", "passed");
     const SKIPPED: (&str, &str) = ("It", "skipped");
+
+    #[test]
+    fn a_failed_check_of_the_invariant_metrics_fails_its_test_and_not_the_run() {
+        let report = json!([{"PreRunStats": {"SpecsThatWillRun": 1}, "RunTime": 0, "SpecReports": [
+            {"LeafNodeType": "It", "LeafNodeText": "should enable checking", "State": "passed"},
+            {"LeafNodeType": "ReportAfterSuite", "LeafNodeText": INVARIANT_METRICS, "State": "failed"},
+        ]}]);
+        let outcome = Outcome::parse(report.to_string().as_bytes(), false).unwrap();
+        assert!(outcome.is_complete());
+        assert!(outcome.to_string().starts_with("0 passed, 1 failed, 0 skipped"));
+    }
 
     /// Returns the outcome of a run in which two tests were selected.
     fn outcome(specs: &[(&str, &str)], reason: Option<&str>, ginkgo_succeeded: bool) -> Outcome {
