@@ -41,6 +41,7 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
             == Some(3)
     };
     assert!(wait(stopped), "something still runs");
+    empty_the_cni_results(&world);
 
     world.trireme(&["start"]);
     assert_eq!(world.url("hw"), url);
@@ -77,6 +78,16 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     worker::has_resumed(&world);
     worker::returns_to_a_snapshot(&world);
     the_flags_of_the_first_start_still_hold(&world);
+}
+
+/// A power cut does this to files that weren't synced.
+fn empty_the_cni_results(world: &World) {
+    let root = format!("/var/lib/trireme/{0}/nodes/{0}-1/root", world.profile);
+    let results = Vec::from_iter(std::fs::read_dir(root + "/var/lib/cni/results").expect("a directory"));
+    assert!(!results.is_empty());
+    for result in results {
+        std::fs::write(result.expect("a file").path(), "").expect("written");
+    }
 }
 
 fn the_flags_of_the_first_start_still_hold(world: &World) {

@@ -221,6 +221,18 @@ fn crash(
         return None;
     }
 
+    if state.terminated().is_set()
+        && let Some(failure) = events.iter().find(|event| {
+            matches!(event.reason.as_str(), "FailedKillPod" | "FailedCreatePodSandBox")
+                && ended.is_some_and(|ended| event.age < ended)
+        })
+        && Pod::new(pod).status().phase() != "Failed"
+    {
+        let cause = format!("Container {name} can't restart, because its node fails to replace the sandbox.");
+        let remedy = "Repair the runtime or network plugin that the error names. The node keeps trying.";
+        return Some(Finding::failing("start", &cause, remedy).evidence(&failure.message));
+    }
+
     let when = ended.map_or_else(String::new, |ended| format!(", {} ago", span(ended)));
     let mut finding = if is_oom {
         out_of_memory(container, end.exit_code(), &when)

@@ -12,6 +12,7 @@ use nodeagent_core::{
     CgroupDriver, ContainerConfig, ContainerState, LinuxResources, MAX_GRACE_SECONDS, PodObservation,
     SandboxConfig, label,
 };
+use nodeagent_server_host::host::network::cni_cache;
 use prost::Message;
 use proto::cri;
 use proto::cri::image_service_client::ImageServiceClient;
@@ -257,6 +258,19 @@ fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<
     Ok(grpc_client::ignore_not_found(result)?)
 }
 
+/// Makes a call that tears down a sandbox's network, and repeats it if a damaged CNI result was in its way.
+async fn tear_down<F: Future<Output = Result<()>>>(sandbox_id: &str, call: impl Fn() -> F) -> Result<()> {
+    let Err(failure) = call().await else {
+        return Ok(());
+    };
+    match cni_cache::forget_damaged(sandbox_id).await {
+        Ok(true) => return call().await,
+        Ok(false) => {}
+        Err(error) => tracing::warn!(%error, "failed to check the CNI results of a sandbox"),
+    }
+    Err(failure)
+}
+
 #[async_trait]
 impl Runtime for CriRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
@@ -354,13 +368,21 @@ impl Runtime for CriRuntime {
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::StopPodSandboxRequest { pod_sandbox_id };
-        ignore_not_found(self.runtime().stop_pod_sandbox(with_timeout(message)).await)
+        tear_down(id, || async {
+            let request = with_timeout(message.clone());
+            ignore_not_found(self.runtime().stop_pod_sandbox(request).await)
+        })
+        .await
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::RemovePodSandboxRequest { pod_sandbox_id };
-        ignore_not_found(self.runtime().remove_pod_sandbox(with_timeout(message)).await)
+        tear_down(id, || async {
+            let request = with_timeout(message.clone());
+            ignore_not_found(self.runtime().remove_pod_sandbox(request).await)
+        })
+        .await
     }
 
     async fn announce_resize(&self, id: &str, config: &SandboxConfig) -> Result<()> {

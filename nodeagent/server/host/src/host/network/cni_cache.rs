@@ -38,6 +38,23 @@ pub(super) async fn shapers_of_network(network: &str) -> io::Result<Vec<String>>
     Ok(shapers)
 }
 
+/// Removes those results of a sandbox that aren't JSON, and returns whether there were any.
+///
+/// The runtime doesn't sync these files, so a power cut can leave them empty. libcni before 1.2 then refuses
+/// for good to tear the network down. Later versions remove the file in the same way.
+pub async fn forget_damaged(sandbox_id: &str) -> io::Result<bool> {
+    let infix = format!("-{sandbox_id}-");
+    let mut has_removed = false;
+    for (file, entry) in entries(|name| name.contains(&infix)).await? {
+        if serde_json::from_slice::<serde_json::Value>(&entry).is_err() {
+            tokio::fs::remove_file(&file).await?;
+            tracing::warn!(file = %file.display(), "removed a damaged CNI result");
+            has_removed = true;
+        }
+    }
+    Ok(has_removed)
+}
+
 /// Removes the result for the loopback device of a network namespace.
 pub async fn forget_loopback(namespace: &Path) -> io::Result<()> {
     for (file, entry) in loopback_entries().await? {
