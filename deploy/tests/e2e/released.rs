@@ -38,6 +38,13 @@ fn a_cluster_of_a032b507_starts_and_keeps_everything() {
     });
 }
 
+#[test]
+fn a_cluster_of_0_3_0_starts_and_keeps_everything() {
+    isolated(Some("0.3.0.tar.xz"), || {
+        the_volume_is_kept(&start("0.3.0", "all,configmaps,secrets,roles,boats"));
+    });
+}
+
 fn the_volume_is_kept(world: &World) {
     let claim = world.kubectl(&["get", "pvc", "-o=jsonpath={.items[0].metadata.name}"]);
     let reader = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {
@@ -56,6 +63,11 @@ fn a_backup_of_6da0040_is_restored() {
 #[test]
 fn a_backup_of_a032b507_is_restored() {
     restore("a032b507", "service/hw");
+}
+
+#[test]
+fn a_backup_of_0_3_0_is_restored() {
+    restore("0.3.0", "pvc/data");
 }
 
 /// `object` is checked besides those that all backups have.
@@ -94,7 +106,12 @@ fn restore(version: &str, object: &str) {
 /// From 6da0040 on, the store was killed with a write that is only in its Raft log.
 #[test]
 fn released_stores_keep_their_keys_and_become_private() {
-    for (version, before) in [("77c4e30", 0o755), ("6da0040", 0o755), ("a032b507", 0o700)] {
+    for (version, before) in [
+        ("77c4e30", 0o755),
+        ("6da0040", 0o755),
+        ("a032b507", 0o700),
+        ("0.3.0", 0o700),
+    ] {
         let data = unpack(&format!("{version}.store.tar.xz"));
         let logs = tempfile::tempdir().expect("a folder");
         assert_eq!(mode(data.path()), before);
@@ -160,7 +177,7 @@ fn start(version: &str, resources: &str) -> World {
     world
 }
 
-/// The releases have stored `member-1` and the host's name.
+/// Releases before 0.3.0 have stored `member-1` and the host's name.
 fn the_control_plane_has_one_name(world: &World) {
     let names = || {
         let output = world.trireme_command(&["status", "-o", "json"]).output();
@@ -183,7 +200,7 @@ fn the_control_plane_has_one_name(world: &World) {
     assert!(wait(agree), "{:?}", names());
 }
 
-/// Strict verifiers refuse the certificates of all three releases, and the fabric8 client refuses their keys.
+/// Strict verifiers refuse the certificates of releases before 0.3.0, and the fabric8 client refuses their keys.
 fn certificates_are_reissued(world: &World) {
     let script = "cd /var/lib/trireme/trireme; cat pki/ca.crt pki/store-ca.crt > \"$0\"
         openssl verify -x509_strict -CAfile \"$0\" pki/*.crt nodes/*/pki/*.pem";
