@@ -8,7 +8,7 @@ a fresh exit:
   problems: ["Failing crash | previous=Some(false)"]
 a sandbox that can't be replaced after a reboot:
   Pod web-1: {status: {conditions: [], containerStatuses: [{name: app, state: {terminated: {exitCode: 255, reason: Unknown, finishedAt: 840 ago}}}]}}
-  events: [[Pod web-1, FailedKillPod, failed to destroy network]]
+  events: [[Pod web-1, FailedKillPod, failed to destroy network], [Pod web-2, FailedKillPod, failed to destroy network]]
   problems: ["fails to replace the sandbox | failed to destroy network"]
 between two crashes:
   Pod web-1: {status: {containerStatuses: [{name: app, ready: true, restartCount: 3, state: {running: {startedAt: 20 ago}}, lastState: {terminated: {exitCode: 137, startedAt: 50 ago, finishedAt: 20 ago}}}]}}
