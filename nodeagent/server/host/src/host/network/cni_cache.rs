@@ -1,4 +1,5 @@
-//! Reads the runtime's cache of CNI results. A pod can change its own interface, but not these files.
+//! Reads the runtime's cache of CNI results, and removes this node's stale or damaged ones.
+//! A pod can change its own interface, but not these files.
 
 use nodeagent_core::BridgePort;
 use std::io;
@@ -43,9 +44,8 @@ pub(super) async fn shapers_of_network(network: &str) -> io::Result<Vec<String>>
 /// The runtime doesn't sync these files, so a power cut can leave them empty. libcni before 1.2 then refuses
 /// for good to tear the network down. Later versions remove the file in the same way.
 pub async fn forget_damaged(sandbox_id: &str) -> io::Result<bool> {
-    let infix = format!("-{sandbox_id}-");
     let mut has_removed = false;
-    for (file, entry) in entries(|name| name.contains(&infix)).await? {
+    for (file, entry) in entries(|name| is_of_sandbox(name, sandbox_id)).await? {
         if serde_json::from_slice::<serde_json::Value>(&entry).is_err() {
             tokio::fs::remove_file(&file).await?;
             tracing::warn!(file = %file.display(), "removed a damaged CNI result");
@@ -110,6 +110,11 @@ fn is_of_network(file: &str, network: &str) -> bool {
     sandbox.is_some_and(|sandbox| sandbox.rfind('-') == Some(0))
 }
 
+/// Whether a cache file belongs to a sandbox, in any network and for any interface.
+fn is_of_sandbox(file: &str, sandbox_id: &str) -> bool {
+    !sandbox_id.is_empty() && file.contains(&format!("-{sandbox_id}-"))
+}
+
 async fn ports(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<BridgePort>> {
     let entries = entries(is_wanted).await?;
     let ports = entries
@@ -145,7 +150,20 @@ async fn files(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_own_loopback;
+    use super::{is_of_sandbox, is_own_loopback};
+
+    #[test]
+    fn the_result_of_another_sandbox_is_not_selected() {
+        for (file, id, expected) in [
+            ("trireme-n-ab12-eth0", "ab12", true),
+            ("cni-loopback-ab12-lo", "ab12", true),
+            ("trireme-n-ab123-eth0", "ab12", false),
+            ("trireme-n-cab12-eth0", "ab12", false),
+            ("other--net-ab12-eth0", "", false),
+        ] {
+            assert_eq!(is_of_sandbox(file, id), expected, "{file}");
+        }
+    }
 
     #[test]
     fn a_stale_loopback_result_of_another_runtime_is_not_ours() {
