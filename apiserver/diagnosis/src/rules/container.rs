@@ -325,6 +325,9 @@ fn after_exit(code: i64) -> &'static str {
         }
         139 => "The program crashed with a segmentation fault.",
         143 => "It was stopped with SIGTERM. Look for a failing probe, or for what else sends that signal.",
-        _ => "Correct what its log complains about: its settings, or a service that it needs.",
+        _ => {
+            "Correct what its log complains about: its settings, or a service that it needs. \
+             If the log says `exec format error`, the image is for another architecture."
+        }
     }
 }

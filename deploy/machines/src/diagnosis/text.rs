@@ -30,16 +30,12 @@ pub fn details(problem: &Problem, log: &[String]) -> Vec<String> {
     affects.extend((further > 0).then(|| format!("{further} more")));
     affects.extend((problem.pods > 1).then(|| format!("{} pods", problem.pods)));
     let see = problem.see.as_ref().map(ToString::to_string);
-    let mut remedies = vec![problem.remedy.clone()];
-    if log.iter().any(|line| line.contains("exec format error")) {
-        remedies.push("`exec format error` means that the image is for another architecture.".to_owned());
-    }
     let sections = [
         ("evidence:", &problem.evidence[..]),
         ("log:", log),
         ("affects:", &[affects.join(", ")]),
         ("see:", see.as_slice()),
-        ("remedy:", remedies.as_slice()),
+        ("remedy:", std::slice::from_ref(&problem.remedy)),
         ("", &problem.commands),
     ];
     let mut lines = Vec::new();
@@ -98,7 +94,5 @@ mod tests {
                 "  remedy:   Repair it.",
             ]
         );
-        let lines = details(&problem, &["exec /app: exec format error".to_owned()]);
-        assert!(lines.concat().contains("another architecture"));
     }
 }
