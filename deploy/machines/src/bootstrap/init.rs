@@ -389,9 +389,10 @@ async fn get_ready(
             .context("failed to label the node")?;
     }
     steps.finish("ready");
-    let sudo = trireme_host::sudo::user().map_or("", |_| "sudo ");
+    // Scripts may look for the command at the start of a line.
+    let hint = trireme_host::sudo::user().map_or("", |_| "Run this with sudo:\n");
     println!(
-        "\n{sudo}kubectl --kubeconfig {} get nodes\n",
+        "\n{hint}kubectl --kubeconfig {} get nodes\n",
         directories.admin().display()
     );
     crate::backup::commands::announce(&client, server).await;
