@@ -7,7 +7,7 @@ mod machines;
 mod own;
 mod stored;
 
-pub use machines::{is_running, remove, revoke_node};
+pub use machines::{is_running, remove, revoke_node, wait_for_readiness};
 pub use own::keep_valid;
 
 use crate::cli::Output;

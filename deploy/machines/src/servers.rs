@@ -4,7 +4,7 @@ use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
-use crate::revocation::{is_running, revoke_node};
+use crate::revocation::{is_running, revoke_node, wait_for_readiness};
 use crate::setup::CONTROL_PLANE;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Machine, Quorum, host};
@@ -208,7 +208,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         (None, []) if server.store_only => return Err(NotRemovable::Unknown(name.to_owned()).into()),
         (None, []) => {
             let nodes = kube::Api::<Node>::all(client_of(&env, &directories.admin())?);
-            let node = api::bounded(nodes.get_opt(name)).await?;
+            let node = wait_for_readiness(async || api::bounded(nodes.get_opt(name)).await).await?;
             check_former_server(name, node.as_ref())?;
             name
         }

@@ -4,12 +4,19 @@ use super::{NODE_PREFIX, is_server, open, stored};
 use crate::cli::revocation::Remove;
 use anyhow::{Context as _, ensure};
 use apiserver_server::{Revocation, Revoked};
+use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kuberules::status::node_readiness;
+use std::time::Duration;
 use support::Env;
+use tokio::time::{Instant, sleep};
 use trireme_config::api;
 use trireme_config::store::StoreClient;
+
+/// Covers the election of a controller manager, and a node's default grace period.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Revokes a worker's certificates, and deletes its Node.
 pub async fn remove(options: &Remove) -> anyhow::Result<()> {
@@ -20,7 +27,13 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
         "{name} is a server; `trireme server remove {name}` removes it"
     );
     let client = api::of_server(&Env::production(), &server)?;
-    let node = api::bounded(kube::Api::<Node>::all(client.clone()).get_opt(name)).await?;
+    let nodes = kube::Api::<Node>::all(client.clone());
+    let get = async || api::bounded(nodes.get_opt(name)).await;
+    let node = if options.force {
+        get().await?
+    } else {
+        wait_for_readiness(get).await?
+    };
     let node = node.with_context(|| {
         format!("there is no node `{name}`; `trireme keys revoke --node {name}` keeps a deleted one from registering again")
     })?;
@@ -37,6 +50,30 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Reads a Node until it is known whether the node runs. A restore marks all nodes as Unknown, until they
+/// report or their grace period ends.
+pub async fn wait_for_readiness(
+    mut get: impl AsyncFnMut() -> anyhow::Result<Option<Node>>,
+) -> anyhow::Result<Option<Node>> {
+    let is_restored = |node: &Node| {
+        node_readiness(node).is_some_and(|ready| ready.reason.as_deref() == Some(NODE_RESTORED))
+    };
+    let mut node = get().await?;
+    if node.as_ref().is_some_and(is_restored) {
+        eprintln!("the cluster was just restored; waiting about a minute for the node to report");
+    }
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    while node.as_ref().is_some_and(is_restored) {
+        ensure!(
+            Instant::now() < deadline,
+            "it is still unknown whether the node runs; `trireme status` shows whether the controllers work"
+        );
+        sleep(POLL_INTERVAL).await;
+        node = get().await?;
+    }
+    Ok(node)
+}
+
 /// Whether a node reports, even if it reports a problem. Only a silent one has the status Unknown.
 pub fn is_running(node: &Node) -> bool {
     node_readiness(node).is_some_and(|ready| ready.status != "Unknown")
@@ -51,4 +88,29 @@ pub async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> 
     stored::add(store, &Revoked::User(format!("{NODE_PREFIX}{name}")), revocation).await?;
     println!("the certificates of node {name} are revoked");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NODE_RESTORED, is_running, wait_for_readiness};
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn a_node_is_not_taken_for_gone_right_after_a_restore() {
+        for (later, expected) in [
+            (["True", "KubeletReady"], true),
+            (["Unknown", "NodeStatusUnknown"], false),
+        ] {
+            let mut states = [["Unknown", NODE_RESTORED], later].into_iter();
+            let get = async || {
+                let [status, reason] = states.next().unwrap();
+                let ready = json!({"type": "Ready", "status": status, "reason": reason});
+                Ok(serde_json::from_value(
+                    json!({"status": {"conditions": [ready]}}),
+                )?)
+            };
+            let node = wait_for_readiness(get).await.unwrap().unwrap();
+            assert_eq!(is_running(&node), expected);
+        }
+    }
 }
