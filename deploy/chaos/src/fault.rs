@@ -97,6 +97,8 @@ pub enum EffectError {
     NoDisk,
     #[error("a bridge needs two members of the store beside the target")]
     NoBridge,
+    #[error("a worker doesn't talk to an external store; give a server or a member as the target")]
+    NoStoreClient,
     #[error("no machine is left on the other side")]
     NoOtherSide,
 }
@@ -197,6 +199,10 @@ impl Fault {
                 let mut members = layout.stores();
                 members.retain(|member| others.contains(member));
                 let beyond: Vec<usize> = in_turn(&members, turn).skip(1).collect();
+                let has_client = victims.iter().any(|victim| !layout.machines[*victim].node);
+                if !has_client && !members.iter().any(|member| layout.machines[*member].api) {
+                    return Err(EffectError::NoStoreClient);
+                }
                 both_ways(&inside, &ends(&beyond)).map(Effect::Drop).collect()
             }
             Self::Delay(delay) => both_ways(&inside, &world)
@@ -325,6 +331,13 @@ mod tests {
     fn a_fault_without_an_effect_is_an_error() {
         let layout = Layout::stacked(1);
         assert!(Fault::Bridge.effects(&[vec![0]], &layout, 0).is_err());
+        let bridge = |victim, layout| Fault::Bridge.effects(&[vec![victim]], &layout, 0);
+        assert!(bridge(6, Layout::external(3)).is_err(), "a worker");
+        assert!(bridge(0, Layout::external(3)).is_ok(), "a server");
+        assert!(
+            bridge(3, Layout::stacked(3)).is_ok(),
+            "a worker that talks to the members' machines"
+        );
         assert!(Fault::FullDisk.effects(&[vec![1]], &layout, 0).is_err());
         assert!(Fault::Partition.effects(&[vec![0, 1, 2, 3]], &layout, 0).is_err());
     }
