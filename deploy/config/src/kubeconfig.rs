@@ -5,9 +5,11 @@
 //! - Like kubectl, this writes the first file in `$KUBECONFIG`, or else `~/.kube/config`.
 //!   Under `sudo`, the invoking user's file is changed too.
 
+mod namesake;
 mod plugin;
 mod selection;
 
+pub use namesake::{is_of_another, rename_namesake};
 pub use selection::{Selection, select};
 
 use anyhow::{Context as _, bail};

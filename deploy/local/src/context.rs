@@ -3,6 +3,7 @@
 use crate::profile;
 use std::path::Path;
 use trireme_config::kubeconfig;
+use trireme_config::machine::{self, Part};
 use trireme_config::pki::{Holder, Pki};
 
 /// Makes a cluster of any driver the current context of the user's kubeconfig.
@@ -13,9 +14,34 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
         ca_pem: &pki.ca()?,
         identity: &pki.identity(Holder::Admin)?,
     };
-    kubeconfig::paths()?
-        .iter()
-        .try_for_each(|path| kubeconfig::add(path, &entry))
+    for path in kubeconfig::paths()? {
+        anyhow::ensure!(
+            !is_of_a_server(&path, entry.ca_pem),
+            "{} is the kubeconfig of this machine's server, and stays as it is; set KUBECONFIG to another file, \
+             and repeat the command",
+            path.display()
+        );
+        if let Some(renamed) = kubeconfig::rename_namesake(&path, &entry)? {
+            eprintln!(
+                "the context `{}` in {} was another cluster's, and is now called `{renamed}`",
+                entry.name,
+                path.display()
+            );
+        }
+        kubeconfig::add(&path, &entry)?;
+    }
+    Ok(())
+}
+
+/// Whether this is the `admin.conf` of another cluster's server. Commands such as `server remove` use its
+/// current context.
+fn is_of_a_server(path: &Path, ca_pem: &str) -> bool {
+    let file = path.canonicalize().unwrap_or_default();
+    file.parent().is_some_and(|pki| {
+        file == machine::admin_conf(pki)
+            && machine::config(pki, Part::Server).exists()
+            && !Pki::new(pki).ca().is_ok_and(|ca| ca == ca_pem)
+    })
 }
 
 /// Removes the cluster's context. Root's and a user's cluster may have the same name, so one that leads
@@ -45,8 +71,24 @@ pub fn taken(name: &str) -> String {
     )
 }
 
-/// A cluster may get another port or another CA, but not both between two writes of its context.
 fn is_of_another(path: &Path, name: &str, server: &str, pki: &Pki) -> bool {
-    let entry = kubeconfig::read_context(path, &profile::context(name));
-    entry.is_ok_and(|entry| entry.server != server && pki.ca().ok() != Some(entry.ca_pem))
+    kubeconfig::is_of_another(path, &profile::context(name), server, pki.ca().ok().as_deref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_of_a_server;
+
+    #[test]
+    fn the_kubeconfig_of_a_server_is_recognised_also_through_a_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str| directory.path().join(name);
+        std::fs::write(file("admin.conf"), "").unwrap();
+        assert!(!is_of_a_server(&file("admin.conf"), "ca"), "a copy");
+        std::fs::write(file("server.yaml"), "").unwrap();
+        std::os::unix::fs::symlink(file("admin.conf"), file("config")).unwrap();
+        assert!(is_of_a_server(&file("admin.conf"), "ca"));
+        assert!(is_of_a_server(&file("config"), "ca"));
+        assert!(!is_of_a_server(&file("missing"), "ca"));
+    }
 }

@@ -173,15 +173,20 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
 /// Connects to the local cluster. If the default local cluster doesn't exist, connects to the
 /// cluster that kubectl uses.
 fn connect(name: &str) -> anyhow::Result<kube::Client> {
-    if let Some(visitor) = UserAccess::of(name)? {
-        return Ok(visitor.access()?.client);
-    }
+    let visitor = UserAccess::of(name)?;
+    let exists = match &visitor {
+        Some(visitor) => visitor.enclosure.is_some() || visitor::is_local(&visitor.entry),
+        None => Profile::load(name)?.is_some(),
+    };
     if name == DEFAULT_PROFILE
-        && Profile::load(name)?.is_none()
+        && !exists
         && let Ok(file) = kubeconfig::path()
         && kubeconfig::has_context(&file)
     {
         return Ok(Access::remote(&kubeconfig::read(&file)?)?.client);
+    }
+    if let Some(visitor) = visitor {
+        return Ok(visitor.access()?.client);
     }
     let cluster = Cluster::open(name)?;
     cluster.ensure_serving()?;
