@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 const USAGE: &str = "\
-tools: print WORDS, cat FILES, ls [FOLDERS], env, hostname, get URL, resolve NAME, sleep SECONDS, exit [CODE], help";
+tools: print WORDS [> FILE], cat FILES, ls [FOLDERS], env, hostname, get URL, resolve NAME, sleep SECONDS, exit [CODE], help";
 
 pub fn run(words: &[&str]) -> ExitCode {
     if let ["sh"] = words {
@@ -67,6 +67,7 @@ pub fn shell() -> ExitCode {
 fn tool(words: &[&str]) -> io::Result<u8> {
     let mut out = io::stdout().lock();
     match words {
+        ["print" | "echo", rest @ .., ">", file] => std::fs::write(file, rest.join(" ") + "\n")?,
         ["print" | "echo", rest @ ..] => writeln!(out, "{}", rest.join(" "))?,
         ["cat"] => drop(io::copy(&mut io::stdin().lock(), &mut out)?),
         ["cat", files @ ..] => {
