@@ -196,6 +196,7 @@ impl Cluster {
     /// # Errors
     /// When a component fails; the error includes its last log lines.
     pub async fn launch(&self) -> anyhow::Result<()> {
+        context::refuse_server_file(&Pki::new(&self.profile.pki()))?;
         // A node under disk pressure is Ready, so nothing else would say why its pods stay pending.
         let nodes = self.profile.with_runtime();
         trireme_machines::doctor::warn_of_low_space(nodes.map(|node| self.profile.directory_of(node)));

@@ -14,13 +14,8 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
         ca_pem: &pki.ca()?,
         identity: &pki.identity(Holder::Admin)?,
     };
+    refuse_server_file(pki)?;
     for path in kubeconfig::paths()? {
-        anyhow::ensure!(
-            !is_of_a_server(&path, entry.ca_pem),
-            "{} is the kubeconfig of this machine's server, and stays as it is; set KUBECONFIG to another file, \
-             and repeat the command",
-            path.display()
-        );
         if let Some(renamed) = kubeconfig::rename_namesake(&path, &entry)? {
             eprintln!(
                 "the context `{}` in {} was another cluster's, and is now called `{renamed}`",
@@ -29,6 +24,21 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
             );
         }
         kubeconfig::add(&path, &entry)?;
+    }
+    Ok(())
+}
+
+/// Fails if the context of the cluster with these keys would go into a server's own kubeconfig.
+pub fn refuse_server_file(pki: &Pki) -> anyhow::Result<()> {
+    // A new cluster has no CA yet.
+    let ca_pem = pki.ca().unwrap_or_default();
+    for path in kubeconfig::paths()? {
+        anyhow::ensure!(
+            !is_of_a_server(&path, &ca_pem),
+            "{} is the kubeconfig of this machine's server, and stays as it is; set KUBECONFIG to another file, \
+             and repeat the command",
+            path.display()
+        );
     }
     Ok(())
 }

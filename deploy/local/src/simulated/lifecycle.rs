@@ -42,6 +42,7 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
         directory: directory(name)?,
         settings: Settings::planned(known.as_ref().map(|known| known.settings), options)?,
     };
+    crate::context::refuse_server_file(&cluster.pki())?;
     match known {
         None => cluster.claim()?,
         Some(known) if known.settings != cluster.settings => known.rest().await?,
