@@ -55,5 +55,6 @@ done
 if [ -n "$missing" ]; then
     echo "Nodes also need:$missing. On Debian:"
     echo "  apt-get install --no-install-recommends containerd runc nftables iptables iproute2 procps containernetworking-plugins kubernetes-client"
+    echo "Run \`apt-get update\` first. Some commands of the manual need a newer kubectl than that of Debian 12."
 fi
 echo "\`trireme up\` starts a cluster on this machine, \`trireme init\` one for several machines"

@@ -113,7 +113,8 @@ fn free(listeners: &[Listener]) -> Finding {
             "other programs on this machine listen on these ports: {}",
             busy.join(", ")
         ),
-        "stop them; `ss -lntp` shows which ones. Is another Kubernetes or etcd running here?",
+        "stop them; `ss -lntp` shows which ones. Is another Kubernetes or etcd running here? \
+         To give a Trireme node another role, run `trireme leave` first.",
     )
 }
 

@@ -60,7 +60,7 @@ pub async fn wait_for_readiness(
     };
     let mut node = get().await?;
     if node.as_ref().is_some_and(is_restored) {
-        eprintln!("the cluster was just restored; waiting about a minute for the node to report");
+        eprintln!("the cluster was just restored; waiting for the node to report");
     }
     let deadline = Instant::now() + REPORT_TIMEOUT;
     while node.as_ref().is_some_and(is_restored) {
