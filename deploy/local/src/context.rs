@@ -74,6 +74,11 @@ pub fn ensure_own(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether a kubeconfig's entry leads into the network of root's local clusters.
+pub fn is_local(entry: &kubeconfig::Access) -> bool {
+    entry.server.starts_with("10.200.")
+}
+
 pub fn taken(name: &str) -> String {
     format!(
         "the context `{}` of your kubeconfig belongs to another cluster; `trireme update-context -p {name}` replaces it",

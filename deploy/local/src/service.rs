@@ -175,7 +175,7 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
 fn connect(name: &str) -> anyhow::Result<kube::Client> {
     let visitor = UserAccess::of(name)?;
     let exists = match &visitor {
-        Some(visitor) => visitor.enclosure.is_some() || visitor::is_local(&visitor.entry),
+        Some(visitor) => visitor.enclosure.is_some() || crate::context::is_local(&visitor.entry),
         None => Profile::load(name)?.is_some(),
     };
     if name == DEFAULT_PROFILE

@@ -82,11 +82,6 @@ impl UserAccess {
     }
 }
 
-/// Whether a kubeconfig's entry leads into the network of root's local clusters.
-pub fn is_local(entry: &kubeconfig::Access) -> bool {
-    entry.server.starts_with("10.200.")
-}
-
 /// The addresses of the real nodes, workers first.
 pub async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
     let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&real_nodes())).await?;

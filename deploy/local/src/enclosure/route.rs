@@ -117,7 +117,7 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
 /// A user knows root's clusters only by their kubeconfig entries.
 fn is_taken(name: &str) -> bool {
     let entry = || kubeconfig::read_context(&kubeconfig::path()?, &profile::context(name));
-    let is_of_root = profile::is_hidden(name) && entry().is_ok_and(|entry| crate::visitor::is_local(&entry));
+    let is_of_root = profile::is_hidden(name) && entry().is_ok_and(|entry| crate::context::is_local(&entry));
     is_of_root || simulated::exists(name) || matches!(Profile::load(name), Ok(Some(_)))
 }
 
