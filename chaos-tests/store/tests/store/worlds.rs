@@ -215,6 +215,12 @@ fn a_leader_whose_large_packets_are_dropped_hands_over() {
     );
 }
 
+/// In this world, the leader has to reconnect across regions before it can try a large packet.
+#[test]
+fn a_reconnection_does_not_delay_the_detection_of_dropped_packets() {
+    kept("--seed 9470024 --members 3 --environment regions=3,round-trip-ms=150,nearest-ms=30");
+}
+
 #[test]
 fn a_leader_that_was_suspended_serves_no_stale_reads() {
     needs_the_fix(

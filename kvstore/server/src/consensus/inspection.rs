@@ -83,10 +83,11 @@ impl Consensus {
 
     /// Sends a large message to `member` and back. Returns `None` if small ones fail too, before or after it.
     async fn passes_large_packets(&self, member: MemberId) -> Option<bool> {
+        let responds = || async { !matches!(self.inspect(member, None).await, Inspection::Failed) };
+        // The first message may have to open a connection, so only the second one is timed.
+        responds().await.then_some(())?;
         let begun = Instant::now();
-        if matches!(self.inspect(member, None).await, Inspection::Failed) {
-            return None;
-        }
+        responds().await.then_some(())?;
         // The small message has shown how long a round trip takes behind the link's queue.
         let allowed = ECHO_TIMEOUT + begun.elapsed() * 8;
         // One connection may just be unlucky on a busy link, so a second one joins it halfway.
@@ -98,7 +99,7 @@ impl Consensus {
             biased;
             true = self.echoes(member, allowed * 3 / 2) => Some(true),
             true = second => Some(true),
-            else => (!matches!(self.inspect(member, None).await, Inspection::Failed)).then_some(false),
+            else => responds().await.then_some(false),
         }
     }
 
