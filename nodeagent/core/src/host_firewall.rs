@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use nodeagent_network_core::Family;
 use nodeagent_services_core::MASQUERADE_MARK;
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
+use sha2::{Digest as _, Sha256, Sha512};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -86,14 +86,22 @@ pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &Allowed
 /// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has
 /// none. `listing` is the output of `iptables -t nat -S`. The `portmap` plugin's shared chains are removed
 /// too if no other network uses them.
-pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
+///
+/// The plugin creates a sandbox's chains even when it tears them down. If it is killed then, no rule leads to
+/// them, and only their names show that they belong to one of our `sandboxes`.
+pub fn host_ports_removal(listing: &str, network: &str, sandboxes: &[String]) -> Option<String> {
     const SHARED: &str = "CNI-HOSTPORT-";
     let name = format!("name: \\\"{network}\\\"");
     let (ours, others): (Vec<&str>, Vec<&str>) =
         rules(listing, "CNI-HOSTPORT-DNAT").partition(|rule| rule.contains(&name));
     let mut chains: BTreeSet<&str> = ours.iter().filter_map(|rule| rule.rsplit(' ').next()).collect();
+    let all = listing.lines().filter_map(|line| line.strip_prefix("-N "));
+    let named: BTreeSet<String> = sandboxes
+        .iter()
+        .flat_map(|id| sandbox_chains(network, id))
+        .collect();
+    chains.extend(all.clone().filter(|chain| named.contains(*chain)));
     if others.is_empty() {
-        let all = listing.lines().filter_map(|line| line.strip_prefix("-N "));
         chains.extend(all.filter(|chain| chain.starts_with(SHARED)));
     }
     let jumps = listing.lines().filter_map(|line| line.strip_prefix("-A "));
@@ -107,6 +115,12 @@ pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
         lines.extend(chains.iter().map(|chain| format!("{verb} {chain}")));
     }
     (!lines.is_empty()).then(|| format!("*nat\n{}\nCOMMIT\n", lines.join("\n")))
+}
+
+/// The names of a sandbox's chains, as `MustFormatChainNameWithPrefix` of the CNI plugins 1.1 forms them.
+fn sandbox_chains(network: &str, sandbox_id: &str) -> [String; 2] {
+    let hash = hex::encode(Sha512::digest(format!("{network}{sandbox_id}")));
+    ["DN", "SN"].map(|kind| format!("CNI-{kind}-{hash:.21}"))
 }
 
 fn rules<'a>(listing: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> {
@@ -253,8 +267,21 @@ mod tests {
             rule("trireme-ab", "CNI-DN-2")
         );
         let expected = format!("*nat\n-D {ours}\n-F CNI-DN-1\n-X CNI-DN-1\nCOMMIT\n");
-        assert_eq!(host_ports_removal(&listing, "trireme-a"), Some(expected));
-        assert_eq!(host_ports_removal(&listing, "trireme-b"), None);
+        assert_eq!(host_ports_removal(&listing, "trireme-a", &[]), Some(expected));
+        assert_eq!(host_ports_removal(&listing, "trireme-b", &[]), None);
+    }
+
+    #[test]
+    fn the_chain_of_an_interrupted_teardown_is_removed_if_it_is_ours() {
+        // The name that `portmap` 1.1.1 uses for this network and sandbox.
+        let ours = "CNI-SN-3643768d5b667db2b9a07";
+        let listing = format!("-N {ours}\n-N CNI-SN-37b42d60f63ba262bb837");
+        let removal = |network| host_ports_removal(&listing, network, &["ab12".to_owned()]);
+        assert_eq!(
+            removal("trireme-a"),
+            Some(format!("*nat\n-F {ours}\n-X {ours}\nCOMMIT\n"))
+        );
+        assert_eq!(removal("trireme-b"), None);
     }
 
     #[test]

@@ -22,6 +22,13 @@ pub(super) async fn ports_of_network(network: &str) -> io::Result<Vec<String>> {
     Ok(ports.iter().map(|port| port.name().to_owned()).collect())
 }
 
+/// Returns the ids of the sandboxes in a network whose teardown hasn't finished.
+pub(super) async fn sandboxes_of_network(network: &str) -> io::Result<Vec<String>> {
+    let files = files(|name| is_of_network(name, network)).await?;
+    let ids = files.iter().filter_map(|file| file.to_str()?.rsplit('-').nth(1));
+    Ok(ids.map(str::to_owned).collect())
+}
+
 /// Returns the path and content of each result in a network.
 pub(super) async fn entries_of_network(network: &str) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     entries(|name| is_of_network(name, network)).await

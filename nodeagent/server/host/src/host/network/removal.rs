@@ -27,6 +27,7 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
             devices.extend(cni_cache::shapers_of_network(&network).await?);
             let removals = Vec::from_iter(devices.into_iter().map(Change::DeleteLink));
             let _may_be_gone = apply_each(removals).await?;
+            // The cache goes last, because it shows which chains and devices are ours.
             cni_cache::forget_network(&network, run_dir).await?;
         }
         match remove_rules().await {
@@ -55,10 +56,11 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
 
 /// Removes the rules of the `portmap` plugin, which uses the machine's default iptables backend.
 async fn remove_host_ports(network: &str) -> io::Result<()> {
+    let sandboxes = cni_cache::sandboxes_of_network(network).await?;
     for program in ["iptables", "ip6tables"] {
         // If the program or the table is missing, the plugin has created no rules.
         if let Ok(listing) = nat_rules(program).await
-            && let Some(removal) = host_ports_removal(&listing, network)
+            && let Some(removal) = host_ports_removal(&listing, network, &sandboxes)
         {
             run(&format!("{program}-restore --wait 5 --noflush"), &removal)
                 .await?
