@@ -262,7 +262,7 @@ impl<M: Machines> Conductor<'_, M> {
                 .map(names)
                 .chain(Some(hit.pods).filter(|pods| !pods.is_empty()))
                 .collect(),
-            without_effect: None,
+            without_effect: step.fault.idleness(&victims, self.layout).map(str::to_owned),
             duties: Duty::ALL.into_iter().filter(is_hit).collect(),
             machines: victims.clone(),
             effects: hit.effects.clone(),
@@ -304,16 +304,16 @@ impl<M: Machines> Conductor<'_, M> {
             let before = self.effects();
             let ended = self.active.remove(0);
             let idleness = ended.effects.iter().map(|effect| self.machines.idleness(*effect));
-            let without_effect = idleness
+            let observed = idleness
                 .collect::<Option<Vec<_>>>()
                 .and_then(|mut reasons| reasons.pop());
             self.machines.change(&before, &self.effects()).await?;
             self.last_end = self.journal.now();
-            let number = self.journal.with(|record| {
+            let (number, without_effect) = self.journal.with(|record| {
                 let incident = &mut record.incidents[ended.index];
                 incident.until = Some(self.last_end);
-                incident.without_effect.clone_from(&without_effect);
-                incident.number
+                incident.without_effect = incident.without_effect.take().or(observed);
+                (incident.number, incident.without_effect.clone())
             });
             let remark = without_effect.map(|reason| format!(" without an effect: {reason}"));
             self.journal

@@ -97,13 +97,19 @@ pub enum EffectError {
     NoDisk,
     #[error("a bridge needs two members of the store beside the target")]
     NoBridge,
-    #[error("a worker doesn't talk to an external store; give a server or a member as the target")]
-    NoStoreClient,
     #[error("no machine is left on the other side")]
     NoOtherSide,
 }
 
 impl Fault {
+    /// Returns the reason if the layout alone shows that this fault changes nothing for its victims.
+    pub(crate) fn idleness(self, victims: &[usize], layout: &Layout) -> Option<&'static str> {
+        let hits_only_workers = victims.iter().all(|victim| layout.machines[*victim].node);
+        let is_external = layout.stores().iter().all(|member| !layout.machines[*member].api);
+        (matches!(self, Self::Bridge) && hits_only_workers && is_external)
+            .then_some("a worker doesn't talk to an external store")
+    }
+
     pub fn kind(self) -> Kind {
         match self {
             Self::Kill => Kind::Kill,
@@ -199,10 +205,6 @@ impl Fault {
                 let mut members = layout.stores();
                 members.retain(|member| others.contains(member));
                 let beyond: Vec<usize> = in_turn(&members, turn).skip(1).collect();
-                let has_client = victims.iter().any(|victim| !layout.machines[*victim].node);
-                if !has_client && !members.iter().any(|member| layout.machines[*member].api) {
-                    return Err(EffectError::NoStoreClient);
-                }
                 both_ways(&inside, &ends(&beyond)).map(Effect::Drop).collect()
             }
             Self::Delay(delay) => both_ways(&inside, &world)
@@ -328,16 +330,21 @@ mod tests {
     }
 
     #[test]
+    fn a_bridge_between_a_worker_and_an_external_store_runs_without_an_effect() {
+        for (victim, layout, is_idle) in [
+            (6, Layout::external(3), true),
+            (0, Layout::external(3), false),
+            (3, Layout::stacked(3), false),
+        ] {
+            assert!(Fault::Bridge.effects(&[vec![victim]], &layout, 0).is_ok());
+            assert_eq!(Fault::Bridge.idleness(&[victim], &layout).is_some(), is_idle);
+        }
+    }
+
+    #[test]
     fn a_fault_without_an_effect_is_an_error() {
         let layout = Layout::stacked(1);
         assert!(Fault::Bridge.effects(&[vec![0]], &layout, 0).is_err());
-        let bridge = |victim, layout| Fault::Bridge.effects(&[vec![victim]], &layout, 0);
-        assert!(bridge(6, Layout::external(3)).is_err(), "a worker");
-        assert!(bridge(0, Layout::external(3)).is_ok(), "a server");
-        assert!(
-            bridge(3, Layout::stacked(3)).is_ok(),
-            "a worker that talks to the members' machines"
-        );
         assert!(Fault::FullDisk.effects(&[vec![1]], &layout, 0).is_err());
         assert!(Fault::Partition.effects(&[vec![0, 1, 2, 3]], &layout, 0).is_err());
     }
