@@ -102,19 +102,13 @@ pub fn serve(directory: &Path) -> anyhow::Result<()> {
 }
 
 impl Cluster {
-    /// Creates the directory of a new cluster, unless its name, its context or its files are another's.
+    /// Creates the directory of a new cluster, unless its name or its files are another's.
     fn claim(&self) -> anyhow::Result<()> {
         let name = &self.name;
-        let context = profile::context(&self.name);
         ensure!(
             profile::is_hidden(name) || Profile::load(name)?.is_none(),
             "cluster `{name}` exists, with another driver; {}",
             profile::ways_out(name)
-        );
-        let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).ok();
-        ensure!(
-            entry.is_none_or(|entry| entry.server.starts_with("127.0.0.1:")),
-            "the context `{context}` of your kubeconfig belongs to another cluster; `-p NAME` chooses another name"
         );
         for path in ENTRIES.map(|entry| self.directory.join(entry)) {
             ensure!(
