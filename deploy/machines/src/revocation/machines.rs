@@ -66,7 +66,8 @@ pub async fn wait_for_readiness(
     while node.as_ref().is_some_and(is_restored) {
         ensure!(
             Instant::now() < deadline,
-            "it is still unknown whether the node runs; `trireme status` shows whether the controllers work"
+            "it is still unknown whether the node runs; `trireme status` shows whether the controllers work, \
+             and `trireme remove --force NAME` doesn't wait for them"
         );
         sleep(POLL_INTERVAL).await;
         node = get().await?;
