@@ -35,6 +35,7 @@ use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, Read, View};
 use quantity::Quantity;
 
+use field_set::FieldSet;
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
 pub use tracking::{check_admitted, track_request, track_update};
@@ -185,7 +186,8 @@ pub fn apply(
         };
         let [empty, whole] = filled(&empty_object(&live_object), &live_object, schema);
         let changes = compare::compare(&empty, &whole, typed::Node::new(schema));
-        updater::update(changes, &mut managed, &before);
+        let reset = FieldSet::from_fields(writer.reset);
+        updater::update(changes.without(&reset), &mut managed, &before);
     }
     let mut outcome = updater::apply(schema, &live_object, config, &managed, writer, force);
     if let Err(Conflicting(conflicts)) = &outcome

@@ -175,6 +175,25 @@ fn an_empty_entry_clears_the_managers() {
 }
 
 #[test]
+fn the_first_apply_assigns_no_owner_to_reset_fields() {
+    let mut untracked = deployment(json!({"replicas": 1}));
+    untracked["status"] = json!({"replicas": 1});
+    let resource = crate::registry::test_resource("deployments");
+    for (subresource, expected) in [
+        ("", json!({"f:spec": {"f:replicas": {}}})),
+        ("status", json!({"f:status": {"f:replicas": {}}})),
+    ] {
+        let first = Writer {
+            subresource,
+            reset: reset_fields(&resource, subresource),
+            ..writer("one", "apps/v1", NOW)
+        };
+        let out = unforced(schema(), Some(&untracked), &untracked, &first).unwrap();
+        assert_eq!(fields(&out, "before-first-apply"), expected);
+    }
+}
+
+#[test]
 fn applying_creates_and_applying_again_removes_what_is_gone() {
     let first = deployment(json!({"replicas": 3, "paused": true,
         "template": template(json!([{"name": "a", "image": "1"}, {"name": "b", "image": "1"}]))}));
