@@ -81,6 +81,15 @@ fn a_stacked_control_plane_of_five_keeps_its_promises() {
     kept("--seed 2 --topology ha-stacked-5 --trouble-ms 3000 --fault-pace-ms 1000 --tenants webhooks");
 }
 
+/// In this world, a watch cache waits for a revision that the store member in its own process doesn't have.
+#[test]
+fn a_lagging_store_member_causes_no_busy_loop() {
+    kept(concat!(
+        "--seed 9490156 --topology ha-stacked-5 --nodes 2 --editors 2",
+        " --environment regions=3,round-trip-ms=80,nearest-ms=16,sync-ms=1,kbit=50000,loss-permille=0"
+    ));
+}
+
 #[test]
 fn an_external_store_of_three_keeps_its_promises() {
     kept("--seed 7 --topology ha-external-3 --trouble-ms 3000 --fault-pace-ms 1000 --tenants namespaces");

@@ -14,13 +14,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// The queue length of one watcher: one second of events at 1,000 changes per second.
 /// A watcher whose queue is full is dropped, and its client resumes from its last resourceVersion.
 const WATCHER_QUEUE: usize = 1024;
 /// Interval between progress requests while a client waits for a revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after the first progress notification without a newer revision. It doubles with each further one.
+const FIRST_PROGRESS_BACKOFF: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum CacheError {
@@ -304,6 +306,7 @@ impl WatchCache {
     pub(crate) async fn wait_until(&self, wanted: i64, within: Duration) -> Result<(), CacheError> {
         let deadline = Instant::now() + within;
         let mut revision = self.revision.subscribe();
+        let mut backoff = FIRST_PROGRESS_BACKOFF;
         loop {
             let current = *revision.borrow_and_update();
             if current >= wanted {
@@ -313,12 +316,15 @@ impl WatchCache {
                 return Err(CacheError::Behind { wanted, current });
             }
             self.progress_wanted.notify_one();
-            let pause = Instant::now() + PROGRESS_INTERVAL;
-            tokio::select! {
-                biased;
-                // `changed` can't fail, because the cache owns the sender.
-                _ = revision.changed() => {}
-                () = tokio::time::sleep_until(pause.min(deadline)) => {}
+            let retry_at = deadline.min(Instant::now() + PROGRESS_INTERVAL);
+            // `changed` and `wait_for` can't fail, because the cache owns the sender.
+            let has_responded = timeout_at(retry_at, revision.changed()).await.is_ok();
+            if has_responded && self.revision() == current {
+                // The store member is behind, or the revision doesn't exist yet. Asking again at once would be
+                // a busy loop. The first pause is short, because a follower usually lags by one round trip.
+                let retry_at = retry_at.min(Instant::now() + backoff);
+                let _ = timeout_at(retry_at, revision.wait_for(|reached| *reached != current)).await;
+                backoff = PROGRESS_INTERVAL.min(backoff * 2);
             }
         }
     }
@@ -388,6 +394,7 @@ impl WatchCache {
         let revision = state.revision;
         drop(state);
         // The revision is published last, so that a reader who sees it finds all its events in the queues.
+        // An unchanged revision is published too: it tells `wait_until` that the store has responded.
         self.revision.send_replace(revision);
     }
 

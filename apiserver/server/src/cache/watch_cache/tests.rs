@@ -152,6 +152,36 @@ async fn pages_show_the_state_of_their_first_page() {
     ));
 }
 
+/// Waits for revision 11 while a store member responds to each progress request at once. The member stays at
+/// revision 10 for the simulated time `lag`. Returns the result and the number of requests.
+async fn wait_for_lagging_member(lag: Duration, within: Duration) -> (Result<(), CacheError>, u32) {
+    let cache = filled();
+    let began = tokio::time::Instant::now();
+    let mut waiting = std::pin::pin!(cache.wait_until(11, within));
+    for requests in 0..1000 {
+        tokio::select! {
+            biased;
+            result = &mut waiting => return (result, requests),
+            () = cache.progress_wanted.notified() => cache.progress(if began.elapsed() < lag { 10 } else { 11 }),
+        }
+    }
+    panic!("progress requests are repeated without a pause");
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_requests_to_a_lagging_member_back_off() {
+    let (result, requests) = wait_for_lagging_member(Duration::MAX, Duration::from_secs(3)).await;
+    assert!(matches!(result, Err(CacheError::Behind { .. })));
+    // Kubernetes sends one every 100 ms.
+    assert!((30..40).contains(&requests), "{requests}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_lag_does_not_cost_a_whole_progress_interval() {
+    let (result, _) = wait_for_lagging_member(Duration::from_millis(5), Duration::from_millis(20)).await;
+    assert!(result.is_ok());
+}
+
 #[tokio::test]
 async fn a_reader_waits_for_its_revision_and_not_for_ever() {
     let cache = Arc::new(filled());
