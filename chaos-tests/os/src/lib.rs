@@ -69,6 +69,22 @@ pub fn earlier(by: Duration, work: impl FnOnce()) {
     ELAPSED.set(Some(elapsed));
 }
 
+/// The CPU time that this process has used.
+///
+/// # Panics
+/// Inside of [`isolated`], which has no real clocks.
+pub fn process_cpu_time() -> Duration {
+    assert!(ELAPSED.get().is_none(), "the thread is isolated");
+    let mut time = timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: `time` is valid for writes.
+    let status = unsafe { clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
+    assert_eq!(status, 0, "failed to read the CPU time");
+    Duration::from_secs(time.tv_sec.cast_unsigned()) + Duration::from_nanos(time.tv_nsec.cast_unsigned())
+}
+
 /// See `clock_gettime(2)`.
 ///
 /// # Safety

@@ -39,6 +39,7 @@ mod simulation;
 pub mod stage;
 mod story;
 mod trouble;
+mod watchdog;
 pub mod workload;
 mod world;
 

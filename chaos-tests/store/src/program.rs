@@ -190,7 +190,7 @@ pub fn dispatch<P: Program>(program: &P) -> anyhow::Result<u8> {
         return Ok(runner::exit_code(ended.class));
     }
     println!("options {world}");
-    runner::report_panics(world.name(), again::<P>(&world), common.failures.clone());
+    runner::report_panics_and_hangs(world.name(), again::<P>(&world), common.failures.clone());
     if common.logs {
         crate::log_to_stderr();
     }

@@ -17,6 +17,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The exit code for invalid arguments.
 pub const USAGE: u8 = 4;
@@ -281,17 +282,13 @@ pub fn shrink<O: Clone>(
     }
 }
 
-/// From now on, a panic ends the process with a crash report. Unwinding through a world may panic again, and
-/// then nothing would be reported. `world` is its name and `again` the command that repeats it. With
-/// `RUST_BACKTRACE=1`, the location is printed to standard error.
-pub fn report_panics(world: String, again: String, failures: PathBuf) {
-    std::panic::set_hook(Box::new(move |panic| {
-        let at = crate::history::now();
-        let what = format!("at {at:?}: {panic}").replace('\n', " ");
-        let violation = Violation::crash("nothing panics", &what);
-        eprintln!("{}", std::backtrace::Backtrace::capture());
+/// From now on, a panic or a tick that never ends stops the process with a report. Unwinding through a world
+/// may panic again, and then nothing would be reported. `world` is its name and `again` the command that
+/// repeats it. With `RUST_BACKTRACE=1`, the location of a panic is printed to standard error.
+pub fn report_panics_and_hangs(world: String, again: String, failures: PathBuf) {
+    let exit = move |at: Duration, violation: Violation, ending: &str| {
         println!("VIOLATION {violation}");
-        println!("BROKEN {world} after {at:?} simulated: a crash");
+        println!("BROKEN {world} after {at:?} simulated: {ending}");
         println!("commit {}\nrepeat with: {again}", commit());
         let path = failures.join(format!("{}.json", world.replace(' ', "-")));
         match write_failure(&path, &violation, &again, json!({})) {
@@ -299,6 +296,17 @@ pub fn report_panics(world: String, again: String, failures: PathBuf) {
             Err(error) => println!("the failure could not be written: {error}"),
         }
         std::process::exit(i32::from(violation.class.exit_code()));
+    };
+    let exit_after_hang = exit.clone();
+    std::thread::spawn(move || {
+        let (at, violation) = crate::watchdog::wait_for_stuck_tick();
+        exit_after_hang(at, violation, "a hang");
+    });
+    std::panic::set_hook(Box::new(move |panic| {
+        let at = crate::history::now();
+        let what = format!("at {at:?}: {panic}").replace('\n', " ");
+        eprintln!("{}", std::backtrace::Backtrace::capture());
+        exit(at, Violation::crash("nothing panics", &what), "a crash");
     }));
 }
 

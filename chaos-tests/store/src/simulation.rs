@@ -32,7 +32,7 @@ pub fn simulation<'a>(seed: u64, limit: Duration, tick: Duration) -> Sim<'a> {
 /// # Errors
 /// When the world has reached its time limit.
 pub fn step(sim: &mut Sim<'_>) -> Result<bool, Violation> {
-    let ended = sim.step();
+    let ended = crate::watchdog::tick(sim.elapsed(), || sim.step());
     test_os::set_elapsed(sim.elapsed());
     ended.map_err(|error| Violation::liveness("a world comes to an end", error.to_string()))
 }
