@@ -104,6 +104,12 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     for remark in settings.remarks.iter().chain(&remarks) {
         println!("  {remark}");
     }
+    if !others.is_empty() {
+        println!(
+            "  before another former server joins again, run `trireme leave --force --keep-volumes` on its machine; \
+             add --delete-cluster if this server's address is new"
+        );
+    }
     init::start(&steps, &settings.init, support::shutdown_signal()?).await
 }
 

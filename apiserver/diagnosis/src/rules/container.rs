@@ -21,7 +21,9 @@ const PULLS: &[Meaning] = &[
     ("invalidimagename|invalid reference format|must be lowercase", "its name is invalid", "Correct the name. Repositories are written in lower case."),
     ("errimageneverpull", "its policy is Never", "Load the image into the node, or change imagePullPolicy."),
     ("no space left", "the node's disk is full", "Free space on the node."),
-    ("x509|certificate|http response to https", "the node doesn't trust the registry", "Give the nodes the registry's CA, or serve the registry over HTTPS."),
+    ("x509|certificate|http response to https", "the node doesn't trust the registry",
+        "Set the registry's CA as tls.ca_file in /etc/trireme/registries.yaml on each node, \
+         or serve the registry over HTTPS."),
     ("dial tcp|no such host|timeout|deadline exceeded|connection refused|unreachable", "the registry can't be reached",
         "Check the registry's name, and the node's DNS and network. On a local cluster, `trireme image load` needs no registry."),
     ("too many requests|toomanyrequests", "the registry limits requests", "Sign in with imagePullSecrets, or use a mirror."),
