@@ -29,6 +29,8 @@ use std::time::Instant;
 /// The memory that one compiler process needs.
 const COMPILER_MIB: usize = 2048;
 
+/// No flag names an instruction set. RocksDB would choose it at compile time, and die on a CPU without it.
+/// The store has no use for its hardware CRC32C: blocks have XXH3 checksums, and its write-ahead log is off.
 const FLAGS: &[&str] = &[
     // The linker can then drop each function that the store doesn't reach.
     "-ffunction-sections",
@@ -54,8 +56,6 @@ const FLAGS: &[&str] = &[
     "-DROCKSDB_FALLOCATE_PRESENT",
     "-DROCKSDB_RANGESYNC_PRESENT",
 ];
-/// Enables hardware CRC32C and carry-less multiplication, which every x86-64 server has had since 2010.
-const FLAGS_X86_64: &[&str] = &["-msse4.2", "-mpclmul"];
 
 /// Links `.build/rocksdb` to the library for this machine, which is built first when there is none yet.
 ///
@@ -77,18 +77,16 @@ pub fn library(root: &Path, compiler: Option<String>) -> anyhow::Result<PathBuf>
         .unwrap_or_else(|| "g++".to_owned());
     let version = shell::output(Command::new(&compiler).args(["-dumpfullversion", "-dumpversion"]))
         .context("a C++ compiler is needed; `cargo xtask setup` installs it")?;
-    let machine = shell::output(Command::new(&compiler).arg("-dumpmachine"))?;
-    let flags = flags(&machine);
     let directory = shell::cache()?.join("rocksdb").join(format!(
         "{}-{compiler}{}-{:08x}",
         sources.version,
         version.trim(),
-        fingerprint(&flags),
+        fingerprint(),
     ));
     if directory.join("librocksdb.a").is_file() {
         println!("RocksDB {} is at {}", sources.version, directory.display());
     } else {
-        build(&sources, &compiler, &flags, &directory)?;
+        build(&sources, &compiler, &directory)?;
     }
     Ok(directory)
 }
@@ -167,23 +165,14 @@ fn package(metadata: &Value, name: &str) -> anyhow::Result<(String, PathBuf)> {
     Ok((version.to_owned(), directory.to_owned()))
 }
 
-/// Returns the compiler flags for `machine`, which is the output of the compiler's `-dumpmachine`.
-fn flags(machine: &str) -> Vec<&'static str> {
-    let mut flags = FLAGS.to_vec();
-    if machine.starts_with("x86_64") {
-        flags.extend(FLAGS_X86_64);
-    }
-    flags
-}
-
-fn fingerprint(flags: &[&str]) -> u32 {
+fn fingerprint() -> u32 {
     let mut hasher = DefaultHasher::new();
-    (flags, parts::LEVELS).hash(&mut hasher);
+    (FLAGS, parts::LEVELS).hash(&mut hasher);
     // Half of the hash is enough, and eight hex digits keep the path readable.
     (hasher.finish() >> 32) as u32
 }
 
-fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) -> anyhow::Result<()> {
+fn build(sources: &Sources, compiler: &str, directory: &Path) -> anyhow::Result<()> {
     let start = Instant::now();
     let mut work = directory.as_os_str().to_owned();
     work.push(format!(".{}.partial", std::process::id()));
@@ -196,7 +185,7 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
         sources.version,
         parts.len()
     );
-    // Keep this out of `flags`, which are part of the cache key: the location of the sources
+    // Keep this out of `FLAGS`, which are part of the cache key: the location of the sources
     // doesn't affect the result.
     let neutral = paths::c_flag_of_libraries()?;
     let objects = work.join("objects");
@@ -218,7 +207,7 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
         let mut job = Command::new(compiler);
         job.current_dir(&objects)
             .args([part.optimisation, &neutral])
-            .args(flags);
+            .args(FLAGS);
         job.args(sources.includes()).args(["-c", &source]);
         jobs.push(job);
         combine.arg(format!("part{number}.o"));
