@@ -144,6 +144,9 @@ fn merged(
     }
     // No patch changes an object's type. As upstream, a strategic patch ignores the attempt.
     for field in ["apiVersion", "kind"] {
+        if !patched[field].is_string() && !patched[field].is_null() {
+            return Err(not_valid(&patched, &format!("{field} must be a string")));
+        }
         let given = tree::text(&patched, &[field]);
         let expected = tree::text(current, &[field]);
         if kind != PatchType::Strategic && !given.is_empty() && !expected.is_empty() && given != expected {

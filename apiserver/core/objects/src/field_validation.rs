@@ -94,6 +94,12 @@ pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Dec
                    \"json:\\\"kind,omitempty\\\"\" }";
         return Err(unrecognized(body, target, why));
     }
+    for field in ["apiVersion", "kind"] {
+        if !parsed.value[field].is_string() && !parsed.value[field].is_null() {
+            let why = format!("couldn't get version/kind; json parse error: {field} must be a string");
+            return Err(unrecognized(body, target, &why));
+        }
+    }
     check_custom_kind(&parsed.value, target.kind)?;
     complete_kind(&mut parsed.value, target.kind)?;
     finish(parsed.value, &parsed.problems, target)

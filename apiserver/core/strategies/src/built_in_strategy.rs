@@ -86,6 +86,18 @@ impl BuiltIn {
         }
     }
 
+    fn changed_generate_name(&self, new: &Value, old: &Value) -> ErrorList {
+        let [base, before] = [new, old].map(|object| Object::new(object).metadata().generate_name());
+        if base == before || base.is_empty() || !self.checks_generate_name_on_update() {
+            return ErrorList::new();
+        }
+        invalid(
+            &FieldPath::new("metadata.generateName"),
+            base,
+            self.validate_name(base, true),
+        )
+    }
+
     /// Whether anything besides metadata and status changed. A change of a Deployment's annotations
     /// (`deployment/strategy.go`) or of an EndpointSlice's labels also counts.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
@@ -180,16 +192,18 @@ impl Strategy for BuiltIn {
 
     fn validate_update(&self, new: &Value, old: &Value) -> ErrorList {
         let mut errors = validation::validate_update(&self.group, &self.plural, new, old);
-        let [base, before] = [new, old].map(|object| Object::new(object).metadata().generate_name());
-        if base != before && !base.is_empty() && self.checks_generate_name_on_update() {
-            let path = FieldPath::new("metadata.generateName");
-            errors.extend(invalid(&path, base, self.validate_name(base, true)));
-        }
+        errors.extend(self.changed_generate_name(new, old));
         errors
     }
 
     fn validate_subresource_update(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
-        validation::validate_subresource_update(&self.group, &self.plural, subresource, new, old)
+        let mut errors =
+            validation::validate_subresource_update(&self.group, &self.plural, subresource, new, old);
+        // For these, upstream validates the whole pod (`validatePodMetadataAndSpec`).
+        if matches!(subresource, "ephemeralcontainers" | "resize") {
+            errors.extend(self.changed_generate_name(new, old));
+        }
+        errors
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Invalid requests get upstream's code, reason and message, and change nothing.
 
-use crate::cluster::{Cluster, MAPS};
+use crate::cluster::{Cluster, DEFAULT, MAPS, PODS};
+use crate::pods::with_running_pod;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -140,4 +141,48 @@ async fn extreme_numbers_in_requests_cause_no_internal_error() {
             assert!(code < 500, "{path} {body}: {status}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_and_types_are_checked_on_every_route() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    with_running_pod(&cluster).await;
+    for (route, patch, words) in [
+        (
+            "/status",
+            json!({"metadata": {"finalizers": ["nodomain"]}}),
+            "metadata.finalizers[0]",
+        ),
+        (
+            "/resize",
+            json!({"metadata": {"generateName": "A"}}),
+            "metadata.generateName",
+        ),
+        (
+            "/ephemeralcontainers",
+            json!({"metadata": {"generateName": "A"}}),
+            "metadata.generateName",
+        ),
+        ("", json!({"kind": 1}), "kind must be a string"),
+        (
+            "/status",
+            json!({"apiVersion": {}}),
+            "apiVersion must be a string",
+        ),
+    ] {
+        let (code, status) = client.merge(&format!("{PODS}/p{route}"), &patch).await;
+        assert!(
+            code == 422 && status.to_string().contains(words),
+            "{route} {patch}: {status}"
+        );
+    }
+    let secrets = format!("{DEFAULT}/secrets");
+    for secret in [json!({"kind": []}), json!({"data": {"a": [256]}})] {
+        assert_eq!(client.post(&secrets, secret).await.0, 400);
+    }
+    let odd = r#"{"metadata": {"name": "s", "generation": -0}, "data": {"a": [], "b": [104, 105]}}"#;
+    let (.., body) = client.send(Method::POST, &secrets, &[], odd.into()).await;
+    let secret: Value = serde_json::from_slice(&body).expect("JSON");
+    assert_eq!(secret["data"], json!({"a": "", "b": "aGk="}), "{secret}");
 }

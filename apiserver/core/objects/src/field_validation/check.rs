@@ -145,6 +145,13 @@ impl<'s> Normalizer<'s> {
             {
                 Ok(())
             }
+            // Go reads `-0` as an integer. The parser has made it a float.
+            (Scalar::Int32 | Scalar::Int64 | Scalar::IntOrString, Value::Number(n))
+                if n.as_f64().is_some_and(|v| v == 0.0 && v.is_sign_negative()) =>
+            {
+                *n = Number::from(0);
+                Ok(())
+            }
             (Scalar::Int32, other) => expected("int32", other),
             (Scalar::Int64, Value::Number(n)) if n.as_i64().is_some() => Ok(()),
             (Scalar::Int64, other) => expected("int64", other),
@@ -157,6 +164,18 @@ impl<'s> Normalizer<'s> {
                     Ok(_) => Ok(()),
                     Err(error) => Err(TypeError(base64_error(&error, text.len()))),
                 }
+            }
+            // Go also reads bytes from a list of numbers.
+            (Scalar::Bytes, Value::Array(items)) => {
+                let byte = |item: &Value| {
+                    let number = if item.is_null() { Some(0) } else { item.as_i64() };
+                    number
+                        .and_then(|n| u8::try_from(n).ok())
+                        .ok_or_else(|| self.wrong(item, "uint8"))
+                };
+                let bytes: Vec<u8> = items.iter().map(byte).collect::<Result<_, _>>()?;
+                *value = STANDARD.encode(bytes).into();
+                Ok(())
             }
             (Scalar::Bytes, other) => expected("[]uint8", other),
             (Scalar::IntOrString, Value::String(_)) => Ok(()),

@@ -91,6 +91,17 @@ pub(in super::super) fn subresource(
     new: &Value,
     old: &Value,
 ) -> ErrorList {
+    let mut errors = match (plural, subresource) {
+        // Upstream doesn't check the finalizer names here.
+        ("cronjobs" | "poddisruptionbudgets", _) | (_, "binding") => ErrorList::new(),
+        _ => check::ratchet(new, old, finalizers),
+    };
+    errors.extend(subresource_fields(group, plural, subresource, new, old));
+    errors
+}
+
+/// Validates the fields that a subresource writes.
+fn subresource_fields(group: &str, plural: &str, subresource: &str, new: &Value, old: &Value) -> ErrorList {
     let pod_spec = || check::ratchet(new, old, |object| pod::any(Pod::new(object)));
     let (mut errors, changes) = match (group, plural, subresource) {
         ("", "pods", "status") => (
