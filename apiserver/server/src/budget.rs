@@ -2,6 +2,8 @@
 //!
 //! - An account may have only a multiple of what is still free.
 //!   So the largest one is refused first, and it leaves room for the others.
+//! - The resource that fills an account is refused first. Workloads and minor resources are then judged as if
+//!   it were another account.
 //! - Events have their own capacity. So they never keep other objects out.
 //! - Replaced versions stay in the store and in watches for a while, so recent writes have a limit too.
 //! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering`
@@ -20,6 +22,10 @@ use support::prometheus::{declare, sample};
 
 /// An account may have this many times the free capacity. Alone, it gets seven eighths.
 const TIMES_FREE: u64 = 7;
+/// A resource is minor while it takes at most this fraction of its account.
+const MINOR: u64 = 32;
+/// An account is written too fast, rather than full, if this fraction of it is recent growth.
+const SURGE: u64 = 8;
 /// The updates of a full account may add this fraction of the capacity, for example to scale a
 /// Deployment down.
 const OVERDRAFT: u64 = 256;
@@ -52,6 +58,10 @@ pub(crate) enum Pool {
 pub(crate) struct Write<'a> {
     pub pool: Pool,
     pub account: &'a str,
+    /// The key prefix of the resource.
+    pub resource: &'a str,
+    /// Whether pods can't be run or reached without objects of this resource.
+    pub runs_pods: bool,
     /// `None` for a creation.
     pub old: Option<Cost>,
     pub new: Cost,
@@ -69,6 +79,13 @@ pub(crate) enum Refusal {
     Store,
     #[error("is written too fast for the server's memory and disk; write less often, or delete objects")]
     Rate,
+}
+
+/// The resource that takes most of an account.
+pub(crate) struct Filler {
+    /// Its key prefix.
+    pub resource: Arc<str>,
+    pub percent: u64,
 }
 
 #[derive(Default)]
@@ -89,6 +106,16 @@ struct Activity {
     overdraft: Cost,
     written: u64,
     written_large: u64,
+}
+
+impl Refusal {
+    /// Returns the part of a cost that has run out.
+    fn part(self, cost: Cost) -> u64 {
+        match self {
+            Self::Memory => cost.memory,
+            Self::Store | Self::Rate => cost.stored,
+        }
+    }
 }
 
 impl Budget {
@@ -137,22 +164,30 @@ impl Budget {
         let growth = write.new - write.old.unwrap_or_default();
         if growth != Cost::default() {
             let capacity = self.capacity(write.pool, recent.space);
-            let fits = |more| {
-                self.ledger(write.pool)
-                    .read(|all| fits(all, write.account, more, capacity))
-            };
+            let ledger = self.ledger(write.pool);
+            let fits = |more, apart| ledger.read(|all| fits(all, write.account, more, apart, capacity));
+            let is_counted = recent.is_counted[write.pool as usize];
+            let pending = activity.growth + growth;
             let overdraft = activity.overdraft + growth;
             let may_overdraw = |fraction| {
                 overdraft.memory <= capacity.memory / fraction
                     && overdraft.stored <= capacity.stored / fraction
             };
-            match fits(activity.growth + growth) {
-                Ok(()) if recent.is_counted[write.pool as usize] => activity.overdraft = Cost::default(),
+            match fits(pending, Cost::default()) {
+                Ok(()) if is_counted => activity.overdraft = Cost::default(),
                 Ok(()) if may_overdraw(ADVANCE) => activity.overdraft = overdraft,
+                Ok(()) => return Err(Refusal::Rate),
+                // The account is still full, so its overdraft stays.
+                Err(_) if is_counted && fits(pending, self.set_apart(write)).is_ok() => {}
                 Err(_) if write.old.is_some() && may_overdraw(OVERDRAFT) => activity.overdraft = overdraft,
-                _ => return Err(fits(growth).err().unwrap_or(Refusal::Rate)),
+                Err(refusal) => {
+                    let own = ledger.read(|all| all.of(write.account));
+                    let surges = refusal.part(activity.growth) > refusal.part(own) / SURGE;
+                    let may_fit_soon = surges && fits(growth, Cost::default()).is_ok();
+                    return Err(if may_fit_soon { Refusal::Rate } else { refusal });
+                }
             }
-            activity.growth = activity.growth + growth;
+            activity.growth = pending;
         }
         activity.written += write.new.stored;
         let free = recent.space.map_or(UNLIMITED, Space::free);
@@ -169,6 +204,35 @@ impl Budget {
             activity.written_large += write.new.stored;
         }
         Ok(activity)
+    }
+
+    /// Returns how much of a full account doesn't count against a write.
+    fn set_apart(&self, write: Write<'_>) -> Cost {
+        let resources = self.ledger(write.pool).resources_of(write.account);
+        let own = resources.get(write.resource).copied().unwrap_or_default()
+            + (write.new - write.old.unwrap_or_default());
+        let [memory, stored] = [Refusal::Memory, Refusal::Store].map(|limit| {
+            let parts = || resources.values().map(|cost| limit.part(*cost));
+            let largest = parts().max().unwrap_or(0);
+            let is_spared = write.runs_pods || limit.part(own) <= parts().sum::<u64>() / MINOR;
+            if is_spared && limit.part(own) < largest {
+                largest
+            } else {
+                0
+            }
+        });
+        Cost { memory, stored }
+    }
+
+    /// Returns the resource that takes most of what an account's objects have run out of.
+    pub(crate) fn filler(&self, account: &str, refusal: Refusal) -> Option<Filler> {
+        let resources = self.ledger(Pool::Objects).resources_of(account);
+        let total = resources.values().map(|cost| refusal.part(*cost)).sum();
+        let (resource, cost) = resources
+            .into_iter()
+            .max_by_key(|(_, cost)| refusal.part(*cost))?;
+        let percent = (100 * refusal.part(cost)).checked_div(total)?;
+        Some(Filler { resource, percent })
     }
 
     /// The rest of the memory is for requests, connections and the store.
@@ -236,9 +300,9 @@ impl Budget {
     }
 }
 
-/// Checks that `account` may grow by `more`.
-fn fits(all: &Accounts, account: &str, more: Cost, capacity: Cost) -> Result<(), Refusal> {
-    let own = all.of(account) + more;
+/// Checks that `account` may grow by `more`, if the part `apart` of it counts as another account.
+fn fits(all: &Accounts, account: &str, more: Cost, apart: Cost, capacity: Cost) -> Result<(), Refusal> {
+    let own = all.of(account) + more - apart;
     let total = all.total() + more;
     let fits = |part: fn(Cost) -> u64| {
         let fits_beside = |total| part(own) <= TIMES_FREE * part(capacity).saturating_sub(total);
@@ -246,10 +310,10 @@ fn fits(all: &Accounts, account: &str, more: Cost, capacity: Cost) -> Result<(),
         // That doesn't stop the others.
         let excess = || {
             let others = all.iter().filter(|(name, _)| *name != account);
-            let largest = others.map(|(_, cost)| part(cost)).max().unwrap_or(0);
+            let largest = others.map(|(_, cost)| part(cost)).fold(part(apart), u64::max);
             largest.saturating_sub(part(capacity) / (TIMES_FREE + 1) * TIMES_FREE)
         };
-        fits_beside(part(total)) || fits_beside(part(total) - excess())
+        fits_beside(part(total)) || fits_beside(part(total).saturating_sub(excess()))
     };
     if !fits(|cost| cost.memory) {
         Err(Refusal::Memory)

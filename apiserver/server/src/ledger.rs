@@ -6,14 +6,22 @@
 
 mod cost;
 
-pub(crate) use cost::{Cost, Extent};
+pub(crate) use cost::{Cost, Extent, is_workload};
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Default)]
-pub(crate) struct Ledger(Mutex<Accounts>);
+pub(crate) struct Ledger(Mutex<Books>);
+
+#[derive(Default)]
+struct Books {
+    all: Accounts,
+    /// The key prefix of each tally's resource, and its part of the accounts.
+    tallies: BTreeMap<u64, (Arc<str>, Accounts)>,
+    last_tally: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct Accounts {
@@ -25,7 +33,7 @@ pub(crate) struct Accounts {
 #[derive(Default)]
 pub(crate) struct Tally {
     ledger: Arc<Ledger>,
-    own: Accounts,
+    id: u64,
 }
 
 /// Returns the account of the object whose key below its resource's `prefix` is `key`.
@@ -35,7 +43,16 @@ pub(crate) fn account_of<'a>(prefix: &'a str, key: &'a str) -> &'a str {
 
 impl Ledger {
     pub(crate) fn read<T>(&self, look: impl FnOnce(&Accounts) -> T) -> T {
-        look(&self.0.lock())
+        look(&self.0.lock().all)
+    }
+
+    /// Returns what each resource costs in `account`, by its key prefix.
+    pub(crate) fn resources_of(&self, account: &str) -> BTreeMap<Arc<str>, Cost> {
+        let books = self.0.lock();
+        let tallies = books.tallies.values();
+        tallies
+            .filter_map(|(prefix, own)| Some((Arc::clone(prefix), *own.by_name.get(account)?)))
+            .collect()
     }
 }
 
@@ -67,31 +84,41 @@ impl Accounts {
 }
 
 impl Tally {
-    /// Adds `own` to the ledger.
-    pub(crate) fn new(ledger: &Arc<Ledger>, own: Accounts) -> Self {
-        let mut all = ledger.0.lock();
+    /// Adds `own` to the ledger, for the resource with this key prefix.
+    pub(crate) fn new(ledger: &Arc<Ledger>, prefix: &str, own: Accounts) -> Self {
+        let mut books = ledger.0.lock();
         for (account, cost) in own.iter() {
-            all.change(account, Cost::default(), cost);
+            books.all.change(account, Cost::default(), cost);
         }
+        books.last_tally += 1;
+        let id = books.last_tally;
+        books.tallies.insert(id, (prefix.into(), own));
         Self {
             ledger: Arc::clone(ledger),
-            own,
+            id,
         }
     }
 
     pub(crate) fn change(&mut self, account: &str, old: Cost, new: Cost) {
         if old != new {
-            self.own.change(account, old, new);
-            self.ledger.0.lock().change(account, old, new);
+            let mut books = self.ledger.0.lock();
+            books.all.change(account, old, new);
+            books
+                .tallies
+                .entry(self.id)
+                .or_default()
+                .1
+                .change(account, old, new);
         }
     }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        let mut all = self.ledger.0.lock();
-        for (account, cost) in self.own.iter() {
-            all.change(account, cost, Cost::default());
+        let mut books = self.ledger.0.lock();
+        let (_, own) = books.tallies.remove(&self.id).unwrap_or_default();
+        for (account, cost) in own.iter() {
+            books.all.change(account, cost, Cost::default());
         }
     }
 }

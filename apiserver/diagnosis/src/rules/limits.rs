@@ -182,10 +182,15 @@ pub(super) fn budget(context: &Context<'_>, namespace: &Value) -> Option<Finding
         .source
         .failures(&Reference::to(namespace), Attempt::Write)
         .pop()?;
+    let objects = if refusals.what.is_empty() {
+        "objects"
+    } else {
+        &refusals.what
+    };
     let finding = Finding::failing(
         "budget",
-        "The API server refuses writes to it, because it has used up its budget.",
-        "Delete objects, or give the servers more memory or disk space.",
+        &format!("The API server refuses writes to it, because its {objects} have used up its budget."),
+        &format!("Delete {objects} that it doesn't need, or give the servers more memory or disk space."),
     );
     Some(finding.evidence(&refusals.error).evidence(&format!(
         "{} in {}",

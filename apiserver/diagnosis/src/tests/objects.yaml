@@ -141,6 +141,15 @@ an idle autoscaler in its stabilization window:
 a strict disruption budget:
   PodDisruptionBudget web: {status: {disruptionsAllowed: 0, desiredHealthy: 2}}
   problems: ["blocks drains"]
+a budget that one resource fills:
+  failures: [[Namespace shop, reports.example.com]]
+  problems: ["its reports.example.com have used up"]
+pods beyond the budget:
+  Deployment web: {status: {conditions: [{type: ReplicaFailure, status: "True", message: the namespace shop has used up its share}]}}
+  problems: ["the namespace has used up its budget"]
+pods beyond the rate:
+  Deployment web: {status: {conditions: [{type: ReplicaFailure, status: "True", message: the namespace shop is written too fast}]}}
+  problems: ["its pods: the namespace is written too fast"]
 a full budget:
   failures: [[Namespace shop]]
   problems: ["Failing budget"]

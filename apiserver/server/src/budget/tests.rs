@@ -1,5 +1,6 @@
 use super::{Accounts, Budget, Budgets, Cost, Pool, Refusal, Space, Write};
 use crate::ledger::{Extent, Tally};
+use jsontree::json;
 
 const MIB: u64 = 1 << 20;
 
@@ -20,13 +21,15 @@ fn counted(memory_mib: u64) -> Budget {
 fn holding(budget: &Budget, account: &str, memory: u64, stored: u64) -> Tally {
     let mut accounts = Accounts::default();
     accounts.change(account, Cost::default(), Cost { memory, stored });
-    Tally::new(budget.ledger(Pool::Objects), accounts)
+    Tally::new(budget.ledger(Pool::Objects), "reports", accounts)
 }
 
 fn creation(account: &str, memory: u64, stored: u64) -> Write<'_> {
     Write {
         pool: Pool::Objects,
         account,
+        resource: "reports",
+        runs_pods: false,
         old: None,
         new: Cost { memory, stored },
     }
@@ -120,4 +123,65 @@ fn large_rewrites_are_limited_without_a_quota_too() {
     let budget = counted(800);
     assert_eq!(admitted(&budget, rewrite("a", MIB)), 101);
     assert_eq!(budget.admit(rewrite("a", 1000)), Ok(()));
+}
+
+fn pod(memory: u64) -> Write<'static> {
+    Write {
+        resource: "pods",
+        runs_pods: true,
+        ..creation("a", memory, 1)
+    }
+}
+
+#[test]
+fn the_resource_that_fills_an_account_is_refused_before_its_pods() {
+    for (reports, neighbour, pods) in [(525, 0, 65), (525, 65, 8), (5000, 0, 65)] {
+        let budget = counted(1000);
+        let _held =
+            [("a", reports), ("b", neighbour)].map(|(name, mib)| holding(&budget, name, mib * MIB, 0));
+        let secret = |memory| Write {
+            resource: "secrets",
+            ..creation("a", memory, 1)
+        };
+        assert_eq!(budget.admit(creation("a", 1, 1)), Err(Refusal::Memory));
+        assert_eq!(budget.admit(secret(1)), Ok(()));
+        assert_eq!(budget.admit(secret(reports * MIB / 30)), Err(Refusal::Memory));
+        assert_eq!(admitted(&budget, pod(MIB)), pods);
+        let filler = budget.filler("a", Refusal::Memory).expect("objects");
+        assert_eq!((&*filler.resource, filler.percent), ("reports", 100));
+    }
+}
+
+#[test]
+fn a_workload_that_fills_its_account_is_told_so_while_it_still_grows() {
+    let budget = counted(1000);
+    let _objects = holding(&budget, "a", 520 * MIB, 0);
+    let write = Write {
+        runs_pods: true,
+        ..creation("a", MIB, 1)
+    };
+    assert_eq!(admitted(&budget, write), 5);
+    assert_eq!(budget.admit(write), Err(Refusal::Memory));
+}
+
+#[test]
+fn new_pods_give_a_full_account_no_new_overdraft() {
+    let budget = counted(1000);
+    let _objects = holding(&budget, "a", 525 * MIB, 0);
+    let update = Write {
+        old: Some(Cost::default()),
+        ..creation("a", MIB, 1)
+    };
+    admitted(&budget, update);
+    assert_eq!(budget.admit(pod(1)), Ok(()));
+    assert_eq!(budget.admit(update), Err(Refusal::Memory));
+}
+
+#[test]
+fn a_custom_resource_pays_for_long_lists_only_in_its_metadata() {
+    let items = vec![json!({"name": "a"}); 5000];
+    let report = Cost::of_custom(&json!({"metadata": {}, "packages": items}));
+    let owned = Cost::of_custom(&json!({"metadata": {"ownerReferences": items}}));
+    assert_eq!(report.memory / report.stored, 2);
+    assert!(owned.memory > 20 * owned.stored);
 }

@@ -170,6 +170,12 @@ impl Entry {
             _ => decoding.rule.value_of(name, &value).into_boxed_str(),
         });
         let values = values.collect();
+        let extent = Extent::of(&value);
+        let (cost, keeps_tree) = match decoding.crd {
+            // Its cost doesn't cover a large tree, which a policy would leave behind in its parameters.
+            Some(_) => (Cost::of_custom(&value), !extent.has_long_lists()),
+            None => (extent.cost(object.kind()), !NUMEROUS.contains(&object.kind())),
+        };
         Ok(Self {
             key,
             namespace: object.metadata().namespace().to_owned(),
@@ -177,9 +183,9 @@ impl Entry {
             labels: decoding.pool.lock().labels(object.metadata().labels()),
             fields: Fields { names, values },
             revision,
-            cost: Extent::of(&value).cost(object.kind()),
+            cost,
             json,
-            keeps_tree: !NUMEROUS.contains(&object.kind()),
+            keeps_tree,
             grants_by_spec: object.kind() == "Pod" && NodeGraph::reads_only_spec(&value),
             is_settled: AtomicBool::new(false),
             decoded: OnceLock::new(),
@@ -197,7 +203,8 @@ impl Entry {
         self.fields.get(NODE_NAME).filter(|node| !node.is_empty())
     }
 
-    /// Returns the decoded object, and keeps it for later calls unless its kind is [`NUMEROUS`].
+    /// Returns the decoded object, and keeps it for later calls unless its kind is [`NUMEROUS`], or it is a
+    /// custom resource with long lists.
     pub(crate) fn shared(&self) -> Arc<Value> {
         let decode = || Arc::new(self.value());
         if self.keeps_tree {

@@ -338,7 +338,7 @@ impl WatchCache {
             accounts.change(account_of(&self.prefix, &entry.key), Cost::default(), entry.cost);
         }
         let mut filled = State {
-            tally: Tally::new(&self.accounting.ledger, accounts),
+            tally: Tally::new(&self.accounting.ledger, &self.prefix, accounts),
             history: History::new(&self.accounting.room),
             abandoned: self.read(|state| state.abandoned.max(state.revision)),
             objects,

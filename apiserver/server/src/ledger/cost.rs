@@ -1,5 +1,5 @@
 //! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the
-//! controllers and the scheduler.
+//! controllers and the scheduler. `docs/limits.md` compares the estimates with measurements.
 
 use jsontree::Value;
 use kubeview::{Object, View};
@@ -57,6 +57,23 @@ struct Tariff {
     further_bytes: u64,
 }
 
+/// Whether a built-in kind is Pod, or one that creates pods.
+pub(crate) fn is_workload(kind: &str) -> bool {
+    WORKLOADS.contains(&kind)
+}
+
+impl Cost {
+    /// No component decodes more of a custom resource than its metadata. The rest stays text.
+    pub(crate) fn of_custom(object: &Value) -> Self {
+        let bytes = object.size().bytes as u64;
+        let extent = Extent {
+            bytes,
+            ..Extent::of_part(object, &object["metadata"])
+        };
+        extent.with_long_lists(OBJECT_BYTES + bytes + extent.usual().max(bytes))
+    }
+}
+
 impl Tariff {
     fn usual(&self, count: u64) -> u64 {
         count.min(self.usual_count) * self.usual_bytes
@@ -69,8 +86,13 @@ impl Tariff {
 
 impl Extent {
     pub(crate) fn of(object: &Value) -> Self {
+        Self::of_part(object, object)
+    }
+
+    /// Measures a `part` of `object` that includes the metadata.
+    fn of_part(object: &Value, part: &Value) -> Self {
         let managed_fields = Object::new(object).metadata().managed_fields().raw();
-        let (size, managed) = (object.size(), managed_fields.map(Value::size).unwrap_or_default());
+        let (size, managed) = (part.size(), managed_fields.map(Value::size).unwrap_or_default());
         Self {
             bytes: size.bytes as u64,
             objects: (size.objects - managed.objects) as u64,
@@ -78,14 +100,19 @@ impl Extent {
         }
     }
 
+    fn usual(self) -> u64 {
+        OBJECTS.usual(self.objects) + VALUES.usual(self.values)
+    }
+
+    /// Whether the decoded object may take many times the size of its text.
+    pub(crate) fn has_long_lists(self) -> bool {
+        self.with_long_lists(0).memory > 0
+    }
+
+    /// The cost of an object of a built-in kind.
     pub(crate) fn cost(self, kind: &str) -> Cost {
-        let usual = OBJECTS.usual(self.objects) + VALUES.usual(self.values);
-        let least = if WORKLOADS.contains(&kind) {
-            WORKLOAD_BYTES
-        } else {
-            0
-        };
-        self.with_long_lists(least.max(OBJECT_BYTES + self.bytes + usual.max(self.bytes)))
+        let least = if is_workload(kind) { WORKLOAD_BYTES } else { 0 };
+        self.with_long_lists(least.max(OBJECT_BYTES + self.bytes + self.usual().max(self.bytes)))
     }
 
     pub(crate) fn cost_of_event(self) -> Cost {

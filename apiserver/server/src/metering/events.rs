@@ -74,7 +74,7 @@ impl Meter {
                 accounts.change(account(&stored.key), old, new);
             }
         }
-        (self.tally, self.revision) = (Tally::new(budget.ledger(Pool::Events), accounts), pinned);
+        (self.tally, self.revision) = (Tally::new(budget.ledger(Pool::Events), EVENTS, accounts), pinned);
         budget.set_counted(Pool::Events);
         Ok(())
     }

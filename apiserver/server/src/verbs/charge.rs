@@ -1,8 +1,9 @@
 //! Charges a write to the server's budget, unless the cluster needs it to stay alive or to delete something.
 
 use crate::budget::{Pool, Refusal, Write};
-use crate::ledger::{Cost, Extent};
+use crate::ledger::{Cost, Extent, is_workload};
 use crate::state::State;
+use crate::store::layout::resource_of;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, metadata, tree};
 use diagnosis_core::{Attempt, kind};
@@ -35,6 +36,7 @@ pub(super) async fn charge(
         Pool::Objects
     };
     let cost = |object: &Value| match pool {
+        Pool::Objects if resource.custom => Cost::of_custom(object),
         Pool::Objects => Extent::of(object).cost(&resource.kind),
         Pool::Events => Extent::of(object).cost_of_event(),
     };
@@ -51,6 +53,8 @@ pub(super) async fn charge(
         } else {
             &prefix
         },
+        resource: &prefix,
+        runs_pods: runs_pods(resource),
         old: old.map(cost),
         new: new_cost,
     };
@@ -82,18 +86,29 @@ pub(super) async fn charge(
         Pool::Objects => format!("the namespace {}", write.account),
         Pool::Events => format!("with its Events, the namespace {}", write.account),
     };
-    log_limit::warn!("refused a write: {subject} {refusal}");
+    let mut why = refusal.to_string();
     if refusal != Refusal::Rate && pool == Pool::Objects && resource.namespaced {
+        let mut name = String::new();
+        if let Some(filler) = budget.filler(write.account, refusal)
+            && let Some(largest) = resource_of(&filler.resource)
+        {
+            name = largest.to_string();
+            why += &format!("; {name} take {}% of what it uses", filler.percent);
+        }
         let namespace = kind::NAMESPACE.named("", write.account);
         state
             .attempts
-            .failed(Attempt::Write, namespace, "", &format!("It {refusal}"));
+            .failed(Attempt::Write, namespace, &name, &format!("It {why}"));
     }
+    log_limit::warn!("refused a write: {subject} {why}");
     let seconds = if refusal == Refusal::Rate { 1 } else { 2 };
-    Err(ApiError::too_many_requests(
-        format!("{subject} {refusal}"),
-        seconds,
-    ))
+    Err(ApiError::too_many_requests(format!("{subject} {why}"), seconds))
+}
+
+fn runs_pods(resource: &Resource) -> bool {
+    let kind = resource.kind.as_str();
+    !resource.custom
+        && (is_workload(kind) || matches!(kind, "ControllerRevision" | "EndpointSlice" | "Endpoints"))
 }
 
 /// Whether an update renews a Lease, removes its object, or changes nothing.

@@ -1,6 +1,7 @@
 //! One namespace or client can't use up the server's memory, its descriptors or the store.
 
 use crate::cluster::{Client, Cluster, DEFAULT, MAPS, until};
+use crate::custom::{TOYS, crd};
 use crate::pods::with_running_pod;
 use crate::routes::{rule, user_with};
 use apiserver_server::Budgets;
@@ -12,14 +13,14 @@ use std::process::{Command, Stdio};
 
 const OTHER: &str = "/api/v1/namespaces/kube-public";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
-const AMPLE: Budgets = Budgets {
+pub const AMPLE: Budgets = Budgets {
     memory_bytes: 1 << 30,
     store_quota_bytes: None,
     descriptors: 1024,
 };
 
 /// Starts or restarts the only server.
-async fn start(cluster: &mut Cluster, budgets: Budgets) -> Client {
+pub async fn start(cluster: &mut Cluster, budgets: Budgets) -> Client {
     if let Some(server) = cluster.servers.pop() {
         server.stop().await;
     }
@@ -65,9 +66,10 @@ async fn delete(client: &Client, path: &str) -> u16 {
     client.delete(path).await.0
 }
 
-/// Creates a small ConfigMap or Event.
+/// Creates a small ConfigMap, PodTemplate or Event.
 async fn create(client: &Client, namespace: &str, resource: &str) -> (u16, Value) {
     let object = json!({"metadata": {"generateName": "small-"},
+        "template": {"spec": {"containers": [{"name": "c", "image": "i"}]}},
         "involvedObject": {"namespace": namespace.rsplit('/').next()}});
     client.post(&format!("{namespace}/{resource}"), object).await
 }
@@ -104,15 +106,21 @@ async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_someth
     }
 
     let client = start(&mut cluster, budgets).await;
-    for resource in ["events", "configmaps"] {
+    for resource in ["events", "podtemplates"] {
         until_full(&client, resource).await;
         assert_eq!(create(&client, OTHER, resource).await.0, 201);
     }
+    let (_, status) = create(&client, DEFAULT, "podtemplates").await;
+    assert!(status.to_string().contains("podtemplates take 99%"), "{status}");
+    until("minor resources go on", async || {
+        create(&client, DEFAULT, "configmaps").await.0 == 201
+    })
+    .await;
     let renewal = json!({"spec": {"holderIdentity": "a"}});
     assert_eq!(patch(&client, &format!("{LEASES}/leader"), renewal).await, 200);
     let held = format!("{MAPS}/held");
     assert_eq!(
-        patch(&client, &held, json!({"data": {"a": "x".repeat(100_000)}})).await,
+        patch(&client, &held, json!({"data": {"a": "x".repeat(400_000)}})).await,
         429
     );
     assert_eq!(delete(&client, &held).await, 200);
@@ -131,7 +139,7 @@ async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_someth
     ] {
         assert_eq!(delete(&client, &format!("{DEFAULT}/{object}")).await, 200);
     }
-    for resource in ["events", "configmaps"] {
+    for resource in ["events", "podtemplates"] {
         until("there is room", async || {
             create(&client, DEFAULT, resource).await.0 == 201
         })
@@ -286,4 +294,31 @@ async fn sessions_and_large_bodies_count_against_their_user() {
         exec(&ann).await.status() == 101
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn custom_resources_with_long_lists_cost_about_their_text() {
+    let mut cluster = Cluster::without_server().await;
+    let client = start(
+        &mut cluster,
+        Budgets {
+            memory_bytes: 32 << 20,
+            ..AMPLE
+        },
+    )
+    .await;
+    let mut toys = crd("toys", "Toy");
+    toys["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-preserve-unknown-fields"] =
+        true.into();
+    client
+        .create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", toys)
+        .await;
+    // As structs, five of them would fill the namespace.
+    let toy = json!({"metadata": {"generateName": "t"}, "parts": vec![json!({"a": 1}); 4000]});
+    for _ in 0..10 {
+        let (_, stored) = client
+            .post_until(TOYS, |_| toy.clone(), |code, _| code == 201)
+            .await;
+        assert_eq!(stored["parts"], toy["parts"]);
+    }
 }
