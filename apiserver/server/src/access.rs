@@ -34,6 +34,15 @@ pub(crate) async fn allowed(
     Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
+pub(crate) async fn may_get(state: &State, user: &UserInfo, path: &str) -> Result<bool, ApiError> {
+    let access = AccessRequest {
+        verb: "get".to_owned(),
+        path: path.to_owned(),
+        ..AccessRequest::default()
+    };
+    Ok(allowed(state, user, &access).await?.allowed)
+}
+
 /// Whether the path is a health check, which is always allowed (upstream's
 /// `--authorization-always-allow-paths`).
 fn is_health(path: &str) -> bool {

@@ -10,8 +10,10 @@
 mod tests;
 
 use crate::config::Budgets;
+use crate::permits;
 use crate::user::UserInfo;
 use apiserver_core::ApiError;
+use apiserver_core::routes::Verb;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -21,7 +23,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 const TIMES_FREE: u64 = 2;
-/// A client's requests work on large objects of this size in all at a time. Each has several decoded copies.
+/// A client's reads work on large objects of this size in all at a time, and so do its writes.
+/// Each has several decoded copies.
 const WORK_BYTES: usize = 2 << 20;
 /// That work gets this part of the server's threads.
 const WORK_SHARE: f64 = 0.125;
@@ -54,10 +57,17 @@ pub(crate) struct Client {
     all: Arc<Clients>,
     name: String,
     held: Mutex<Load>,
-    work: Semaphore,
-    cpu: CpuShare,
+    /// Reads don't queue behind writes, because the webhook of a write may be the reader.
+    reads: Work,
+    writes: Work,
     encoding: Semaphore,
     store_list: Semaphore,
+}
+
+/// The limits of work on large objects.
+struct Work {
+    memory: Arc<Semaphore>,
+    cpu: CpuShare,
 }
 
 /// A load that counts against a client until this value is dropped.
@@ -80,6 +90,8 @@ impl Load {
         descriptors: 1,
     };
     pub(crate) const WATCH: Self = Self::memory(24 << 10);
+    /// A request's state, and the part of its body that needs no claim.
+    pub(crate) const UPLOAD: Self = Self::memory(48 << 10);
     /// A log, an exec session or another proxied request, with its connection to the backend.
     pub(crate) const SESSION: Self = Self {
         bytes: 256 << 10,
@@ -150,19 +162,20 @@ impl Clients {
         if user.is_component() || user.in_group("system:masters") {
             return None;
         }
-        let name = match user.username.rsplit_once(':') {
-            Some((namespace, _)) if namespace.starts_with("system:serviceaccount:") => namespace,
-            _ => &user.username,
-        };
+        let name = user.party();
         let mut by_name = self.by_name.lock();
         by_name.get(name).and_then(Weak::upgrade).or_else(|| {
             let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+            let work = || Work {
+                memory: Arc::new(Semaphore::new(WORK_BYTES)),
+                cpu: CpuShare::new(WORK_SHARE * threads as f64),
+            };
             let client = Arc::new(Client {
                 all: Arc::clone(self),
                 name: name.to_owned(),
                 held: Mutex::default(),
-                work: Semaphore::new(WORK_BYTES),
-                cpu: CpuShare::new(WORK_SHARE * threads as f64),
+                reads: work(),
+                writes: work(),
                 encoding: Semaphore::new(1),
                 store_list: Semaphore::new(1),
             });
@@ -211,12 +224,21 @@ impl Client {
     }
 
     /// Runs `work` on an object of this size, once the client has the memory and the CPU time for it.
-    pub(crate) async fn work_on<F: Future + Unpin>(&self, bytes: usize, work: F) -> F::Output {
+    pub(crate) async fn work_on<F: Future + Unpin>(&self, verb: Verb, bytes: usize, work: F) -> F::Output {
         if bytes < LARGE_BYTES {
             return work.await;
         }
-        let _memory = self.work.acquire_many(bytes.min(WORK_BYTES) as u32).await;
-        self.cpu.run(work).await
+        let Work { memory, cpu } = match verb {
+            Verb::Get | Verb::List | Verb::Watch => &self.reads,
+            _ => &self.writes,
+        };
+        if let Ok(permit) = Arc::clone(memory)
+            .acquire_many_owned(bytes.min(WORK_BYTES) as u32)
+            .await
+        {
+            permits::hold_work(permit, bytes);
+        }
+        cpu.run(work).await
     }
 
     /// Waits until no other list of the client reads from the store.

@@ -10,7 +10,6 @@ mod plane;
 mod rights;
 mod sight;
 mod survey;
-mod turns;
 
 pub(crate) use denials::note_denial;
 pub use plane::store_problems;
@@ -20,6 +19,7 @@ use crate::cache::{Filter, key_of};
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
 use crate::state::State;
+use crate::turns::{Lane, Turns};
 use crate::user::UserInfo;
 use apiserver_core::request_info::query_value;
 use apiserver_core::{ApiError, GroupResource, RequestInfo};
@@ -34,11 +34,13 @@ use support::prometheus::{declare, sample};
 use survey::{Subject, Survey};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
-use turns::{Lane, Turns};
 
 /// The shortest pause between the diagnoses for metrics, and how long a result is served.
 const MIN_METRICS_INTERVAL: Duration = Duration::from_secs(60);
 const METRICS_TTL: Duration = Duration::from_secs(600);
+/// How many diagnoses of one party may run or wait, and for how long they wait.
+const OF_PARTY: usize = 8;
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBLEMS: &str = "trireme_problems";
 const GAPS: &str = "trireme_diagnosis_gaps";
 
@@ -64,7 +66,7 @@ impl Diagnosis {
     pub(crate) fn new(more_metrics: Option<crate::metrics::MoreMetrics>) -> Self {
         Self {
             plane: plane::Plane::new(more_metrics),
-            turns: Turns::new(),
+            turns: Turns::new(OF_PARTY),
             scraped: Notify::new(),
             counts: Mutex::default(),
         }
@@ -90,16 +92,14 @@ impl Diagnosis {
         user: &UserInfo,
         subject: &Subject,
     ) -> Result<(Findings, Vec<Gap>), ApiError> {
-        let lane = match subject {
-            _ if !plane::may_get(state, user, plane::STORE_PATH).await? => Lane::Tenants,
-            Subject::Cluster => Lane::Cluster,
-            _ => Lane::Operators,
+        let lane = match (Lane::of(state, user).await?, subject) {
+            (Lane::Operators, Subject::Cluster) => Lane::Cluster,
+            (lane, _) => lane,
         };
         let of_objects = async {
-            let _turn = self
-                .turns
-                .take(lane, &user.username)
-                .await
+            let turn = tokio::time::timeout(TURN_TIMEOUT, self.turns.take(lane, user)).await;
+            let _turn = turn
+                .unwrap_or_default()
                 .ok_or_else(|| ApiError::too_many_requests("too many diagnoses are running", 5))?;
             Ok::<_, ApiError>(Survey::run(state, user, subject).await)
         };

@@ -7,6 +7,7 @@ mod dump;
 
 use crate::cache::{Filter, Start, Subscription};
 use crate::config::ServingLimits;
+use crate::permits::Vacate;
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
@@ -16,6 +17,8 @@ use jsontree::Value;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use support::prometheus::{declare, sample};
 use tokio::sync::oneshot;
@@ -61,7 +64,8 @@ impl QueueSet {
 pub(crate) struct Seat {
     flow_controller: Arc<FlowController>,
     pub flow: Flow,
-    holds: bool,
+    is_limited: bool,
+    holds: AtomicBool,
 }
 
 impl Seat {
@@ -81,11 +85,24 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
-    fn drop(&mut self) {
-        if self.holds {
+impl Vacate for Seat {
+    fn vacate(&self) {
+        if self.holds.swap(false, Relaxed) {
             self.flow_controller.queues.lock().leave(&self.flow.level);
         }
+    }
+
+    fn resume(&self) {
+        if self.is_limited {
+            let holds = self.flow_controller.queues.lock().levels.resume(&self.flow.level);
+            self.holds.store(holds, Relaxed);
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.vacate();
     }
 }
 
@@ -145,7 +162,8 @@ impl FlowController {
         let seat = |flow: Flow, holds: bool| Seat {
             flow_controller: Arc::clone(self),
             flow,
-            holds,
+            is_limited: holds,
+            holds: holds.into(),
         };
         // `system:masters` is always exempt, so that administrators can repair a bad configuration.
         if user.in_group("system:masters") {

@@ -19,6 +19,8 @@ pub(crate) use reader::{Located, Reader};
 pub(crate) use recorder::{is_recorded, record};
 pub(crate) use shares::OMITTED;
 
+use crate::turns::{Lane, Turns};
+use crate::user::UserInfo;
 use apiserver_core::history::{Batch, Damaged, Retention};
 use journal::Journal;
 use parking_lot::Mutex;
@@ -28,10 +30,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use support::Env;
 use support::prometheus::{declare, gauge, sample};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
-/// The maximum number of searches at a time. Each takes a thread.
-const SEARCHES: usize = 2;
+/// How many searches of one party may run or wait. An undo asks for many resources at once.
+const SEARCHES: usize = 128;
 
 /// Where an API server keeps its history, and how much of it.
 #[derive(Debug, Clone)]
@@ -44,6 +46,8 @@ pub struct HistorySettings {
 pub(crate) enum HistoryError {
     #[error("the history isn't being recorded")]
     Closed,
+    #[error("too many searches of the history are running for this user")]
+    Busy,
     #[error(
         "this part of the history wasn't kept, because its namespace or resource was written too much; select another one"
     )]
@@ -62,9 +66,17 @@ pub(crate) struct History {
     pending: Mutex<Batch>,
     shares: Mutex<Shares>,
     figures: Mutex<Figures>,
-    searches: Arc<Semaphore>,
+    searches: Turns,
     /// The last revision that has been added to the pending records.
     reached: watch::Sender<i64>,
+}
+
+/// The history, as one user's request reads it.
+#[derive(Clone, Copy)]
+pub(crate) struct Searcher<'a> {
+    history: &'a Arc<History>,
+    lane: Lane,
+    user: &'a UserInfo,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -85,20 +97,17 @@ impl History {
             pending: Mutex::default(),
             shares: Mutex::default(),
             figures: Mutex::default(),
-            searches: Arc::new(Semaphore::new(SEARCHES)),
+            searches: Turns::new(SEARCHES),
             reached: watch::Sender::new(0),
         }
     }
 
-    /// Returns a reader of all that has been recorded so far.
-    pub(crate) async fn reader(self: &Arc<Self>) -> Result<Arc<Reader>, HistoryError> {
-        let history = Arc::clone(self);
-        self.search(move || {
-            history.flush()?;
-            let reader = history.journal.lock().as_ref().map(Journal::reader);
-            reader.map(Arc::new).ok_or(HistoryError::Closed)
-        })
-        .await
+    pub(crate) fn searcher<'a>(self: &'a Arc<Self>, lane: Lane, user: &'a UserInfo) -> Searcher<'a> {
+        Searcher {
+            history: self,
+            lane,
+            user,
+        }
     }
 
     /// Writes the pending records when the server stops. The store may have compacted them by the next start,
@@ -108,19 +117,6 @@ impl History {
             Ok(()) | Err(HistoryError::Closed) => {}
             Err(error) => tracing::warn!(%error, "failed to write the history"),
         }
-    }
-
-    /// Runs the disk work of a request. It keeps its turn even if the request is abandoned.
-    pub(crate) async fn search<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
-    ) -> Result<T, HistoryError> {
-        let turn = Arc::clone(&self.searches).acquire_owned().await;
-        blocking(move || {
-            let _turn = turn;
-            work()
-        })
-        .await
     }
 
     /// Writes the pending records, and drops the history that is too old or too large. This blocks.
@@ -167,6 +163,33 @@ impl History {
             sample(&mut text, name, "", value);
         }
         text
+    }
+}
+
+impl Searcher<'_> {
+    /// Returns a reader of all that has been recorded so far.
+    pub(crate) async fn reader(self) -> Result<Arc<Reader>, HistoryError> {
+        let history = Arc::clone(self.history);
+        self.search(move || {
+            history.flush()?;
+            let reader = history.journal.lock().as_ref().map(Journal::reader);
+            reader.map(Arc::new).ok_or(HistoryError::Closed)
+        })
+        .await
+    }
+
+    /// Runs the disk work of a request on a thread. It keeps its turn even if the request is abandoned.
+    pub(crate) async fn search<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let turn = self.history.searches.take(self.lane, self.user).await;
+        let turn = turn.ok_or(HistoryError::Busy)?;
+        blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 }
 

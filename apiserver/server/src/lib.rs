@@ -14,7 +14,7 @@
 //! - `state` holds what all requests share, including `authenticators`, `authz`, `revocation` and
 //!   the clients in `webhook`.
 //! - `budget` limits what is stored, by the figures that the caches and `metering` keep in the `ledger`.
-//!   `clients` limits what each client holds.
+//!   `clients` limits what each client holds, and `permits` frees that while a request waits for others.
 //! - `history` keeps on disk what the store's compaction removes.
 //! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles
 //!   connections, bodies and content negotiation.
@@ -60,6 +60,7 @@ mod objects;
 mod openapi;
 mod ownership;
 mod patching;
+mod permits;
 mod private_key;
 mod reachability;
 mod reviews;
@@ -72,6 +73,7 @@ mod state;
 mod store;
 mod streaming;
 mod subresources;
+mod turns;
 mod type_checking;
 mod usage;
 mod user;

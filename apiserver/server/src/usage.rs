@@ -7,6 +7,7 @@
 use crate::cache::Entry;
 use crate::call::{Call, list_response, object_response};
 use crate::http::{Response, empty};
+use crate::permits::{self, Kept};
 use crate::state::{Pair, State};
 use crate::streaming::query_node;
 use crate::verbs::filter;
@@ -67,7 +68,8 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
         })
         .collect();
     let nodes: BTreeSet<&str> = on_nodes.iter().map(|(node, _)| *node).collect();
-    let readings = readings(state, nodes.into_iter()).await?;
+    let kept = Kept::Bytes(size_of_val(&*entries) + size_of_val(&*on_nodes));
+    let readings = permits::wait_for(kept, Box::pin(readings(state, nodes.into_iter()))).await?;
     let metrics = on_nodes.iter().filter_map(|(node, entry)| {
         let (last, before) = readings.get(*node)?;
         if of_nodes {
@@ -119,7 +121,9 @@ async fn readings<'a>(
 
 /// Returns a fresh reading of a node and an earlier one. Concurrent requests for the node share them.
 async fn pair(state: &State, node: &Value, slot: &AsyncMutex<Option<Pair>>) -> Result<Pair, ApiError> {
-    let mut known = slot.lock().await;
+    // Requests would otherwise add up their timeouts at a node that hangs.
+    let turn = tokio::time::timeout(2 * RESPONSE_TIMEOUT + FIRST_READING_INTERVAL, slot.lock()).await;
+    let mut known = turn.map_err(|_| ApiError::timeout("timed out waiting for another reading", 0))?;
     let before = match &*known {
         Some(pair) if pair.0.age(state.now()) < READING_TTL => return Ok(pair.clone()),
         Some((last, _)) if last.age(state.now()) <= MAX_READING_AGE => Arc::clone(last),

@@ -58,6 +58,15 @@ impl UserInfo {
             || self.in_group("system:nodes")
     }
 
+    /// The name under which the user shares limits. That is one for all service accounts of a namespace,
+    /// because a tenant can create more of those.
+    pub(crate) fn party(&self) -> &str {
+        match self.username.rsplit_once(':') {
+            Some((namespace, _)) if namespace.starts_with("system:serviceaccount:") => namespace,
+            _ => &self.username,
+        }
+    }
+
     pub(crate) fn subject(&self) -> apiserver_core::authorization::Subject<'_> {
         apiserver_core::authorization::Subject {
             name: &self.username,

@@ -151,6 +151,15 @@ impl PriorityLevels {
         next
     }
 
+    /// Seats a request again that has left to wait for something else, even if no seat is free.
+    /// Returns `false` if its level is gone.
+    pub fn resume(&mut self, name: &str) -> bool {
+        self.levels
+            .get_mut(name)
+            .map(|level| level.running += 1)
+            .is_some()
+    }
+
     /// Removes a waiting request. Returns `false` if it isn't waiting, because it is already being executed.
     pub fn cancel(&mut self, name: &str, ticket: u64) -> bool {
         let Some(level) = self.levels.get_mut(name) else {

@@ -3,6 +3,7 @@
 use super::cel_inputs::{DeferredAuthorizer, Parameters};
 use super::subject::Subject;
 use crate::backend;
+use crate::permits::{self, Kept};
 use crate::state::State;
 use crate::webhook::{Called, Phase};
 use crate::whole_floats::WholeFloats;
@@ -16,6 +17,7 @@ use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use diagnosis_core::{Attempt, kind};
 use jsontree::{Value, json};
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -305,15 +307,24 @@ async fn call_webhook(
     // A response may quote the object, which readers of the diagnosis needn't be allowed to see.
     let mut summary = "Its response was an error, or invalid".to_owned();
     let verdict = match body {
-        Ok(body) => backend::call_webhook(state, &webhook.client, &body, webhook.timeout)
-            .await
-            .map_err(|error| {
-                if let backend::WebhookError::NoResponse(why) = &error {
-                    summary = why.to_string();
-                }
-                Failure::Call(format!("failed to call webhook: {error}"))
-            })
-            .and_then(|response| webhook.verdict(&response, uid, phase == Phase::Admit)),
+        Ok(body) => {
+            let call = pin!(backend::call_webhook(
+                state,
+                &webhook.client,
+                &body,
+                webhook.timeout
+            ));
+            // A refusal isn't the webhook's failure, so no failure policy can ignore it.
+            permits::wait_or_refuse(Kept::Review(&body), call)
+                .await?
+                .map_err(|error| {
+                    if let backend::WebhookError::NoResponse(why) = &error {
+                        summary = why.to_string();
+                    }
+                    Failure::Call(format!("failed to call webhook: {error}"))
+                })
+                .and_then(|response| webhook.verdict(&response, uid, phase == Phase::Admit))
+        }
         Err(failure) => Err(failure),
     };
     let (code, failed) = match &verdict {

@@ -1,4 +1,4 @@
-use super::{Arc, Budgets, CancellationToken, Client, Clients, Connection, Load, UserInfo};
+use super::{Arc, Budgets, CancellationToken, Client, Clients, Connection, Load, UserInfo, Verb, permits};
 use futures::FutureExt as _;
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -54,8 +54,17 @@ fn new_connections_displace_only_those_without_a_user() {
 async fn large_requests_wait_only_for_those_of_their_own_client() {
     let all = clients();
     let [ann, bob] = ["ann", "bob"].map(|name| all.client(&user(name)).expect("limited"));
-    let mut working = Box::pin(ann.work_on(3 << 20, pending::<()>()));
+    let mut working = Box::pin(permits::track(ann.work_on(
+        Verb::Create,
+        3 << 20,
+        pending::<()>(),
+    )));
     assert!((&mut working).now_or_never().is_none());
+    assert!(
+        ann.work_on(Verb::Get, 1 << 20, ready(()))
+            .now_or_never()
+            .is_some()
+    );
     assert!(waits(&ann, 1 << 20) && !waits(&ann, 1000) && !waits(&bob, 1 << 20));
 }
 
@@ -63,13 +72,20 @@ async fn large_requests_wait_only_for_those_of_their_own_client() {
 async fn large_requests_rest_after_their_client_has_held_a_thread() {
     let all = clients();
     let [ann, bob] = ["ann", "bob"].map(|name| all.client(&user(name)).expect("limited"));
-    ann.work_on(1 << 20, Box::pin(advance(Duration::from_millis(200))))
-        .await;
+    ann.work_on(
+        Verb::Create,
+        1 << 20,
+        Box::pin(advance(Duration::from_millis(200))),
+    )
+    .await;
     assert!(waits(&ann, 1 << 20) && !waits(&ann, 1000) && !waits(&bob, 1 << 20));
     advance(Duration::from_secs(1)).await;
     assert!(!waits(&ann, 1 << 20));
 }
 
 fn waits(client: &Client, bytes: usize) -> bool {
-    client.work_on(bytes, ready(())).now_or_never().is_none()
+    client
+        .work_on(Verb::Create, bytes, ready(()))
+        .now_or_never()
+        .is_none()
 }

@@ -1,11 +1,12 @@
 //! Gathers the facts about the control plane. Each needs the permission for the route that shows it too.
 
-use crate::access::allowed;
+use crate::access::{allowed, may_get};
 use crate::authz::AccessRequest;
 use crate::leaders::{self, NotWorking};
 use crate::metrics::MoreMetrics;
 use crate::state::State;
 use crate::store_health::{Quorum, StoreHealth, evaluate, host, observe};
+use crate::turns::STORE_PATH;
 use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use diagnosis_core::{Finding, Gap, Problem, plane};
@@ -17,7 +18,6 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub(super) const STORE_PATH: &str = "/console/api/store";
 /// How long a good verdict on the store is reused. Each new one costs a write through every member.
 const HEALTHY_TTL: Duration = Duration::from_secs(2);
 /// The process knows where its certificates are, and reports their ends in this metric.
@@ -78,15 +78,6 @@ fn of_store(health: &StoreHealth) -> Option<Finding> {
         spare,
         errors,
     })
-}
-
-pub(super) async fn may_get(state: &State, user: &UserInfo, path: &str) -> Result<bool, ApiError> {
-    let access = AccessRequest {
-        verb: "get".to_owned(),
-        path: path.to_owned(),
-        ..AccessRequest::default()
-    };
-    Ok(allowed(state, user, &access).await?.allowed)
 }
 
 impl Plane {

@@ -60,7 +60,7 @@ pub(super) async fn dispatch(
             }
         });
         match limited {
-            Some((client, bytes)) => client.work_on(bytes, work).await,
+            Some((client, bytes)) => client.work_on(verb, bytes, work).await,
             None => work.await,
         }
     };

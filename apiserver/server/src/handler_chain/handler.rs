@@ -7,7 +7,7 @@ use crate::access::authorize;
 use crate::audit::{AuditLog, AuditedRequest, Hung, Record};
 use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
-use crate::clients::{Claim, Load};
+use crate::clients::{Claim, Client, Load};
 use crate::diagnosis::{self, Diagnosis};
 use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
@@ -21,6 +21,7 @@ use crate::http::{
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Gauge, Label, Metrics, MoreMetrics, delays, write_build_info};
+use crate::permits::{self, Kept, PATIENCE, Vacate as _, WaitingRoom};
 use crate::reachability::{REACHABILITY_PATH, call_back, node_of};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -31,6 +32,7 @@ use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
 use jiff::Timestamp;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
@@ -48,7 +50,7 @@ struct RequestState {
     long_running: bool,
     audit_id: String,
     record: Option<Record>,
-    seat: Option<Seat>,
+    seat: Option<Arc<Seat>>,
     claim: Option<Claim>,
     counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
@@ -79,6 +81,7 @@ pub(crate) struct HandlerChain {
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     flow_controller: Arc<FlowController>,
+    waiting_room: Option<Arc<WaitingRoom>>,
     in_flight: InFlight,
     heartbeats: Heartbeats,
     faults: Option<Faults>,
@@ -95,6 +98,10 @@ impl HandlerChain {
     ) -> Self {
         Self {
             flow_controller: Arc::new(FlowController::new(&state.config.limits)),
+            waiting_room: state
+                .budget
+                .as_ref()
+                .map(|budget| WaitingRoom::new(budget.settings())),
             in_flight: InFlight::default(),
             heartbeats: Heartbeats::default(),
             diagnosis: Diagnosis::new(more_metrics.clone()),
@@ -144,7 +151,8 @@ impl HandlerChain {
         let span = Span::for_request(&request_headers, method.as_str());
         let processed = boxed(|| self.process(peer, parts, body, &mut request_state));
         let guarded = panics::contained("request", processed);
-        let (outcome, delays) = delays::track(span.run(guarded)).await;
+        let (outcome, delays) = permits::track(delays::track(span.run(guarded))).await;
+        let seat = request_state.seat.take().and_then(Arc::into_inner);
         let mut response = match outcome.map(|response| request_state.admit(response?)) {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => error_response(&error, &request_headers),
@@ -159,7 +167,7 @@ impl HandlerChain {
             }
         };
         let headers = response.headers_mut();
-        for (name, value) in request_state.seat.iter().flat_map(Seat::headers) {
+        for (name, value) in seat.iter().flat_map(Seat::headers) {
             headers.insert(name, value);
         }
         if let Some(audit_id) = audit_id {
@@ -192,7 +200,7 @@ impl HandlerChain {
             response = load::keep(request_state.claim, request_state.counted, connection, response);
         }
         match request_state.transfer {
-            Some(transfer) => transfer.send(response, request_state.seat),
+            Some(transfer) => transfer.send(response, seat),
             None => response,
         }
     }
@@ -268,10 +276,7 @@ impl HandlerChain {
         };
         if !long_running {
             self.heartbeats.gather(&info).await;
-            let queued_at = Instant::now();
-            let seat = self.flow_controller.enter(&user, &info).await;
-            delays::queued(queued_at.elapsed());
-            request_state.seat = Some(seat.inspect_err(|_| delays::terminated())?);
+            request_state.seat = Some(self.take_seat(&user, &info).await?);
         }
         let transfer = self
             .in_flight
@@ -296,7 +301,8 @@ impl HandlerChain {
             return Ok(response);
         }
         if state.aggregation.remote_of(&info.path).is_some() {
-            return crate::aggregation::proxy(state, parts, body, &user).await;
+            let proxied = pin!(crate::aggregation::proxy(state, parts, body, &user));
+            return permits::wait_for(Kept::Bytes(0), proxied).await;
         }
         if let Some(term) = boxed(|| term_of(state, &user, &parts)).await? {
             parts.extensions.insert(term);
@@ -313,10 +319,7 @@ impl HandlerChain {
         // Such a request takes no flow control seat, so nothing would limit the memory of these bodies.
         let body = match long_running {
             true => Bytes::new(),
-            false => {
-                let claim = request_state.claim.as_mut();
-                within(timeout, read_body(body, state.config.limits.body_bytes, claim)).await?
-            }
+            false => within(timeout, self.receive(body, &parts, &user, &info, request_state)).await?,
         };
         if let Some(record) = &mut request_state.record {
             record.sent(&body);
@@ -348,6 +351,49 @@ impl HandlerChain {
                 None => within(timeout, crate::discovery::handle(state, &call)).await,
             },
         }
+    }
+
+    async fn take_seat(&self, user: &UserInfo, info: &RequestInfo) -> Result<Arc<Seat>, ApiError> {
+        let queued_at = Instant::now();
+        let seat = self.flow_controller.enter(user, info).await;
+        delays::queued(queued_at.elapsed());
+        let seat = Arc::new(seat.inspect_err(|_| delays::terminated())?);
+        if let Some(room) = self
+            .waiting_room
+            .as_ref()
+            .filter(|_| !user.in_group("system:masters"))
+        {
+            permits::hold_seat(seat.clone(), room.place(user.party()));
+        }
+        Ok(seat)
+    }
+
+    /// Reads the body. A slow upload counts against its client instead of holding a seat, and then queues again.
+    async fn receive(
+        &self,
+        body: RequestBody,
+        parts: &http::request::Parts,
+        user: &UserInfo,
+        info: &RequestInfo,
+        request_state: &mut RequestState,
+    ) -> Result<Bytes, ApiError> {
+        let RequestState { claim, seat, .. } = request_state;
+        let mut reading = pin!(read_body(
+            body,
+            self.state.config.limits.body_bytes,
+            claim.as_mut()
+        ));
+        if let Ok(body) = tokio::time::timeout(PATIENCE, &mut reading).await {
+            return body;
+        }
+        let upload = Client::of(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
+        let (Some(Ok(_upload)), Some(seat)) = (upload, seat) else {
+            return reading.await;
+        };
+        seat.vacate();
+        let body = reading.await?;
+        *seat = self.take_seat(user, info).await?;
+        Ok(body)
     }
 
     /// Authenticates the request, applies impersonation, and returns the effective user.

@@ -16,18 +16,27 @@ use tokio_util::sync::CancellationToken;
 /// A selector takes about this many times the bytes of its text.
 const PARSED_QUERY: usize = 16;
 
-/// Returns the load of a watch or a stream. It keeps its request's head, which may be large.
+/// Returns the load of a watch or a stream.
 pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
-    let headers = parts.headers.iter();
-    let headers: usize = headers
-        .map(|(name, value)| name.as_str().len() + value.len())
-        .sum();
-    let head = Load::memory(headers + PARSED_QUERY * parts.uri.query().map_or(0, str::len));
-    head.and(if info.verb == "watch" {
+    of_head(parts).and(if info.verb == "watch" {
         Load::WATCH
     } else {
         Load::SESSION
     })
+}
+
+/// Returns the load of a request that waits for its body.
+pub(super) fn of_upload(parts: &Parts) -> Load {
+    of_head(parts).and(Load::UPLOAD)
+}
+
+/// A request keeps its head, which may be large.
+fn of_head(parts: &Parts) -> Load {
+    let headers = parts.headers.iter();
+    let headers: usize = headers
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    Load::memory(headers + PARSED_QUERY * parts.uri.query().map_or(0, str::len))
 }
 
 /// Keeps `claim` and `counted` until the response or the upgraded connection has ended.

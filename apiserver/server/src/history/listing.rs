@@ -4,13 +4,14 @@
 //! Other writes don't count towards a page, so they leave no trace in the response.
 
 use super::search::{Found, NAMESPACES, Scopes, Selection, replaced_values, split_name, state_of};
-use super::{History, HistoryError, OMITTED, Reader, is_recorded};
+use super::{History, HistoryError, OMITTED, Reader, Searcher, is_recorded};
 use crate::access::allowed;
 use crate::authz::AccessRequest;
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::store::layout::{AUTHOR, LEASES, resource_of};
+use crate::turns::Lane;
 use crate::user::UserInfo;
 use apiserver_core::authorization::node_name_of;
 use apiserver_core::history::{Entry, Listing, Moment, PATH, Subject, without_secret_copies};
@@ -53,6 +54,7 @@ pub(crate) async fn list_changes(
     let history = history.filter(|history| !history.settings.retention.is_off());
     let history = history.ok_or(HistoryError::Closed)?;
     catch_up(state, history).await?;
+    let history = history.searcher(Lane::of(state, user).await?, user);
     let reader = history.reader().await?;
     let mut listing = Listing {
         oldest: reader.oldest,
@@ -200,7 +202,7 @@ async fn forbidden(state: &State, user: &UserInfo, selection: &Selection) -> Res
 
 async fn describe(
     state: &State,
-    history: &History,
+    history: Searcher<'_>,
     reader: &Arc<Reader>,
     found: Vec<Found>,
 ) -> Result<Vec<Entry>, ApiError> {

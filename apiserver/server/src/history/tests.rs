@@ -1,6 +1,9 @@
 use super::journal::{Journal, erase};
 use super::{History, HistorySettings};
+use crate::turns::Lane;
+use crate::user::UserInfo;
 use apiserver_core::history::{Batch, Moment, Retention};
+use futures::FutureExt as _;
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -165,4 +168,34 @@ fn a_file_of_an_earlier_release_gives_its_records() {
     assert!(values[0].is_empty(), "the first write created it");
     let created: jsontree::Value = serde_json::from_slice(&values[1]).expect("JSON");
     assert_eq!(created["spec"]["names"]["plural"], "boats");
+}
+
+#[tokio::test]
+async fn the_searches_of_one_tenant_delay_no_other_and_those_of_all_no_operator() {
+    let settings = HistorySettings {
+        directory: "unused".into(),
+        retention: AMPLE,
+    };
+    let history = Arc::new(History::new(settings, Env::production()));
+    let user = |name: &str| UserInfo {
+        username: name.to_owned(),
+        ..UserInfo::default()
+    };
+    let mut gates = Vec::new();
+    for (busy, lane, other) in [("ann", Lane::Tenants, "bob"), ("bob", Lane::Operators, "root")] {
+        let [busy, other] = [busy, other].map(user);
+        for _ in 0..3 {
+            let (gate, closed) = std::sync::mpsc::channel::<()>();
+            gates.push(gate);
+            let search = history
+                .searcher(Lane::Tenants, &busy)
+                .search(move || Ok(closed.recv()));
+            assert!(search.now_or_never().is_none());
+        }
+        let search = history.searcher(lane, &other).search(|| Ok(()));
+        assert!(matches!(
+            tokio::time::timeout(Duration::from_secs(60), search).await,
+            Ok(Ok(()))
+        ));
+    }
 }

@@ -3,6 +3,7 @@
 //! Follows apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go (Kubernetes 1.36).
 
 use crate::backend::{WebhookError, call_webhook};
+use crate::permits::{self, Kept};
 use crate::state::State;
 use apiserver_core::object_meta::{validate_annotations, validate_labels};
 use apiserver_core::{ApiError, FieldPath, GroupVersionKind, Resource, field_error};
@@ -100,7 +101,8 @@ fn call<'a>(
     client: &'a Value,
     review: &'a Value,
 ) -> Pin<Box<dyn Future<Output = Result<Value, WebhookError>> + Send + 'a>> {
-    Box::pin(call_webhook(state, client, review, RESPONSE_TIMEOUT))
+    let call = Box::pin(call_webhook(state, client, review, RESPONSE_TIMEOUT));
+    Box::pin(permits::wait_for(Kept::Review(review), call))
 }
 
 /// Validates a `ConversionReview` response and returns its objects.

@@ -6,10 +6,11 @@ use super::selection::{after_conversion, filter};
 use super::store_list::StoreList;
 use crate::cache::Entry;
 use crate::call::{Call, PLAIN, value_response};
-use crate::history::{History, HistoryError, Located, OMITTED, Reader, is_recorded};
+use crate::history::{History, HistoryError, Located, OMITTED, Reader, Searcher, is_recorded};
 use crate::http::Response;
 use crate::state::State;
 use crate::store::{Pager, read_object};
+use crate::turns::Lane;
 use apiserver_core::authorization::node_name_of;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::history::{Author, Change, Moment, describe, without_secret_copies};
@@ -43,6 +44,7 @@ impl From<HistoryError> for ApiError {
                 Self::expired("this part of the history has just been dropped")
             }
             error @ HistoryError::Omitted => Self::expired(error.to_string()),
+            error @ HistoryError::Busy => Self::too_many_requests(error.to_string(), 1),
             error => Self::internal(format!("failed to read the history: {error}")),
         }
     }
@@ -69,7 +71,10 @@ pub(crate) async fn list_history(
     let options = ListOptions::from_query(call.query())?;
     let namespace = &call.info.namespace;
     let name = &call.info.name;
-    let history = history.ok_or(HistoryError::Closed);
+    let lane = Lane::of(state, &call.user).await?;
+    let history = history
+        .map(|history| history.searcher(lane, &call.user))
+        .ok_or(HistoryError::Closed);
     let document = match query_value(call.query(), PARAMETER).as_deref() {
         Some("objects") => {
             let listed = match list_entries(state, resource, call, &options).await {
@@ -122,7 +127,7 @@ fn number(call: &Call, name: &str) -> Result<Option<i64>, ApiError> {
 /// The past of one resource. Its keys are relative to `directory`.
 struct Past<'a> {
     state: &'a State,
-    history: &'a History,
+    history: Searcher<'a>,
     resource: &'a Resource,
     reader: Arc<Reader>,
     directory: String,
@@ -132,11 +137,7 @@ struct Past<'a> {
 type Values = BTreeMap<String, (i64, Bytes)>;
 
 impl<'a> Past<'a> {
-    async fn new(
-        state: &'a State,
-        history: &'a Arc<History>,
-        resource: &'a Resource,
-    ) -> Result<Self, ApiError> {
+    async fn new(state: &'a State, history: Searcher<'a>, resource: &'a Resource) -> Result<Self, ApiError> {
         let directory = resource.key_prefix("");
         if !is_recorded(&state.store, &directory) {
             let name = &resource.gvr.resource;

@@ -1,9 +1,11 @@
 //! A cache of webhook responses. Identical concurrent requests share one call.
 
+use crate::permits::{self, Kept};
 use jsontree::Value;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -14,9 +16,11 @@ const MAX_ENTRIES: usize = 8192;
 
 /// A digest of the request. The request itself isn't kept, because it may contain a token.
 type Key = [u8; 32];
+/// The outcome of a call, which is `None` if it has failed.
+type Slot<T> = Arc<OnceCell<Option<Cached<T>>>>;
 
 pub(crate) struct ResponseCache<T> {
-    entries: Mutex<BTreeMap<Key, Arc<OnceCell<Cached<T>>>>>,
+    entries: Mutex<BTreeMap<Key, Slot<T>>>,
 }
 
 struct Cached<T> {
@@ -41,19 +45,32 @@ impl<T: Clone> ResponseCache<T> {
         call: impl Future<Output = Result<(T, Duration), E>>,
     ) -> Result<T, E> {
         let cell = self.cell(Sha256::digest(request.to_string()).into());
-        let cached = cell.get_or_try_init(|| async {
-            let (response, ttl) = call.await?;
-            Ok(Cached {
-                response,
-                until: Instant::now() + ttl,
-            })
-        });
-        cached.await.map(|cached| cached.response.clone())
+        let shared = async {
+            let mut call = pin!(call);
+            let mut failure = None;
+            let cached = cell.get_or_init(|| async {
+                let (response, ttl) = call.as_mut().await.map_err(|error| failure = Some(error)).ok()?;
+                Some(Cached {
+                    response,
+                    until: Instant::now() + ttl,
+                })
+            });
+            match (cached.await, failure) {
+                (Some(cached), _) => Ok(cached.response.clone()),
+                (None, Some(error)) => Err(error),
+                // The shared call has failed. Taking turns now would add up the timeouts.
+                (None, None) => Ok(call.await?.0),
+            }
+        };
+        permits::wait_for(Kept::Review(request), Box::pin(shared)).await
     }
 
-    fn cell(&self, key: Key) -> Arc<OnceCell<Cached<T>>> {
+    fn cell(&self, key: Key) -> Slot<T> {
         let now = Instant::now();
-        let good = |cell: &Arc<OnceCell<Cached<T>>>| cell.get().is_none_or(|cached| cached.until > now);
+        let good = |cell: &Slot<T>| match cell.get() {
+            Some(outcome) => outcome.as_ref().is_some_and(|cached| cached.until > now),
+            None => true,
+        };
         let mut entries = self.entries.lock();
         if let Some(cell) = entries.get(&key).filter(|cell| good(cell)) {
             return Arc::clone(cell);
@@ -96,6 +113,20 @@ mod tests {
         tokio::time::advance(MINUTE).await;
         assert_eq!(memory.get_or_call(&request, call()).await, Ok(2));
         assert_eq!(memory.get_or_call(&json!({"a": 2}), call()).await, Ok(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_do_not_take_turns_at_a_webhook_that_hangs() {
+        let memory = ResponseCache::<()>::default();
+        let request = json!({});
+        let ask = |_| {
+            memory.get_or_call(&request, async {
+                tokio::time::timeout(MINUTE, std::future::pending()).await
+            })
+        };
+        let all = futures::future::join_all((0..10).map(ask));
+        let results = tokio::time::timeout(3 * MINUTE, all).await.expect("two rounds");
+        assert!(results.iter().all(Result::is_err));
     }
 
     #[tokio::test(start_paused = true)]

@@ -39,6 +39,7 @@ mod store_failures;
 mod unknown_outcomes;
 mod unreadable;
 mod views;
+mod waiting;
 mod watching;
 mod webhook_server;
 mod webhooks;

@@ -10,7 +10,7 @@ fn config_map(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "a"}}, "data": {"k": "v"}})
 }
 
-async fn install(client: &Client, kind: &str, name: &str, hooks: Vec<Value>) {
+pub async fn install(client: &Client, kind: &str, name: &str, hooks: Vec<Value>) {
     let path = format!("{ADMISSION}/{kind}webhookconfigurations");
     client
         .create(&path, json!({"metadata": {"name": name}, "webhooks": hooks}))
