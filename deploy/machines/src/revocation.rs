@@ -1,8 +1,9 @@
 //! `trireme keys revoke | revoked | unrevoke`: changes the list of revoked certificates, which
 //! every API server follows.
 //!
-//! The commands use the store and not the API. So they work with a revoked `admin.conf`.
+//! The commands change the store without the API. So they work with a revoked `admin.conf`.
 
+mod effect;
 mod machines;
 mod own;
 mod stored;
@@ -97,16 +98,37 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
         );
     }
     let list = stored::add(&store, &revoked, revocation).await?;
+    if let Revoked::User(name) = &revoked
+        && let Some(remedy) = effect::remedy_for_tokens(name)
+    {
+        bail!(
+            "{name} still has access: certificates with this name are revoked, but it uses tokens. {remedy}"
+        );
+    }
     println!("revoked: {}", describe(&revoked));
     if own::replace_revoked(&server, &list)? {
         println!("this server has a new admin.conf");
+        return Ok(());
     }
-    if let Some(name) = &options.selection.node {
+    let Revoked::User(user) = &revoked else {
+        if certificate.is_none() {
+            eprintln!("the cluster keeps no list of serial numbers; check that the certificate now gets 401");
+        }
+        return Ok(());
+    };
+    if let Some(name) = user.strip_prefix(NODE_PREFIX) {
         let nodes = Api::<Node>::all(api::of_server(&Env::production(), &server)?);
         if let Ok(None) = api::bounded(nodes.get_metadata_opt(name)).await {
             eprintln!(
                 "warning: the cluster has no node {name}; check the name, unless you have deleted that node"
             );
+        }
+    } else {
+        match effect::mentions(api::of_server(&Env::production(), &server)?).await {
+            Ok(mentions) => eprintln!("{}", effect::describe(user, &mentions)),
+            Err(error) => {
+                eprintln!("warning: failed to check that the cluster knows the user {user}: {error:#}")
+            }
         }
     }
     Ok(())

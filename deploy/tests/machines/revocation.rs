@@ -46,6 +46,10 @@ fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate
             "keys revoke --user system:kube-scheduler",
             "a part of the cluster",
         ),
+        (
+            "keys revoke --user system:serviceaccount:a:b",
+            "kubectl delete serviceaccount b --namespace a",
+        ),
         ("keys revoke --certificate /etc/trireme/ca.crt", "keys rotate"),
         (format!("remove {}", server.name()).as_str(), "is a server"),
         (format!("remove {name}").as_str(), "still running"),
