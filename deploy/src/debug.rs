@@ -1,8 +1,10 @@
 //! Collects the facts that a bug report needs.
 
+mod archive;
 mod bundle;
 mod harmless;
 mod mask;
+mod secret_index;
 
 use clap::{Args, Subcommand};
 use std::path::PathBuf;

@@ -1,25 +1,26 @@
 //! `trireme debug bundle`: an archive for a bug report.
 //!
-//! - Everything is filtered through the [`Mask`] before it is written to the archive.
+//! - This file collects. The [`Archive`] decides what may leave the machine.
 //! - If an item can't be read, the archive contains the error instead, because the command is needed most
 //!   when the cluster doesn't respond.
 
 use super::Bundle;
-use super::harmless::keep_harmless;
+use super::archive::{Archive, Content};
+use super::harmless::Secrets;
 use super::mask::Mask;
+use super::secret_index::SecretIndex;
 use anyhow::Context as _;
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use futures::{Stream, TryStreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ListParams};
+use kube::api::ListParams;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::Command;
-use trireme_config::api::{bounded, get};
-use trireme_host::files;
+use trireme_config::api::{bounded, get, with_retries};
 use trireme_host::output::explain;
 use trireme_local::access;
 use trireme_local::cluster::Cluster;
@@ -28,6 +29,9 @@ use trireme_machines::cli::{Cluster as Which, Target};
 
 /// How much of the end of a log is searched for its last lines.
 const WINDOW_BYTES: u64 = 16 << 20;
+const OBJECTS_IN_PAGE: u32 = 250;
+/// Secrets and CRDs often have hundreds of kilobytes.
+const LARGE_OBJECTS_IN_PAGE: u32 = 16;
 /// The programs whose versions are recorded, with the arguments that print them.
 const PROGRAMS: &[(&str, &[&str])] = &[
     ("containerd", &["--version"]),
@@ -84,31 +88,43 @@ pub async fn write(options: &Bundle) -> anyhow::Result<()> {
         .clone()
         .unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
     let access = access::open(&options.target);
-    let secrets = match &access {
-        Ok(access) => secrets(access).await,
-        Err(error) => Err(anyhow::anyhow!("{error:#}")),
-    };
-    let mut archive = Archive::create(
-        &path,
-        name,
-        now,
-        Mask::new(secrets.as_deref().unwrap_or_default())?,
-    )?;
-    archive.add("about.json", &pretty(&about(now, secrets.err().as_ref())))?;
-    archive.add("status.json", &status(&options.target))?;
     // Check once that the API server responds. Otherwise every list request would wait for its timeout.
     let answers = match &access {
         Ok(access) => get(&access.client, "/version").await.map(|_| access),
         Err(error) => Err(anyhow::anyhow!("{error:#}")),
     };
+    let mut index = SecretIndex::new()?;
+    let unread = match &answers {
+        Ok(access) => index_secrets(access, &mut index)
+            .await
+            .err()
+            .as_ref()
+            .map(explain),
+        Err(error) => Some(explain(error)),
+    };
+    let secrets = unread.as_ref().map_or(Secrets::Known, |_| Secrets::Unknown);
+    let mut archive = Archive::create(&path, name, now, Mask::new(index)?, secrets)?;
+    archive.add("about.json", Content::About(about(now, unread.as_deref())))?;
+    archive.add(
+        "status.json",
+        status(&options.target).map_or_else(Content::Failure, Content::Status),
+    )?;
     match answers {
         Ok(access) => add_cluster(&mut archive, access).await?,
-        Err(error) => archive.add("objects/error.txt", &format!("{error:#}\n"))?,
+        Err(error) => archive.add("objects/error.txt", Content::Failure(error))?,
     }
-    for (name, text) in logs(options) {
-        archive.add(&format!("logs/{name}.log"), &text)?;
+    for (name, log) in logs(options) {
+        archive.add(
+            &format!("logs/{name}.log"),
+            log.map_or_else(Content::Failure, Content::Log),
+        )?;
     }
     archive.finish()?;
+    if let Some(why) = unread {
+        eprintln!(
+            "warning: failed to read all Secrets, so the bundle leaves out labels, messages of objects and some details of logs: {why}"
+        );
+    }
     println!(
         "wrote {}. It contains no Secrets, but names, addresses and logs: look through it before you publish it",
         path.display()
@@ -119,66 +135,60 @@ pub async fn write(options: &Bundle) -> anyhow::Result<()> {
 /// Adds the object lists, and the readiness checks and metrics of each API server.
 async fn add_cluster(archive: &mut Archive, access: &Access) -> anyhow::Result<()> {
     for (name, path) in OBJECTS {
-        let text = get(&access.client, path).await.map(|text| cleaned(&text));
-        archive.add(&format!("objects/{name}.json"), &or_error(text))?;
+        let limit = if *name == "customresourcedefinitions" {
+            LARGE_OBJECTS_IN_PAGE
+        } else {
+            OBJECTS_IN_PAGE
+        };
+        archive
+            .add_list(&format!("objects/{name}.json"), pages(access, path, limit))
+            .await?;
     }
     for server in access.api_servers().await.unwrap_or_default() {
         let client = access.client_of(&server)?;
         for (file, path) in [("readyz", "/readyz?verbose"), ("metrics", "/metrics")] {
-            let text = get(&client, path).await;
-            archive.add(&format!("servers/{server}/{file}.txt"), &or_error(text))?;
+            let content = get(&client, path)
+                .await
+                .map_or_else(Content::Failure, Content::Figures);
+            archive.add(&format!("servers/{server}/{file}.txt"), content)?;
         }
     }
     Ok(())
 }
 
-fn or_error(text: anyhow::Result<String>) -> String {
-    text.unwrap_or_else(|error| format!("{error:#}\n"))
-}
-
-struct Archive {
-    tar: tar::Builder<GzEncoder<File>>,
-    directory: String,
-    time: u64,
-    mask: Mask,
-}
-
-impl Archive {
-    fn create(path: &Path, directory: String, now: Timestamp, mask: Mask) -> anyhow::Result<Self> {
-        let file = files::create_secret(path)?;
-        Ok(Self {
-            tar: tar::Builder::new(GzEncoder::new(file, Compression::default())),
-            directory,
-            time: u64::try_from(now.as_second()).unwrap_or_default(),
-            mask,
-        })
+async fn index_secrets(access: &Access, index: &mut SecretIndex) -> anyhow::Result<()> {
+    let mut pages = pin!(pages(access, "/api/v1/secrets", LARGE_OBJECTS_IN_PAGE));
+    while let Some(mut page) = pages.try_next().await? {
+        // The decoder's error would quote the value.
+        let secrets: Option<Vec<Secret>> = serde_json::from_value(page["items"].take()).ok();
+        for secret in secrets.context("failed to decode a Secret")? {
+            index.add(&secret)?;
+        }
     }
-
-    fn add(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
-        let text = self.mask.apply(text);
-        let mut header = tar::Header::new_gnu();
-        header.set_mode(0o644);
-        header.set_mtime(self.time);
-        header.set_size(text.len() as u64);
-        let path = format!("{}/{name}", self.directory);
-        self.tar
-            .append_data(&mut header, path, text.as_bytes())
-            .with_context(|| format!("failed to add {name} to the archive"))
-    }
-
-    fn finish(self) -> anyhow::Result<()> {
-        let file = self.tar.into_inner()?.finish()?;
-        file.sync_all().context("failed to write the archive")
-    }
+    Ok(())
 }
 
-/// Lists all Secrets, so that their values can be masked in the archive.
-async fn secrets(access: &Access) -> anyhow::Result<Vec<Secret>> {
-    let secrets: Api<Secret> = Api::all(access.client.clone());
-    Ok(bounded(secrets.list(&ListParams::default())).await?.items)
+/// Reads a list page by page, until the first failure. Only a list that has begun is worth a long wait.
+fn pages(access: &Access, path: &str, limit: u32) -> impl Stream<Item = anyhow::Result<Value>> {
+    futures::stream::try_unfold(Some(ListParams::default().limit(limit)), move |next| async move {
+        let Some(params) = next else { return Ok(None) };
+        let request = kube::core::Request::new(path).list(&params)?;
+        let send = || access.client.request_text(request.clone());
+        let text = match params.continue_token {
+            None => bounded(send()).await?,
+            Some(_) => with_retries(send).await?,
+        };
+        let page: Value = serde_json::from_str(&text)?;
+        anyhow::ensure!(page.is_object(), "the response isn't a list");
+        let token = page["metadata"]["continue"]
+            .as_str()
+            .filter(|token| !token.is_empty());
+        let next = token.map(|token| params.continue_token(token));
+        Ok(Some((page, next)))
+    })
 }
 
-fn about(now: Timestamp, unread: Option<&anyhow::Error>) -> Value {
+fn about(now: Timestamp, unread: Option<&str>) -> Value {
     let read = |path: &str| {
         std::fs::read_to_string(path)
             .unwrap_or_default()
@@ -202,16 +212,13 @@ fn about(now: Timestamp, unread: Option<&anyhow::Error>) -> Value {
         "load": read("/proc/loadavg"),
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "programs": PROGRAMS.iter().map(version).collect::<serde_json::Map<_, _>>(),
-        // If the Secrets couldn't be read, only text that looks like a credential was masked.
-        "secretsNotRead": unread.map(explain),
+        "secretsNotRead": unread,
     })
 }
 
 /// The output of `trireme status`.
-fn status(target: &Target) -> String {
-    let Ok(program) = std::env::current_exe() else {
-        return String::new();
-    };
+fn status(target: &Target) -> anyhow::Result<Value> {
+    let program = std::env::current_exe()?;
     let mut command = Command::new(program);
     command
         .args(["status", "--output", "json", "--pki"])
@@ -220,18 +227,13 @@ fn status(target: &Target) -> String {
         Which::Local(profile) => command.args(["--profile", &profile]),
         Which::Any(file) => command.arg("--kubeconfig").arg(file),
     };
-    match command.output() {
-        Ok(output) => format!(
-            "{}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        ),
-        Err(error) => error.to_string(),
-    }
+    let output = command.output()?;
+    serde_json::from_slice(&output.stdout)
+        .with_context(|| String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
 /// Logs of the components on this machine, by name.
-fn logs(options: &Bundle) -> Vec<(String, String)> {
+fn logs(options: &Bundle) -> Vec<(String, anyhow::Result<String>)> {
     if let Which::Local(name) = options.target.cluster() {
         let Ok(cluster) = Cluster::open(&name) else {
             return Vec::new();
@@ -240,7 +242,7 @@ fn logs(options: &Bundle) -> Vec<(String, String)> {
         return names
             .map(|name| {
                 let text = tail(&cluster.processes.log(&name), options.tail);
-                (name, or_error(text))
+                (name, text)
             })
             .collect();
     }
@@ -256,10 +258,9 @@ fn logs(options: &Bundle) -> Vec<(String, String)> {
             "short-iso",
         ];
         let output = Command::new("journalctl").args(arguments).output();
-        let text = output.map_or_else(
-            |error| format!("journalctl: {error}\n"),
-            |output| String::from_utf8_lossy(&output.stdout).into_owned(),
-        );
+        let text = output
+            .context("failed to run journalctl")
+            .map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
         (unit.to_owned(), text)
     };
     ["trireme-server", "trireme-agent"].map(journal).into()
@@ -275,20 +276,4 @@ fn tail(path: &Path, lines: usize) -> anyhow::Result<String> {
     let text = String::from_utf8_lossy(&bytes);
     let all: Vec<&str> = text.lines().collect();
     Ok(all[all.len().saturating_sub(lines)..].join("\n") + "\n")
-}
-
-fn pretty(value: &Value) -> String {
-    // Serializing a `Value` can't fail.
-    serde_json::to_string_pretty(value).unwrap_or_default()
-}
-
-/// Removes sensitive and unhelpful fields from a JSON list of objects.
-fn cleaned(text: &str) -> String {
-    match serde_json::from_str::<Value>(text) {
-        Ok(mut value) => {
-            keep_harmless(&mut value);
-            pretty(&value)
-        }
-        Err(error) => format!("{error}\n"),
-    }
 }

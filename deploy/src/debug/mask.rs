@@ -4,131 +4,71 @@
 //! wherever they appear. The second removes anything that looks like a key, token or password, whether or not
 //! a Secret contains it.
 
-use aho_corasick::{AhoCorasick, MatchKind};
-use anyhow::Context as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use k8s_openapi::api::core::v1::Secret;
+use super::secret_index::SecretIndex;
 use regex::Regex;
-use std::collections::BTreeMap;
 
-/// Values shorter than this aren't masked, because they would match unrelated text.
-const SHORTEST: usize = 6;
-/// Long Secret values are split into pieces of at most this size, which keeps the Aho-Corasick
-/// automaton small.
-const PIECE: usize = 64;
-/// For each type of Secret, the data keys whose values are public and so aren't masked.
-const PUBLIC: &[(&str, &[&str])] = &[
-    ("kubernetes.io/service-account-token", &["ca.crt", "namespace"]),
-    ("kubernetes.io/tls", &["tls.crt", "ca.crt"]),
-    (
-        "bootstrap.kubernetes.io/token",
-        &[
-            "token-id",
-            "description",
-            "expiration",
-            "auth-extra-groups",
-            "usage-bootstrap-authentication",
-            "usage-bootstrap-signing",
-        ],
-    ),
-];
-/// Patterns for private keys, JWTs, join tokens, HTTP credentials, and flags and headers whose
-/// name suggests a secret.
-const PATTERNS: [&str; 6] = [
+/// Patterns for private keys, JWTs, join tokens, HTTP credentials, flags and headers whose name suggests a
+/// secret, packed data, and the command in a container runtime's or a hook's error.
+const PATTERNS: [&str; 9] = [
     r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
     r"\beyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
     r"\b[a-z0-9]{6}\.[a-z0-9]{16}(?:\.[0-9a-f]{64}(?:\.[a-z0-9]{26})?)?\b",
     r"(?i)\b(?:bearer|basic) +[\w.~+/=-]{8,}",
     r#"(?i)-*\b[\w-]*(?:password|passwd|passphrase|pwd|token|secret|credentials?|(?:api|access|secret)[_-]?key)=(?:'[^'"\n]*'|\\"[^"\n]*\\"|[^\s"',;&]+)"#,
     r#"(?i)\b(?:authorization|cookie|api-?key|x-[\w-]*(?:key|token|secret)): *[^"'\\\n]+"#,
+    r"[A-Za-z0-9+/]{160,}=*",
+    r#"exec: \\*"[^\n]*"|with command \[[^\n]*\]"#,
+    r"lifecycle hook \([^\n]*",
 ];
 /// Matches the user and password in a URL or in a Go MySQL DSN.
 /// The user is masked too, because it may be a token.
-const USER_INFO: &str =
-    r#"(?<scheme>://)(?:[^\s"/:@]*:[^\s"]*|[^\s"/]+)@|[\w.-]+:[^\s"]+@(?<network>(?:tcp|unix)\()"#;
-const WITHOUT_USER_INFO: &str = "${scheme}(removed)@${network}";
+const USER_INFO: &str = r#"://([^\s"/:@]*:[^\s"]*|[^\s"/]+)@|([\w.-]+:[^\s"]+)@(?:tcp|unix)\("#;
 const REMOVED: &str = "(removed)";
 
 pub struct Mask {
-    values: AhoCorasick,
-    /// The replacement text for each pattern in `values`.
-    names: Vec<String>,
+    secrets: SecretIndex,
     user_info: Regex,
     patterns: Regex,
 }
 
 impl Mask {
-    /// # Errors
-    /// When the Secrets are too large to search for.
-    pub fn new(secrets: &[Secret]) -> anyhow::Result<Self> {
-        let mut values: BTreeMap<Vec<u8>, String> = BTreeMap::new();
-        for secret in secrets {
-            let metadata = &secret.metadata;
-            let kind = secret.type_.as_deref().unwrap_or_default();
-            let public = PUBLIC.iter().find(|(type_, _)| *type_ == kind);
-            let name = format!(
-                "(content of Secret {}/{})",
-                metadata.namespace.as_deref().unwrap_or_default(),
-                metadata.name.as_deref().unwrap_or_default()
-            );
-            for (key, value) in secret.data.iter().flatten() {
-                if public.is_some_and(|(_, keys)| keys.contains(&key.as_str())) {
-                    continue;
-                }
-                for form in forms(&value.0) {
-                    values.entry(form).or_insert_with(|| name.clone());
-                }
-            }
-        }
-        let (values, names): (Vec<_>, Vec<_>) = values.into_iter().unzip();
-        let values = AhoCorasick::builder()
-            .match_kind(MatchKind::LeftmostLongest)
-            .build(values)
-            .context("failed to build the matcher that masks the values of Secrets")?;
+    pub fn new(secrets: SecretIndex) -> anyhow::Result<Self> {
         Ok(Self {
-            values,
-            names,
+            secrets,
             user_info: Regex::new(USER_INFO)?,
             patterns: Regex::new(&PATTERNS.map(|pattern| format!("(?:{pattern})")).join("|"))?,
         })
     }
 
+    /// All filters see the original text, so that one replacement can't hide a secret from another filter.
     pub fn apply(&self, text: &str) -> String {
-        let without_values = self.values.replace_all_bytes(text.as_bytes(), &self.names);
-        let text = String::from_utf8_lossy(&without_values);
-        let text = self.user_info.replace_all(&text, WITHOUT_USER_INFO);
-        self.patterns.replace_all(&text, REMOVED).into_owned()
-    }
-}
-
-/// Returns the byte strings to search for: each line of the value, both raw and JSON-escaped, and
-/// the value in base64.
-fn forms(value: &[u8]) -> Vec<Vec<u8>> {
-    let mut forms = Vec::new();
-    if let Ok(text) = std::str::from_utf8(value) {
-        for line in text.lines().map(str::trim) {
-            let escaped = serde_json::Value::from(line).to_string();
-            forms.push(line.as_bytes().to_owned());
-            // Strip the surrounding quotes.
-            forms.push(escaped.as_bytes()[1..escaped.len() - 1].to_owned());
+        let mut found = self.secrets.find(text.as_bytes());
+        let users = self.user_info.captures_iter(text);
+        let users = users.filter_map(|groups| groups.iter().flatten().nth(1));
+        found.extend(
+            users
+                .chain(self.patterns.find_iter(text))
+                .map(|one| (one.range(), REMOVED)),
+        );
+        found.sort_by_key(|(range, _)| range.start);
+        let mut masked = Vec::new();
+        let mut copied = 0;
+        for (range, replacement) in found {
+            if let Some(between) = text.as_bytes().get(copied..range.start) {
+                masked.extend_from_slice(between);
+                masked.extend_from_slice(replacement.as_bytes());
+            }
+            copied = copied.max(range.end);
         }
+        masked.extend_from_slice(&text.as_bytes()[copied..]);
+        String::from_utf8_lossy(&masked).into_owned()
     }
-    forms.push(STANDARD.encode(value).into_bytes());
-    let pieces = forms.iter().flat_map(|form| {
-        // Split into pieces of about equal length, because a short last piece would be filtered out below.
-        let count = form.len().div_ceil(PIECE).max(1);
-        form.chunks(form.len().div_ceil(count).max(1))
-    });
-    pieces
-        .filter(|piece| piece.len() >= SHORTEST)
-        .map(<[u8]>::to_owned)
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Mask;
+    use super::{Mask, SecretIndex};
+    use k8s_openapi::ByteString;
     use k8s_openapi::api::core::v1::Secret;
     use serde_json::json;
 
@@ -139,7 +79,11 @@ mod tests {
             }))
             .expect("a secret")
         };
-        Mask::new(&[
+        let file = br#"{"db": {"password": "open \"sesame\"", "in": "kube-system", "x": "k3j9xqpz"}}
+            url: postgres://app:swordfish@db
+            requirepass letmein"#;
+        let secrets = [
+            secret("db", "Opaque", json!({"file": ByteString(file.to_vec())})),
             // The values decode to `hunter2 "quoted"`, two lines of text, and `a`.
             secret(
                 "db",
@@ -152,8 +96,10 @@ mod tests {
                 "kubernetes.io/service-account-token",
                 json!({"namespace": "a3ViZS1zeXN0ZW0="}),
             ),
-        ])
-        .expect("a mask")
+        ];
+        let mut index = SecretIndex::new().expect("an index");
+        secrets.iter().for_each(|secret| index.add(secret).expect("room"));
+        Mask::new(index).expect("a mask")
     }
 
     #[test]
@@ -165,6 +111,10 @@ mod tests {
             r#"hunter2 \"quoted\""#,
             "aHVudGVyMiAicXVvdGVkIg==",
             "second line",
+            r#"open "sesame""#,
+            "k3j9xqpz",
+            "swordfish",
+            "letmein",
         ] {
             assert_eq!(
                 mask.apply(&format!("it is <{form}>, a fact")),
@@ -184,6 +134,10 @@ mod tests {
             "abcdef.0123456789abcdef",
             "Bearer abcdefghijkl",
             "--db-password=abc",
+            "lifecycle hook ([login abc]) failed: abc",
+            "Bearer abc-swordfish-def",
+            r#"exec: \"redis-cli -a abc\""#,
+            &"H4sI".repeat(50),
         ] {
             assert_eq!(mask.apply(text), "(removed)", "{text}");
         }

@@ -86,6 +86,20 @@ fn a_bundle_has_no_secrets(world: &World) {
         "cleartext",
     ];
     world.kubectl(&[&arguments[..], &more].concat());
+    // The runtime's error quotes the command in the pod, in Events, in the diagnosis and in the log.
+    let command = format!("redis-cli -a {VARIABLE}");
+    world.kubectl(&[
+        "run",
+        "failing",
+        "--image=trireme/hello:1",
+        "--command",
+        "--",
+        &command,
+    ]);
+    assert!(wait(|| {
+        let status = world.trireme_command(&["status", "--output", "json"]).output();
+        text(&status.expect("trireme").stdout).contains(VARIABLE)
+    }));
 
     let directory = tempfile::tempdir().expect("a folder");
     let file = directory.path().join("bundle.tar.gz");
