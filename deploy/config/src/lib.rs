@@ -6,6 +6,7 @@ pub mod config_file;
 pub mod configuration;
 pub mod encryption;
 pub mod flags;
+pub mod identity;
 pub mod kube_apiserver;
 pub mod kubeconfig;
 pub mod machine;

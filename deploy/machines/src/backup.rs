@@ -11,6 +11,7 @@ mod bucket;
 pub mod commands;
 pub(crate) mod declared;
 mod folder;
+pub mod inspect;
 mod key_copy;
 mod layout;
 pub(crate) mod progress;

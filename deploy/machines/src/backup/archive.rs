@@ -23,6 +23,7 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek as _, Write};
 use std::path::{Path, PathBuf};
 use support::Random;
+use trireme_config::identity::Identity;
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{EXTERNAL, SHARED, VOUCHED};
 use trireme_config::saved::server_of;
@@ -54,6 +55,9 @@ pub struct About {
     /// The `backup.yaml` of the server that saved the backup.
     #[serde(default)]
     pub schedule: Option<Plan>,
+    /// The cluster that saved the backup. Without it, only the store tells; see [`super::inspect`].
+    #[serde(default)]
+    pub identity: Option<Identity>,
 }
 
 /// Everything in a backup except the store snapshot.
@@ -88,6 +92,7 @@ impl Contents {
                 stale: false,
                 members: members::known(keys)?,
                 schedule: Plan::read(keys)?,
+                identity: None,
             },
             server: read(SERVER)?,
             agent: read(AGENT)?,
