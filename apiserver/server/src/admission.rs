@@ -13,6 +13,7 @@ mod plugins;
 mod subject;
 
 use crate::audit::Annotations;
+use crate::machine_objects;
 use crate::scale::{scale_of, scaled};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -37,7 +38,8 @@ pub(crate) async fn mutate(
 ) -> Result<(), ApiError> {
     prepare(state).await?;
     plugins::mutate(state, resource, writer, operation, new, old).await?;
-    if writer.admitted || !state.configurations.may_mutate() {
+    if writer.admitted || !state.configurations.may_mutate() || machine_objects::is_of_servers(resource, new)
+    {
         return Ok(());
     }
     if writer.subresource == "scale" {
@@ -68,6 +70,7 @@ pub(crate) async fn validate(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     prepare(state).await?;
+    machine_objects::check(state, resource, writer, new, old).await?;
     let deletes = operation == Operation::Delete;
     let needs_hooks = !writer.admitted
         && (state.configurations.may_validate() || (deletes && state.configurations.may_mutate()));

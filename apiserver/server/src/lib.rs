@@ -53,6 +53,7 @@ mod http;
 mod in_flight;
 mod leaders;
 mod ledger;
+mod machine_objects;
 mod metering;
 mod metrics;
 mod migration;

@@ -42,6 +42,10 @@ pub(crate) async fn impersonated(
             "requested impersonation without impersonating a user",
         ));
     }
+    if crate::machine_objects::is_server(&requested) {
+        let text = "nobody may impersonate the cluster's servers".to_owned();
+        return Err(ApiError::new(403, apiserver_core::Reason::Forbidden, text));
+    }
     let mut granted = match denial(state, requester, &access_requests(&requested, "impersonate", "")).await? {
         None => Impersonation {
             user: requested,

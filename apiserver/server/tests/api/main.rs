@@ -23,6 +23,7 @@ mod kubectl;
 mod lagging_caches;
 mod large_responses;
 mod listing;
+mod machine_objects;
 mod operator;
 mod ownership;
 mod pods;
