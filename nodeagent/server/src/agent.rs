@@ -62,6 +62,7 @@ pub struct NodeAgent {
     registries: watch::Receiver<Registries>,
     client_layer: ClientLayer,
     start_permit: Option<OwnedSemaphorePermit>,
+    sandbox_report: Option<node::SandboxReport>,
 }
 
 impl NodeAgent {
@@ -82,6 +83,7 @@ impl NodeAgent {
             registries: watch::channel(Registries::default()).1,
             client_layer: Box::new(|client| client),
             start_permit: None,
+            sandbox_report: None,
         }
     }
 
@@ -114,6 +116,12 @@ impl NodeAgent {
     #[must_use]
     pub(crate) fn with_start_permit(mut self, permit: OwnedSemaphorePermit) -> Self {
         self.start_permit = Some(permit);
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn with_sandbox_report(mut self, report: Option<node::SandboxReport>) -> Self {
+        self.sandbox_report = report;
         self
     }
 
@@ -176,6 +184,7 @@ impl NodeAgent {
             registries,
             client_layer,
             start_permit,
+            sandbox_report,
         } = self;
         host.prepare()
             .await
@@ -354,7 +363,9 @@ impl NodeAgent {
         tasks.spawn(supervised("node status", input, |(context, nodes)| {
             node::report_status(context, nodes)
         }));
-        tasks.spawn(supervised("sandbox trial", shared(), node::try_sandboxes));
+        tasks.spawn(supervised("sandbox trial", shared(), move |context| {
+            node::try_sandboxes(context, sandbox_report.clone())
+        }));
         tasks.spawn(supervised("disk trial", shared(), node::try_disks));
         tasks.spawn(supervised("CSI maintenance", shared(), pod::maintain_csi_drivers));
         tasks.spawn(supervised("host port report", shared(), node::report_host_ports));

@@ -20,12 +20,12 @@ mod simulated;
 pub use agent::NodeAgent;
 pub use endpoints::revocations::{REVOCATIONS, RevokedCertificates};
 pub use linux_node::run_on_linux;
-pub use node::Purpose as CertificatePurpose;
+pub use node::{Purpose as CertificatePurpose, SandboxReport, harm_of_change};
 pub use nodeagent_core::{
     CgroupDriver, NodeResources, RegistryAuth, SettingError, Signal, Thresholds, node_labels, node_taints,
     unsafe_sysctls,
 };
-pub use nodeagent_core::{NO_POD_STARTS, OVERLAY_PORT, WIREGUARD_PORT};
+pub use nodeagent_core::{NO_POD_STARTS, OVERLAY_PORT, TrialOutcome, WIREGUARD_PORT};
 pub use nodeagent_server_host::config::{
     ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin,
     NodeAgentConfig, NodeSize, RuntimeHandler,

@@ -1,6 +1,7 @@
 //! Runs a node on this Linux machine: the agent, with its own containerd or the machine's runtime.
 
 use crate::NodeAgent;
+use crate::node::SandboxReport;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
@@ -32,12 +33,18 @@ const OOM_SCORE_ADJUSTMENT: &str = "-999";
 pub fn run_on_linux(
     config: NodeAgentConfig,
     env: Env,
+    report: Option<SandboxReport>,
     cancel: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(live(config, env, cancel))
+    Box::pin(live(config, env, report, cancel))
 }
 
-async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
+async fn live(
+    mut config: NodeAgentConfig,
+    env: Env,
+    report: Option<SandboxReport>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
     for program in programs::missing(&config.needs()) {
         tracing::warn!(
             package = program.package,
@@ -68,7 +75,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
         .await;
     }));
     if is_external {
-        return on_external_runtime(config, env, settings, cancel).await;
+        return on_external_runtime(config, env, settings, report, cancel).await;
     }
     let snapshotter = containerd::snapshotter::choose(&config.runtime_dir());
     config.containerd.snapshotter = snapshotter.context("failed to choose containerd's snapshotter")?;
@@ -89,7 +96,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
         let run = || containerd.supervise(stop.clone(), || ready.notify_one());
         tasks::supervise("runtime supervisor", run).await
     });
-    let agent = agent(config, env, runtime, settings).with_preload(images);
+    let agent = agent(config, env, runtime, settings, report).with_preload(images);
     let result = tokio::select! {
         biased;
         ended = &mut supervisor => {
@@ -118,6 +125,7 @@ async fn on_external_runtime(
     mut config: NodeAgentConfig,
     env: Env,
     settings: watch::Receiver<Registries>,
+    report: Option<SandboxReport>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let runtime = CriRuntime::shared(&config.runtime_socket(), &config.node_name);
@@ -129,12 +137,12 @@ async fn on_external_runtime(
         tracing::info!(
             "{name} must pull all images: the agent can import images only into containerd and CRI-O"
         );
-        return agent(config, env, runtime, settings).run(cancel).await;
+        return agent(config, env, runtime, settings, report).run(cancel).await;
     };
     let ready = Arc::new(Notify::new());
     ready.notify_one();
     let (images, _preloading) = preload(&config, &runtime, importer, ready);
-    agent(config, env, runtime, settings)
+    agent(config, env, runtime, settings, report)
         .with_preload(images)
         .run(cancel)
         .await
@@ -145,11 +153,13 @@ fn agent(
     env: Env,
     runtime: CriRuntime,
     settings: watch::Receiver<Registries>,
+    report: Option<SandboxReport>,
 ) -> NodeAgent {
     let host = Arc::new(LinuxHost::new(&config, &env));
     NodeAgent::new(config, env, Arc::new(runtime), host)
         .with_machine_network()
         .with_registries(settings)
+        .with_sandbox_report(report)
 }
 
 /// Spawns a task that imports images once the runtime is `ready`.

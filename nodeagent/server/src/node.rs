@@ -3,6 +3,7 @@
 
 mod certificates;
 mod disk_trial;
+mod forecast;
 mod host_ports;
 mod housekeeping;
 mod lease;
@@ -19,6 +20,7 @@ mod transitions;
 pub use certificates::Purpose;
 pub(crate) use certificates::{Certificates, client_identity};
 pub(crate) use disk_trial::try_disks;
+pub use forecast::harm_of_change;
 pub(crate) use host_ports::report_host_ports;
 pub(crate) use housekeeping::run_housekeeping;
 pub(crate) use lease::renew_lease;
@@ -27,5 +29,6 @@ pub(crate) use name_servers::{name_servers, watch_name_servers};
 pub(crate) use registration::register;
 pub(crate) use reservations::{reserve, reserve_new_servers, reserve_published_servers};
 pub(crate) use routes::sync_pod_routes;
+pub use sandbox_trial::SandboxReport;
 pub(crate) use sandbox_trial::try_sandboxes;
 pub(crate) use status::{KUBELET_VERSION, report_status};

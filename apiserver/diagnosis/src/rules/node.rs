@@ -21,8 +21,8 @@ const TROUBLES: &[Meaning] = &[
     ("runtime is down|pleg is not healthy", "its container runtime doesn't respond", "Restart the runtime, and read its log."),
     ("network plugin|networkready|networkunavailable|cni ", "its pod network doesn't work", "Install or repair the network plugin; run `trireme doctor` on the node."),
     ("no pod can start", "no pod can start on it", "Run `trireme doctor` on it, and read the agent's log."),
-    ("diskpressure", "its disk is nearly full", "Free disk space. Until then it evicts pods and takes no new ones."),
-    ("memorypressure", "it is short of memory", "Move pods to other nodes, and set memory requests that match what they use."),
+    ("diskpressure", "its disk has less room than an eviction threshold demands", "Free disk space, or lower the threshold. Until then it evicts pods and takes no new ones."),
+    ("memorypressure", "it is short of memory", "Move pods to other nodes, and set memory requests that match what they use. Or lower the eviction threshold."),
     ("pidpressure", "it runs too many processes", "Find the pod that starts them, and limit its processes."),
 ];
 

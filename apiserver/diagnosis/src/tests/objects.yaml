@@ -20,7 +20,7 @@ a failing chained plugin:
   problems: ["Failing node Node a | a network plugin fails"]
 a full disk:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: DiskPressure, status: "True"}]}}
-  problems: ["nearly full"]
+  problems: ["less room than an eviction threshold"]
 a firewall:
   failures: [[Node a, "", timed out]]
   problems: ["Failing unreachable"]

@@ -26,6 +26,9 @@ const MAX_LEFTOVERS: usize = 8;
 /// For how many status intervals trials pause once one has cleared the node of a pod's failure.
 const REST: u32 = 12;
 
+/// Receives the outcome of each trial. An agent that has one tries a sandbox even if an earlier agent has.
+pub type SandboxReport = tokio::sync::watch::Sender<Option<TrialOutcome>>;
+
 #[derive(Debug, thiserror::Error)]
 enum TrialError {
     #[error("failed to create its log directory: {0}")]
@@ -60,11 +63,14 @@ pub(super) async fn inherit(context: &Context, stored: &Node) {
 }
 
 /// Runs a trial whenever one is due, until dropped.
-pub(crate) async fn try_sandboxes(context: Arc<Context>) {
+pub(crate) async fn try_sandboxes(context: Arc<Context>, report: Option<SandboxReport>) {
     let trials = &context.trials;
     let interval = context.config.status_interval;
     if trials.state().sandbox.is_settled() {
         clean_up(&context).await;
+    }
+    if report.is_some() {
+        trials.doubt();
     }
     loop {
         trials
@@ -72,15 +78,22 @@ pub(crate) async fn try_sandboxes(context: Arc<Context>) {
             .await;
         let before = trials.state().sandbox;
         trials.update(|state| state.is_in_doubt = false);
-        match beside(start(&context), report_stall(&context)).await {
-            Ok(()) => trials.record_sandbox(TrialOutcome::Passed),
+        let outcome = match beside(start(&context), report_stall(&context)).await {
+            Ok(()) => {
+                trials.record_sandbox(TrialOutcome::Passed);
+                TrialOutcome::Passed
+            }
             Err(error) => {
                 tracing::warn!(%error, "failed to start a trial sandbox");
                 let cause = format!("a trial sandbox failed: {}", without_ids(&error.to_string()));
-                blame(&context, TrialOutcome::Failed(cause)).await;
+                blame(&context, TrialOutcome::Failed(cause.clone())).await;
+                TrialOutcome::Failed(cause)
             }
-        }
+        };
         clean_up(&context).await;
+        if let Some(report) = &report {
+            report.send_replace(Some(outcome));
+        }
         let after = trials.state().sandbox;
         if before.is_settled() && after.is_settled() {
             sleep(interval * REST).await;

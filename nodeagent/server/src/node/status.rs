@@ -456,10 +456,15 @@ async fn machine_problem(context: &Context) -> Option<String> {
 
 /// Returns the conditions that the agent owns. The node is ready unless there is a `problem`.
 fn conditions(pressure: &Pressure, problem: Option<&str>, now: &Time) -> Vec<NodeCondition> {
-    let [memory, disk, pids] = PressureCondition::ALL.map(|one| pressure.conditions.contains(&one));
-    let pressure = |type_: &str, under: bool, [bad, good]: [(&str, &str); 2]| {
+    let [memory, disk, pids] = PressureCondition::ALL;
+    let pressure = |type_: &str, one: PressureCondition, [bad, good]: [(&str, &str); 2]| {
+        let under = pressure.conditions.contains(&one);
         let (reason, what) = if under { bad } else { good };
-        condition(type_, under, reason, &format!("kubelet has {what}"), now)
+        let cause = pressure
+            .cause(one)
+            .map(|cause| format!(": {cause}"))
+            .unwrap_or_default();
+        condition(type_, under, reason, &format!("kubelet has {what}{cause}"), now)
     };
     let of_memory = [
         ("KubeletHasInsufficientMemory", "insufficient memory available"),

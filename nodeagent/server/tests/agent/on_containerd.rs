@@ -175,6 +175,7 @@ impl World {
         tokio::spawn(run_on_linux(
             self.config.clone(),
             Env::production(),
+            None,
             self.cancel.clone(),
         ))
     }
