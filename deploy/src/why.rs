@@ -121,10 +121,18 @@ async fn print(client: &kube::Client, subject: &Subject, report: &Report) {
         None => Vec::new(),
     };
     let logs = join_all(report.problems.iter().enumerate().map(log)).await;
-    let changes = recent::changes(client, &report.problems).await;
+    let (changes, revisions) = tokio::join!(
+        recent::changes(client, &report.problems),
+        recent::revisions(client, &report.problems)
+    );
     for (problem, log) in report.problems.iter().zip(logs) {
         let mut lines = diagnosis::details(problem, &log);
-        lines.extend(recent::lines(problem, &changes, jiff::Timestamp::now()));
+        lines.extend(recent::lines(
+            problem,
+            &changes,
+            &revisions,
+            jiff::Timestamp::now(),
+        ));
         println!("{}\n{}\n", diagnosis::headline(problem), lines.join("\n"));
     }
     for line in diagnosis::footer(report, usize::MAX) {

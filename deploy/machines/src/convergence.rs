@@ -3,17 +3,22 @@
 //! - `trireme apply` and a repeated `init` write a new revision ([`apply`]).
 //! - Each server and agent changes its own configuration file, and restarts in its turn ([`server`],
 //!   [`node`]). It starts from that file, so it needs no quorum to boot.
-//! - A start with new settings is a trial. If it fails, the machine goes back, and so does the cluster.
+//! - A start with new settings is a trial. If it makes anything worse, the machine goes back, and so does
+//!   the cluster.
 //! - A machine upgrades itself to the release that the file names ([`release`]).
 //! - An edit on one machine stays there and is reported as drift. The cluster adopts what all its servers run
 //!   with. That is also how a cluster of an earlier release gets its first revision.
 
 pub mod apply;
 mod apply_release;
+pub mod directive;
+mod director;
 mod encryption;
 mod locations;
 pub mod node;
+mod node_trial;
 pub mod release;
 pub mod server;
 #[cfg(test)]
 mod tests;
+mod waiting;

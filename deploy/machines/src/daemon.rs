@@ -349,14 +349,18 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         options.pods.shutdown_grace_period,
         cancel.clone(),
     ));
+    let follower = convergence::node::Follower::new(&env, &options, &config);
+    let sandboxes = follower
+        .as_ref()
+        .and_then(convergence::node::Follower::sandbox_report);
     let restart = async {
         tokio::select! {
             anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew.into(),
             anew = supervise("background task", || address::follow(&options)) => anew.into(),
-            end = supervise("background task", || convergence::node::follow(&env, &options, since)) => end,
+            end = supervise("background task", || convergence::node::follow(follower.as_ref(), since)) => end,
         }
     };
-    let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
+    let mut running = nodeagent_server::run_on_linux(config, env.clone(), sandboxes, stop.clone());
     tokio::select! {
         biased;
         ended = &mut running => ended,

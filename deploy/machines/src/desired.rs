@@ -3,8 +3,10 @@
 //!
 //! [`crate::convergence`] makes the machines follow it.
 
+pub mod course;
 pub mod files;
 pub mod local;
+pub mod order;
 pub mod record;
 pub mod rollout;
 pub mod settings;

@@ -9,6 +9,7 @@ mod address;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
+mod checkup;
 pub mod cli;
 pub mod commands;
 pub mod convergence;

@@ -1,6 +1,7 @@
 //! Background tasks of a server. All servers run them at the same time without conflicts.
 
 mod certificates;
+mod published;
 mod store;
 mod taints;
 
@@ -33,6 +34,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             let Some(client) = &client else { return };
             tokio::join!(
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
+                supervise(UNIT, || published::correct(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
                 supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread::run(&env, &server)),

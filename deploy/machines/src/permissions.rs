@@ -4,33 +4,38 @@
 //! (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`), so that its documentation and tools apply.
 
 mod kubeadm;
+mod publisher;
 
 pub use kubeadm::publish_cluster_info;
+pub use publisher::{CLUSTER, Data, Publisher};
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use trireme_config::api::bounded;
+use support::Env;
 use trireme_config::api::{is_status, with_retries};
 use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni, Server};
+use trireme_config::identity::ClusterId;
+use trireme_config::store::StoreClient;
 
 /// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 const NODES: &str = "system:nodes";
 pub const SYSTEM: &str = "kube-system";
 /// Name of the settings ConfigMap, and of the Role and RoleBinding that let joining nodes read it.
-const SETTINGS: &str = "trireme-settings";
+pub const SETTINGS: &str = "trireme-settings";
 const STORE: &str = "store";
 const DOMAIN: &str = "cluster-domain";
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Settings that a machine needs before it has joined.
 pub struct Settings {
+    /// Servers of earlier releases publish none.
+    pub cluster: Option<ClusterId>,
     pub network: ClusterNetwork,
     /// `host:port` of each store member. Empty if the cluster doesn't manage its store.
     pub store: Vec<String>,
@@ -38,40 +43,51 @@ pub struct Settings {
 
 /// Publishes the cluster's settings for joining machines.
 pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<()> {
-    let network = &server.network;
-    let store = server.own_store()?;
-    let settings = json!({
-        "metadata": {"name": SETTINGS, "namespace": SYSTEM},
-        "data": {
-            "service-cidr": network.service_cidr.to_string(),
-            "pod-cidr": network.pod_cidr.to_string(),
-            "cni": network.cni.name(),
-            DOMAIN: network.cluster_domain,
-            STORE: store.join(","),
-        },
-    });
-    create::<ConfigMap>(&Api::namespaced(client.clone(), SYSTEM), settings).await?;
+    publish_settings(&Env::production(), server).await?;
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [SETTINGS], "verbs": ["get"]}]);
     let joiners = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:bootstrappers"}]);
     grant_role(client, SETTINGS, &Value::Null, &rules, &joiners).await?;
     kubeadm::publish(client, server).await
 }
 
+/// Writes the ConfigMap that [`settings`] reads.
+pub async fn publish_settings(env: &Env, server: &Server) -> anyhow::Result<()> {
+    let publisher = Publisher::new(env, server)?;
+    let cluster = publisher.cluster(&StoreClient::new(env, server)?).await?;
+    let network = &server.network;
+    let data = [
+        (CLUSTER, cluster.to_string()),
+        ("service-cidr", network.service_cidr.to_string()),
+        ("pod-cidr", network.pod_cidr.to_string()),
+        ("cni", network.cni.name().to_owned()),
+        (DOMAIN, network.cluster_domain.clone()),
+        (STORE, server.own_store()?.join(",")),
+    ];
+    publisher
+        .write(SETTINGS, &data.map(|(key, value)| (key.to_owned(), value)).into())
+        .await
+}
+
 /// Publishes the addresses of the store if they have changed.
-pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
+pub async fn publish_store(
+    env: &Env,
+    server: &Server,
+    client: &kube::Client,
+    endpoints: &[String],
+) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let text = endpoints.join(",");
     let Some(map) = with_retries(|| maps.get_opt(SETTINGS)).await? else {
         // `trireme init` or `trireme token create` will create the ConfigMap.
         return Ok(());
     };
-    if map.data.is_some_and(|data| data.get(STORE) == Some(&text)) {
+    let mut data = map.data.clone().unwrap_or_default();
+    if data.insert(STORE.to_owned(), text.clone()) == Some(text) {
         return Ok(());
     }
-    let patch = Patch::Merge(json!({"data": {STORE: text}}));
-    with_retries(|| async { maps.patch(SETTINGS, &PatchParams::default(), &patch).await })
+    Publisher::new(env, server)?
+        .replace(SETTINGS, Some(map), &data)
         .await
-        .map(drop)
 }
 
 /// Returns the published settings, or the defaults if there are none.
@@ -88,6 +104,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         // then missing too.
         Err(error) if is_status(&error, 404) || is_status(&error, 403) => {
             return Ok(Settings {
+                cluster: None,
                 network: ClusterNetwork::default(),
                 store: Vec::new(),
             });
@@ -101,6 +118,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     };
     let store = data.get(STORE).map_or("", String::as_str);
     Ok(Settings {
+        cluster: data.get(CLUSTER).map(|id| id.parse()).transpose()?,
         network: ClusterNetwork {
             service_cidr: text("service-cidr")?.parse()?,
             pod_cidr: text("pod-cidr")?.parse()?,
@@ -136,38 +154,6 @@ pub async fn grant_role(
         "subjects": subjects,
     });
     create::<RoleBinding>(&Api::namespaced(client.clone(), SYSTEM), binding).await
-}
-
-/// Writes `data` to a ConfigMap in `kube-system` that all nodes can read, unless it has that.
-/// Returns whether it is new.
-pub async fn show_to_nodes(
-    admin: &kube::Client,
-    name: &str,
-    data: &[(&str, String)],
-) -> anyhow::Result<bool> {
-    let maps = Api::<ConfigMap>::namespaced(admin.clone(), SYSTEM);
-    let data = BTreeMap::from_iter(data.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-    match bounded(maps.get_opt(name)).await? {
-        Some(map) if map.data.as_ref() == Some(&data) => Ok(false),
-        Some(mut map) => {
-            map.data = Some(data);
-            bounded(maps.replace(name, &PostParams::default(), &map))
-                .await
-                .map(|_| false)
-        }
-        None => {
-            let verbs = ["get", "list", "watch"];
-            let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": verbs}]);
-            let nodes = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:nodes"}]);
-            grant_role(admin, name, &Value::Null, &rules, &nodes).await?;
-            create(
-                &maps,
-                json!({"metadata": {"name": name, "namespace": SYSTEM}, "data": data}),
-            )
-            .await
-            .map(|()| true)
-        }
-    }
 }
 
 /// Creates the object unless it already exists.

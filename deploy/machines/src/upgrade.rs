@@ -15,7 +15,7 @@ mod turns;
 
 use std::time::Duration;
 
-pub(crate) use restarts::{Canary, Turn, restart_server};
+pub(crate) use restarts::{Turn, restart_server};
 pub use turns::offer_to_nodes;
 
 /// How long a machine may take to become ready. After that, the upgrade stops and the remaining

@@ -1,13 +1,15 @@
-//! What changed last in the objects that a problem is about.
+//! What changed last in the objects that a problem is about, and in the cluster's settings.
 
 use crate::history::requests::{self, Query};
 use crate::history::words;
 use apiserver_core::history::Entry;
-use diagnosis_core::{Problem, Reference};
+use diagnosis_core::{Problem, Reference, Scope};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+use trireme_machines::convergence::directive::last_changes;
+use trireme_machines::desired::course::Changed;
 
 /// Without a quorum, the history has no answer, and the diagnosis is needed most.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,8 +51,17 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
     changes.into_values().rev().collect()
 }
 
+/// Returns the last revisions of the settings, if the cluster has a problem and the user may read them.
+pub async fn revisions(client: &kube::Client, problems: &[Problem]) -> Vec<Changed> {
+    if problems.iter().all(|problem| problem.scope != Scope::Cluster) {
+        return Vec::new();
+    }
+    let read = timeout(READ_TIMEOUT, last_changes(client)).await;
+    read.ok().and_then(Result::ok).unwrap_or_default()
+}
+
 /// Returns the lines below a problem's details.
-pub fn lines(problem: &Problem, changes: &[Entry], now: Timestamp) -> Vec<String> {
+pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Changed], now: Timestamp) -> Vec<String> {
     let is_involved = |Entry { subject, .. }: &&Entry| {
         involved(problem).any(|object| {
             object.kind == subject.kind
@@ -58,27 +69,48 @@ pub fn lines(problem: &Problem, changes: &[Entry], now: Timestamp) -> Vec<String
                 && object.name == subject.name
         })
     };
-    let mut label = "changed:";
-    let line = |entry: &Entry| {
-        let age = words::age(now.as_millisecond() - entry.change.at.time);
-        format!(
-            "  {:<9} {age} ago, {}",
-            std::mem::take(&mut label),
-            words::sentence(entry)
-        )
+    let of_objects = changes.iter().filter(is_involved).take(MOST_SHOWN);
+    let of_objects = of_objects.map(|entry| (entry.change.at.time, words::sentence(entry)));
+    let may_be_cause = |changed: &&Changed| {
+        problem.scope == Scope::Cluster && changed.time >= (now - LOOKBACK_PERIOD).as_second()
     };
-    changes
-        .iter()
-        .filter(is_involved)
-        .take(MOST_SHOWN)
-        .map(line)
-        .collect()
+    let of_settings = revisions.iter().filter(may_be_cause).map(|changed| {
+        let keys = Vec::from_iter(changed.keys.iter().map(String::as_str)).join(", ");
+        let sentence = format!("revision {} of the settings changed {keys}", changed.revision);
+        (changed.time.saturating_mul(1000), sentence)
+    });
+    let mut label = "changed:";
+    let line = |(time, sentence): (i64, String)| {
+        let age = words::age(now.as_millisecond() - time);
+        format!("  {:<9} {age} ago, {sentence}", std::mem::take(&mut label))
+    };
+    of_settings.chain(of_objects).map(line).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Timestamp, lines};
     use serde_json::json;
+
+    #[test]
+    fn a_problem_of_the_cluster_shows_the_last_days_revisions() {
+        let shown = |scope: &str, now| {
+            let revision =
+                serde_json::from_value(json!({"revision": 11, "time": 0, "keys": ["eviction-hard"]}));
+            let problem = serde_json::from_value(json!({"scope": scope})).unwrap();
+            lines(
+                &problem,
+                &[],
+                &[revision.unwrap()],
+                Timestamp::from_second(now).unwrap(),
+            )
+        };
+        assert_eq!(
+            shown("cluster", 300),
+            ["  changed:  5m ago, revision 11 of the settings changed eviction-hard"]
+        );
+        assert!(shown("workload", 300).is_empty() && shown("cluster", 90_000).is_empty());
+    }
 
     #[test]
     fn a_problem_shows_the_changes_of_its_object_and_of_what_that_needs() {
@@ -96,6 +128,7 @@ mod tests {
             lines(
                 &serde_json::from_value(problem).unwrap(),
                 &changes,
+                &[],
                 Timestamp::from_second(300).unwrap()
             ),
             ["  changed:  5m ago, alice (kubectl) deleted configmap/web [change 7]"]

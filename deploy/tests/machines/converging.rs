@@ -1,4 +1,4 @@
-//! Machines that follow the cluster's record of images, and the release in its file.
+//! Machines that follow the cluster's record of images, and the settings and the release in its file.
 
 use crate::founding::{init, lan};
 use sha2::{Digest as _, Sha256};
@@ -61,6 +61,7 @@ fn machines_follow_the_loaded_images_and_the_release() {
             .ok_or(listed)
     });
     assert_eq!(server.trireme("image list").matches("trireme/hello:1").count(), 2);
+    harmful_settings_reach_no_second_node(&server, [&first, &later]);
     later.stop();
     server.kubectl(&format!("delete node {}", later.name()));
 
@@ -99,6 +100,35 @@ fn machines_follow_the_loaded_images_and_the_release() {
         );
     }
     assert!(server.trireme(&apply).contains("nothing to upgrade"));
+}
+
+fn harmful_settings_reach_no_second_node(server: &Machine, nodes: [&Machine; 2]) {
+    let edit = r#"--kubeconfig /etc/trireme/admin.conf -n kube-system patch configmap trireme-nodes -p {"data":{"release":"1"}}"#;
+    let said = server.output("kubectl", &Vec::from_iter(edit.split(' '))).stderr;
+    assert!(
+        String::from_utf8_lossy(&said).contains("only the cluster's servers"),
+        "{said:?}"
+    );
+    let read = |path| std::fs::read_to_string(path).expect("a file");
+    let configs = || nodes.map(|node| read(node.path("/etc/trireme/agent.yaml")));
+    let before = configs();
+    // The first harm is foreseen. The second shows in a trial, because these machines have no systemd.
+    for (settings, reason, restarts) in [
+        ("eviction-hard: nodefs.available<99.9%", "it would evict pods", 0),
+        ("cgroup-driver: systemd", "systemd", 1),
+    ] {
+        let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nnodes: {{{settings}}}");
+        write(server.path(FILE), text).expect("written");
+        let said = server.refuses(&format!("apply -f {FILE}"));
+        let cause = said.split_once("was undone").map(|(_, cause)| cause);
+        assert!(cause.is_some_and(|cause| cause.contains(reason)), "{said}");
+        let logs = nodes.map(|node| read(node.log())).concat();
+        assert_eq!(
+            logs.matches("restarting with the cluster's new settings").count(),
+            restarts
+        );
+        assert_eq!(configs(), before);
+    }
 }
 
 fn archives(node: &Machine) -> usize {

@@ -92,6 +92,43 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     status_says(server, &[], 0, &["was undone", "problems: none"]);
     all_refuse();
     assert!(server.trireme(&apply).contains("nothing to change"));
+
+    machines[2].stop();
+    a_waiting_upgrade_is_shown_and_withdrawn(&machines[..2]);
+}
+
+/// The cluster can spare neither of these servers.
+fn a_waiting_upgrade_is_shown_and_withdrawn(servers: &[Machine]) {
+    let (next, with_release) = ("/var/backups/next", "/var/backups/release.yaml");
+    for server in servers {
+        write(server.path(next), "#!/bin/sh\necho trireme 99.0.0\n").expect("written");
+        server.run("chmod", &["+x", next]);
+    }
+    let all_log = |words: &str| {
+        for server in servers {
+            test_machines::wait(words, || {
+                let log = read_to_string(server.log()).expect("a log");
+                log.contains(words).then_some(()).ok_or(log)
+            });
+        }
+    };
+    let server = &servers[0];
+    let digest = &server.run("sha256sum", &[next])[..64];
+    let former = read_to_string(server.path(FILE)).expect("a file");
+    let text = format!("{former}\nrelease: {{from: {next}, sha256: '{digest}'}}");
+    write(server.path(with_release), text).expect("written");
+    std::thread::scope(|scope| {
+        let ordering = scope.spawn(|| server.refuses(&format!("apply -f {with_release}")));
+        all_log("waiting for this machine's turn");
+        status_says(server, &[], 1, &["is pending on"]);
+        assert!(
+            server
+                .trireme(&format!("apply -f {FILE}"))
+                .contains("is withdrawn")
+        );
+        assert!(ordering.join().expect("a refusal").contains("has withdrawn"));
+    });
+    all_log("the order to upgrade was withdrawn");
 }
 
 #[test]
@@ -160,6 +197,8 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
         "Yg=="
     );
     status_says(&server, &[], 0, &["was undone"]);
+    let other_audience = apply(&format!("{encrypted}, api-audiences: [vault]"), &["b"]);
+    is_refused(other_audience, "the tokens of running pods don't work");
 }
 
 /// Starts a backup while the server tries `setting`, which must not last.

@@ -1,31 +1,25 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and
 //! waits for the machines.
 
+use super::waiting::{absent, nodes, wait};
 use super::{encryption, locations};
 use crate::access::Access;
 use crate::backup;
 use crate::desired::files::{self, Contents};
 use crate::desired::record::{Record, Stored};
-use crate::desired::rollout::{self, Part, Progress, Rollout, Standing};
+use crate::desired::rollout::{self, Part, Rollout};
 use crate::desired::settings::{self, Settings, changes};
 use crate::desired::state::{NodeSettings, State};
 use crate::named_files::NamedFiles;
-use crate::overview::Overview;
 use crate::records;
-use crate::upgrade::TURN_TIMEOUT;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
-use kube::api::Api;
-use kuberules::status::node_readiness;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trireme_config::api;
 use trireme_config::config_file::cluster::{self, ClusterFile, Flags};
 use trireme_config::flags::Server;
-use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::{explain, printable};
-use trireme_host::steps::{Steps, Waiting};
+use trireme_host::steps::Steps;
 
 /// What a cluster file asks for.
 pub(super) struct Wanted {
@@ -137,7 +131,9 @@ pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
 pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<bool> {
     let (server, record) = rollout::open(access)?
         .context("run the command on a server, or on the host of a local cluster with a topology")?;
-    let mut differs = apply_settings(access, &server, &record, file, is_dry_run).await?;
+    // This comes first, because a waiting upgrade may have the turn that the settings need.
+    let mut differs = file.release.is_none() && super::apply_release::withdraw(&record, is_dry_run).await?;
+    differs |= apply_settings(access, &server, &record, file, is_dry_run).await?;
     if let Some(release) = &file.release {
         differs |= super::apply_release::apply(access, &record, release, is_dry_run).await?;
     }
@@ -251,18 +247,10 @@ pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) ->
         backup::declared::initialize(server, file).await?;
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
-        if let Some(next) = wanted.write(record, &stored, false).await? {
-            return super::node::publish(&record.admin, &next.nodes, None)
-                .await
-                .map(|()| true);
+        if wanted.write(record, &stored, false).await?.is_some() {
+            return Ok(true);
         }
     }
-}
-
-pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
-    let nodes: Api<Node> = Api::all(access.client.clone());
-    let real = real_nodes();
-    Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 
 /// Names the machines of the file that the cluster lacks. `apply` adds and removes none.
@@ -277,86 +265,4 @@ fn note_machines(file: &ClusterFile, rollout: &Rollout) {
             listed.name
         );
     }
-}
-
-/// Returns the titles of the machines that are down, which get the settings when they return.
-async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<String> {
-    let (overview, _) = Overview::of_control_plane(access).await;
-    // Some server has just answered. If none is well, the new settings may be what repairs them.
-    let is_any_well = (rollout.machines.iter())
-        .any(|machine| machine.part == Part::Server && overview.is_well(&machine.address).is_ok());
-    let is_down = |machine: &&Progress| match machine.part {
-        Part::Server => is_any_well && overview.is_well(&machine.address).is_err(),
-        // A node that isn't ready may still report, for example while it lacks a network plugin.
-        Part::Node => nodes.iter().any(|node| {
-            node.metadata.name.as_ref() == Some(&machine.name)
-                && node_readiness(node).is_some_and(|ready| ready.status == "Unknown")
-        }),
-    };
-    rollout
-        .machines
-        .iter()
-        .filter(is_down)
-        .map(Progress::title)
-        .collect()
-}
-
-/// Waits until the machines have taken `state` over, or have returned from it.
-/// Returns how many are still behind.
-async fn wait(
-    access: &Access,
-    record: &Record,
-    state: &State,
-    absent: &BTreeSet<String>,
-) -> anyhow::Result<usize> {
-    let mut waiting = Waiting::new(TURN_TIMEOUT);
-    loop {
-        // These requests fail while the server that gets them restarts.
-        let found = async {
-            let present = record.read().await?.context("the desired state is gone")?.state;
-            Rollout::of(record, &present, &nodes(access).await?).await
-        };
-        let reason = match found.await {
-            Ok(rollout) => match pending(&rollout, absent) {
-                Some(machine) => format!("{} {}", machine.title(), machine.state()),
-                None => return verdict(&rollout, state.revision),
-            },
-            Err(error) => explain(&error),
-        };
-        waiting.because(&printable(&reason)).await?;
-    }
-}
-
-/// Returns a machine that is yet to take the revision over. Nodes don't if it has failed on one of them.
-pub(super) fn pending<'a>(rollout: &'a Rollout, absent: &BTreeSet<String>) -> Option<&'a Progress> {
-    let has_failed = |machine: &Progress| matches!(machine.standing, Standing::Failed(_));
-    let are_nodes_stopped =
-        (rollout.machines.iter()).any(|machine| machine.part == Part::Node && has_failed(machine));
-    rollout.machines.iter().find(|machine| {
-        matches!(machine.standing, Standing::Behind(_))
-            && !absent.contains(&machine.title())
-            && !(machine.part == Part::Node && are_nodes_stopped)
-    })
-}
-
-pub(super) fn verdict(rollout: &Rollout, revision: u64) -> anyhow::Result<usize> {
-    if let Some(failure) = rollout
-        .undone
-        .as_ref()
-        .filter(|failure| failure.revision == revision)
-    {
-        bail!("{}", printable(&rollout::undone(failure)));
-    }
-    for machine in &rollout.machines {
-        if machine.standing != Standing::Current || machine.deviates() {
-            println!("  {}: {}", machine.title(), printable(&machine.state()));
-        }
-    }
-    ensure!(
-        !rollout.machines.iter().any(Progress::deviates),
-        "not all machines run with revision {}",
-        rollout.revision
-    );
-    let is_behind = |machine: &&Progress| matches!(machine.standing, Standing::Behind(_));
-    Ok(rollout.machines.iter().filter(is_behind).count())
 }

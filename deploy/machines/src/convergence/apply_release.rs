@@ -1,14 +1,11 @@
 //! The part of `trireme apply` that upgrades all machines.
 
-use super::apply::nodes;
-use super::release::{Order, UpgradeStatus};
+use super::waiting::nodes;
 use crate::access::Access;
+use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::record::Record;
-use crate::desired::state::report_of;
 use crate::upgrade::TURN_TIMEOUT;
 use anyhow::bail;
-use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt as _;
 use kuberules::status::node_readiness;
 use trireme_config::config_file::cluster::WantedRelease;
 use trireme_config::store::ORDER;
@@ -23,7 +20,7 @@ pub(super) async fn apply(
     release: &WantedRelease,
     is_dry_run: bool,
 ) -> anyhow::Result<bool> {
-    let former = record.store.read::<Order>(ORDER).await?.map(|note| note.content);
+    let former = Order::read(&record.store).await?;
     let mut order = Order {
         number: (access.env.clock.now().as_millisecond())
             .max(former.as_ref().map_or(0, |former| former.number + 1)),
@@ -56,6 +53,12 @@ pub(super) async fn apply(
     let steps = Steps::begin("upgrading the machines:");
     let mut waiting = Waiting::new(TURN_TIMEOUT);
     loop {
+        if Order::read(&record.store)
+            .await
+            .is_ok_and(|present| present.is_none_or(|present| present.release != *release))
+        {
+            bail!("another `trireme apply` has withdrawn the order to upgrade");
+        }
         // These requests fail while the server that gets them restarts.
         let reason = match upgrade_statuses(access, record, &order).await {
             Err(error) => explain(&error),
@@ -79,6 +82,21 @@ pub(super) async fn apply(
     Ok(true)
 }
 
+/// Withdraws the cluster's order, for a file that names no release. Returns whether there is one.
+pub(super) async fn withdraw(record: &Record, is_dry_run: bool) -> anyhow::Result<bool> {
+    let Some(order) = Order::read(&record.store).await? else {
+        return Ok(false);
+    };
+    println!(
+        "release: the order for the digest {} is withdrawn; machines keep the program that they have",
+        order.release.sha256
+    );
+    if !is_dry_run {
+        record.store.remove(ORDER, false).await?;
+    }
+    Ok(true)
+}
+
 /// Returns the first machine on which the release itself has failed, and why. The machines that this has
 /// stopped may report sooner, and count only if that machine has nothing more to say.
 fn failure(machines: &[UpgradeStatus]) -> Option<(&str, &str)> {
@@ -98,27 +116,15 @@ fn failure(machines: &[UpgradeStatus]) -> Option<(&str, &str)> {
     Some((name, outcome.failure.as_deref()?))
 }
 
-/// Lists the control plane and the workers. A worker that is down is left out, and upgrades itself when it
-/// returns. So is one that follows no orders, such as a kubelet.
+/// A worker that is down is left out, and upgrades itself when it returns.
 async fn upgrade_statuses(
     access: &Access,
     record: &Record,
     order: &Order,
 ) -> anyhow::Result<Vec<UpgradeStatus>> {
-    let mut machines = order.control_plane(&record.store).await?;
-    let is_lost = |node: &Node| node_readiness(node).is_some_and(|ready| ready.status == "Unknown");
-    for node in nodes(access).await?.iter().filter(|node| !is_lost(node)) {
-        let name = node.name_any();
-        if let Some(report) = report_of(node).filter(|_| machines.iter().all(|machine| machine.name != name))
-        {
-            machines.push(UpgradeStatus {
-                name,
-                is_store: false,
-                outcome: order.answered_by(report.upgrade),
-            });
-        }
-    }
-    Ok(machines)
+    let mut nodes = nodes(access).await?;
+    nodes.retain(|node| node_readiness(node).is_none_or(|ready| ready.status != "Unknown"));
+    order.machines(&record.store, &nodes).await
 }
 
 #[cfg(test)]

@@ -5,17 +5,18 @@
 //! nodes hear of the order last.
 //!
 //! A machine carries out each order once. So it neither repeats a failure, nor undoes a later
-//! upgrade by hand.
+//! upgrade by hand. While it waits for its turn, the order can be withdrawn.
 
+use super::directive::Directive;
 use crate::cli::LOCAL_CLUSTER;
+use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::state::Outcome;
-use crate::records;
+use crate::setup::as_node;
 use crate::upgrade::download;
-use crate::upgrade::machine::FailedElsewhere;
+use crate::upgrade::machine::{FailedElsewhere, Withdrawn, upgrade_while};
 use crate::upgrade::release::{Release, digest};
 use crate::{foreground, systemd};
 use anyhow::{Context as _, ensure};
-use serde::{Deserialize, Serialize};
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -23,10 +24,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
-use trireme_config::config_file::cluster::WantedRelease;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::store::{ORDER, StoreClient, UPGRADES};
+use trireme_config::saved::{agent_of, server_of};
+use trireme_config::store::{StoreClient, UPGRADES};
 use trireme_host::output::explain;
 use trireme_host::{command, files};
 
@@ -36,54 +37,9 @@ const OUTCOME: &str = "upgrade.json";
 const UNIT: &str = "trireme-upgrade";
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The request that all machines run a release.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
-    /// It grows with each order, also after a restore: it is the time in milliseconds, or more.
-    pub number: i64,
-    pub release: WantedRelease,
-}
-
-/// A machine, and its outcome of the present order.
-#[derive(Debug)]
-pub(super) struct UpgradeStatus {
-    pub name: String,
-    pub is_store: bool,
-    pub outcome: Option<Outcome>,
-}
-
-impl UpgradeStatus {
-    pub fn is_upgraded(&self) -> bool {
-        self.outcome
-            .as_ref()
-            .is_some_and(|outcome| outcome.failure.is_none())
-    }
-}
-
-impl Order {
-    /// Returns the outcome if it is one of this order.
-    /// A machine that knows a later order has done more than this one asks.
-    pub(super) fn answered_by(&self, outcome: Option<Outcome>) -> Option<Outcome> {
-        outcome.filter(|outcome| outcome.order >= self.number)
-    }
-
-    pub(super) async fn control_plane(&self, store: &StoreClient) -> anyhow::Result<Vec<UpgradeStatus>> {
-        let outcomes = store.below::<Outcome>(UPGRADES).await?;
-        let machines = records::current(store).await?.into_iter().map(|machine| {
-            let own = outcomes.iter().find(|note| note.key == machine.address);
-            UpgradeStatus {
-                name: machine.name,
-                is_store: machine.api.is_none(),
-                outcome: self.answered_by(own.map(|note| note.content.clone())),
-            }
-        });
-        Ok(machines.collect())
-    }
-}
-
 /// Returns the order that nodes may carry out: one with which the whole control plane runs.
 pub(super) async fn for_nodes(store: &StoreClient) -> anyhow::Result<Option<Order>> {
-    let Some(order) = store.read::<Order>(ORDER).await?.map(|note| note.content) else {
+    let Some(order) = Order::read(store).await? else {
         return Ok(None);
     };
     let machines = order.control_plane(store).await?;
@@ -112,7 +68,7 @@ pub async fn follow(env: &Env, server: &Server) {
 }
 
 async fn reconcile(store: &StoreClient, server: &Server) -> anyhow::Result<()> {
-    let Some(order) = store.read::<Order>(ORDER).await?.map(|note| note.content) else {
+    let Some(order) = Order::read(store).await? else {
         return Ok(());
     };
     let machines = order.control_plane(store).await?;
@@ -201,11 +157,30 @@ pub async fn execute_order(pki: &Path, order: &str) -> anyhow::Result<()> {
             !is_older(&release.version, own),
             "it runs {own}, which is newer; `trireme upgrade --binary FILE` on the machine goes back"
         );
-        crate::upgrade::machine::upgrade(pki, &release, false).await
+        upgrade_while(pki, &release, false, &|| Box::pin(stands(pki, &order))).await
     };
     let upgraded = upgrading.await;
-    conclude(pki, &order, upgraded.as_ref().err())?;
+    if !upgraded.as_ref().is_err_and(|error| error.is::<Withdrawn>()) {
+        conclude(pki, &order, upgraded.as_ref().err())?;
+    }
     upgraded
+}
+
+/// Whether the cluster still has this order.
+async fn stands(pki: &Path, order: &Order) -> anyhow::Result<bool> {
+    let env = Env::production();
+    let present = if config(pki, Part::Server).try_exists()? {
+        let server = server_of(&files::read(&config(pki, Part::Server))?)?;
+        Order::read(&StoreClient::new(&env, &server)?).await?
+    } else {
+        let agent = agent_of(&files::read(&config(pki, Part::Agent))?)?;
+        let client = as_node(&env, &agent)?.context("the node has no certificate")?;
+        match Directive::read(&client).await? {
+            Some(directive) => directive.order,
+            None => anyhow::bail!("the servers run an earlier release"),
+        }
+    };
+    Ok(present.as_ref() == Some(order))
 }
 
 /// Compares the numbers with which two versions begin.
@@ -230,6 +205,11 @@ fn own_digest() -> anyhow::Result<&'static str> {
 
 fn file(pki: &Path) -> PathBuf {
     pki.join(OUTCOME)
+}
+
+/// Whether this machine is carrying out an order.
+pub(super) fn is_running(pki: &Path) -> bool {
+    file(pki).exists() && matches!(lock(pki), Ok(None))
 }
 
 /// Returns `None` while an upgrade runs.
@@ -263,7 +243,8 @@ fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow:
 
 #[cfg(test)]
 mod tests {
-    use super::{Order, WantedRelease, conclude, is_older, lock, reconcile_order};
+    use super::{Order, conclude, is_older, lock, reconcile_order};
+    use trireme_config::config_file::cluster::WantedRelease;
 
     #[test]
     fn an_order_is_carried_out_once_and_not_beside_a_running_upgrade() {
@@ -287,6 +268,11 @@ mod tests {
                 Some(&failed)
             );
         }
+        let forged = super::Outcome {
+            order: i64::MAX,
+            ..failed
+        };
+        assert_eq!(order.answered_by(Some(forged)), None);
     }
 
     #[test]

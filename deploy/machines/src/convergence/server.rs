@@ -1,36 +1,30 @@
 //! Keeps a server at the cluster's desired state.
 
-use super::node;
-use super::release::{self, Order};
+use super::director::Director;
+use crate::checkup::Patient;
+use crate::desired::course::Course;
 use crate::desired::files::{self, Contents, digest};
-use crate::desired::local::{Applied, Edit, Local, Memory, TRIAL_TIMEOUT};
+use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::record::{Record, Stored};
 use crate::desired::settings::{self, Settings};
-use crate::desired::state::{Failure, NodeSettings, State};
+use crate::desired::state::{Failure, State};
 use crate::restart::Restart;
 use crate::upgrade::Turn;
 use crate::{address, named_files};
-use anyhow::Context as _;
 use jiff::Timestamp;
-use kubeclient::Credentials;
 use std::time::Duration;
 use support::Env;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use trireme_config::api;
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
-use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::output::explain;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A server must stay ready for this long before its settings count as working.
+/// A server must stay well for this long before its settings count as working.
 /// Meanwhile, clients find it again, so the next server can stop.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
-/// A trial has failed once the server has refused a component for this long.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often the nodes' copy of their settings is checked, in case it was deleted or edited.
-const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Follower<'a> {
     env: &'a Env,
@@ -38,7 +32,7 @@ struct Follower<'a> {
     local: Local,
     /// The settings and the files with which this process has started.
     running: (Settings, Contents),
-    published: Option<((NodeSettings, Option<Order>), Instant)>,
+    director: Option<Director<'a>>,
     /// It is dropped after an error, because the store's members or this server's certificates
     /// may have changed.
     record: Option<Record>,
@@ -58,7 +52,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
         server,
         local,
         running,
-        published: None,
+        director: None,
         record: None,
         has_turn: true,
     };
@@ -78,55 +72,26 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
 impl Follower<'_> {
     /// Waits until the server is ready, and ends its trial. Returns a restart if it has gone back.
     async fn await_readiness(&self) -> Option<Restart> {
-        let start = Instant::now();
-        let mut ready_since = None;
-        let mut refused_since = None;
-        let is_on_trial = self.local.is_on_trial();
-        loop {
-            let checking = async {
-                api::ready(&api::of_server(self.env, self.server)?).await?;
-                if is_on_trial {
-                    self.admits_components().await
-                } else {
-                    Ok(())
-                }
+        while self.local.is_on_trial() {
+            let trial = async {
+                let baseline = self.local.load()?.baseline;
+                Patient::Server(self.env, self.server)
+                    .observe(baseline.as_ref(), STABLE_PERIOD)
+                    .await
             };
-            match checking.await {
-                Ok(()) if !is_on_trial => return None,
-                Ok(()) if ready_since.get_or_insert_with(Instant::now).elapsed() >= STABLE_PERIOD => {
-                    return None;
-                }
-                Ok(()) => refused_since = None,
-                Err(error) => {
-                    let is_refused = api::is_status(&error, 401) || api::is_status(&error, 403);
-                    refused_since = is_refused.then(|| refused_since.unwrap_or_else(Instant::now));
-                    ready_since = None;
-                    let has_failed = start.elapsed() >= TRIAL_TIMEOUT
-                        || refused_since.is_some_and(|since| since.elapsed() >= REFUSAL_TIMEOUT);
-                    let reason = || format!("it didn't become ready: {}", explain(&error));
-                    if is_on_trial && has_failed && self.local.roll_back(&reason()).unwrap_or(false) {
-                        return Some(Restart);
-                    }
-                }
+            let error = trial.await.err()?;
+            if self.local.roll_back(&explain(&error)).unwrap_or(false) {
+                return Some(Restart);
             }
+            sleep(POLL_INTERVAL).await;
+        }
+        while async { api::ready(&api::of_server(self.env, self.server)?).await }
+            .await
+            .is_err()
+        {
             sleep(POLL_INTERVAL / 4).await;
         }
-    }
-
-    /// Checks that the scheduler and the controllers may use this server.
-    /// Its readiness doesn't depend on that.
-    async fn admits_components(&self) -> anyhow::Result<()> {
-        let pki = Pki::new(&self.server.keys.pki);
-        for (holder, name) in [
-            (Holder::Scheduler, "scheduler"),
-            (Holder::ControllerManager, "controllers"),
-        ] {
-            let credentials = Credentials::Certificate(pki.identity(holder)?);
-            let client = api::client(self.env, &[self.server.api_address()], &pki.ca()?, credentials)?;
-            let listed = api::get(&client, "/api/v1/namespaces?limit=1").await;
-            listed.with_context(|| format!("the {name} can't use it"))?;
-        }
-        Ok(())
+        None
     }
 
     async fn reconcile(&mut self) -> anyhow::Result<Option<Restart>> {
@@ -146,11 +111,14 @@ impl Follower<'_> {
         let state = &stored.state;
         let now = Timestamp::now().as_second();
         // The undo comes before the turn ends, so that no other server tries these settings.
-        if let Some(next) = memory
+        if let Some(mut next) = memory
             .failure
             .as_ref()
             .and_then(|failure| state.undo(failure, now))
         {
+            if let Some((course, _)) = Course::read(&record.store).await? {
+                next.nodes = course.following(state, now).way_back(next.revision);
+            }
             record.replace(&stored, &next, &Contents::default()).await?;
             return Ok(None);
         }
@@ -180,13 +148,11 @@ impl Follower<'_> {
         {
             record.replace(&stored, &next, contents).await?;
         }
-        let for_nodes = (state.nodes.clone(), release::for_nodes(&record.store).await?);
-        if !(self.published.as_ref())
-            .is_some_and(|(former, at)| *former == for_nodes && at.elapsed() < REPUBLISH_INTERVAL)
-        {
-            node::publish(&record.admin, &for_nodes.0, for_nodes.1.as_ref()).await?;
-            self.published = Some((for_nodes, Instant::now()));
-        }
+        let director = match &mut self.director {
+            Some(director) => director,
+            none => none.insert(Director::new(env, server, &record).await?),
+        };
+        director.direct(&record).await?;
         self.record = Some(record);
         Ok(None)
     }
@@ -224,6 +190,11 @@ impl Follower<'_> {
         }
         self.has_turn = true;
         Turn::of_settings(self.env, server)?.take().await?;
+        // Settings that worked before need no comparison.
+        memory.baseline = match stored.state.undone {
+            Some(_) if stored.state.servers == stored.state.fallback => None,
+            _ => Patient::Server(self.env, server).baseline().await?,
+        };
         // The server that had the turn may just have undone this revision.
         let present = record.read().await?;
         anyhow::ensure!(
@@ -337,6 +308,12 @@ pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Op
     for (path, new) in &wanted.files {
         match disk::read(path)? {
             Some(present) if digest(&present) == *new => {}
+            // With other keys, the server couldn't read the cluster's Secrets.
+            Some(_) if server.protection.encryption_provider_config.as_ref() == Some(path) => {
+                let content = contents.require(path, new)?;
+                trireme_host::files::set_aside(path)?;
+                trireme_host::files::write(path, content, trireme_host::files::SECRET)?;
+            }
             Some(_) => eprintln!(
                 "{} exists on this machine with other content, which is kept",
                 path.display()

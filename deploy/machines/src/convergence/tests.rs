@@ -1,5 +1,6 @@
-use super::apply::{Wanted, pending, verdict};
+use super::apply::Wanted;
 use super::server::Plan;
+use super::waiting::{pending, verdict};
 use crate::desired::files::{Contents, settings_of};
 use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::rollout::{Part as Role, Progress, Rollout, failed_upgrade};
@@ -227,6 +228,7 @@ fn apply_waits_only_for_machines_that_can_still_follow() {
         revision: 2,
         undone: None,
         failed_upgrade: None,
+        pending_upgrade: None,
         machines: vec![
             machine("m1", Role::Server, 1, None),
             machine("w1", Role::Node, 1, None),
@@ -241,6 +243,19 @@ fn apply_waits_only_for_machines_that_can_still_follow() {
         .push(machine("w2", Role::Node, 1, Some(failure(2))));
     assert!(pending(&rollout, &absent).is_none());
     assert!(verdict(&rollout, 2).is_err() && rollout.problem().is_some());
+}
+
+#[test]
+fn an_agent_remembers_its_cluster_through_later_revisions() {
+    let directory = tempfile::tempdir().unwrap();
+    let local = Local::new(directory.path(), Part::Agent);
+    let [own, other] = [1, 2].map(trireme_config::identity::ClusterId);
+    let mut memory = local.load().unwrap();
+    assert!(memory.check_cluster(own).is_ok());
+    memory.cluster = Some(own);
+    local.accept(&mut memory, Applied::default()).unwrap();
+    let memory = local.load().unwrap();
+    assert!(memory.check_cluster(own).is_ok() && memory.check_cluster(other).is_err());
 }
 
 #[test]

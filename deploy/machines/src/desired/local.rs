@@ -4,8 +4,10 @@
 //! So a start that fails, crashes or loses power can always return to the settings that worked.
 
 use super::files::{digest, settings_of};
-use super::settings::Settings;
+use super::settings::{Settings, Values};
 use super::state::{Failure, Report};
+use crate::checkup::Baseline;
+pub(crate) use crate::checkup::TRIAL_TIMEOUT;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use support::Random;
 use trireme_config::flags::ConfigFile;
+use trireme_config::identity::ClusterId;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::server_of;
 use trireme_host::files;
@@ -26,8 +28,6 @@ const ID: &str = "machine-id";
 /// A trial has failed once this many starts have ended without a word.
 /// A single one may have been a power cut.
 const CRASHES: u32 = 2;
-/// A server's trial has also failed if the server isn't ready this long after its start.
-pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A revision that a machine has taken over.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -63,6 +63,32 @@ pub(crate) struct Memory {
     pub failure: Option<Failure>,
     /// The fingerprint of the files with which the process last started.
     started_with: String,
+    /// What a server's trial is compared with.
+    pub baseline: Option<Baseline>,
+    /// Whether a node must start pods to pass its trial, because it did before.
+    pub was_ready: bool,
+    /// An agent's values from before the last revision, for the case that the cluster undoes it.
+    pub displaced: Values,
+    /// The cluster that an agent has followed.
+    pub cluster: Option<ClusterId>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it belongs to the cluster {own}, and takes no orders from {other}; to move it, run `trireme leave` and join again"
+)]
+pub(crate) struct OtherCluster {
+    own: ClusterId,
+    other: ClusterId,
+}
+
+impl Memory {
+    pub fn check_cluster(&self, other: ClusterId) -> Result<(), OtherCluster> {
+        match self.cluster {
+            Some(own) if own != other => Err(OtherCluster { own, other }),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A file's change: what to write, if anything, and what to return to.
@@ -134,6 +160,7 @@ impl Local {
     /// Notes that a revision has been taken over.
     pub(crate) fn accept(&self, memory: &mut Memory, applied: Applied) -> anyhow::Result<()> {
         (memory.applied, memory.trial, memory.failure) = (Some(applied), None, None);
+        memory.baseline = None;
         self.save(memory)
     }
 
@@ -176,7 +203,7 @@ impl Local {
         tracing::error!(
             revision,
             reason,
-            "failed to start with the cluster's new settings; going back"
+            "failed to run with the cluster's new settings; going back"
         );
         for (path, replaced) in &trial.files {
             let Some(before) = &replaced.before else { continue };
@@ -190,6 +217,7 @@ impl Local {
             }
             files::write_theirs(path, &before)?;
         }
+        memory.baseline = None;
         memory.failure = Some(Failure {
             revision,
             machine: trial.machine,

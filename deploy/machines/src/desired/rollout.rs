@@ -1,5 +1,6 @@
 //! How far the machines have come with the desired state, for `trireme status` and `trireme apply`.
 
+use super::order::Order;
 use super::record::Record;
 use super::state::{Failure, Outcome, Report, State, report_of};
 use crate::access::Access;
@@ -29,6 +30,43 @@ pub struct Rollout {
     /// Where and why the last upgrade by `trireme apply` has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failed_upgrade: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pending_upgrade: Option<PendingUpgrade>,
+}
+
+/// An order to upgrade, and the machines that are yet to carry it out.
+#[derive(Debug, Serialize)]
+pub(crate) struct PendingUpgrade {
+    sha256: String,
+    machines: Vec<String>,
+}
+
+impl PendingUpgrade {
+    async fn of(record: &Record, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
+        let Some(order) = Order::read(&record.store).await? else {
+            return Ok(None);
+        };
+        let all = order.machines(&record.store, nodes).await?.into_iter();
+        let machines = Vec::from_iter(
+            all.filter(|machine| machine.outcome.is_none())
+                .map(|machine| machine.name),
+        );
+        let sha256 = order.release.sha256;
+        Ok((!machines.is_empty()).then_some(Self { sha256, machines }))
+    }
+
+    fn line(&self) -> String {
+        let more = if self.machines.len() > MOST_NODES {
+            " and others"
+        } else {
+            ""
+        };
+        format!(
+            "  an upgrade to the digest {:.12} is pending on {}{more}; a file without `release` withdraws it",
+            self.sha256,
+            self.machines[..self.machines.len().min(MOST_NODES)].join(", ")
+        )
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -89,6 +127,7 @@ impl Rollout {
             .filter_map(|node| Some((node.name_any(), report_of(node)?.upgrade?)));
         Ok(Some(Self {
             failed_upgrade: failed_upgrade(of_servers.chain(of_nodes).collect()),
+            pending_upgrade: PendingUpgrade::of(&record, nodes).await?,
             ..Self::of(&record, &stored.state, nodes).await?
         }))
     }
@@ -111,6 +150,7 @@ impl Rollout {
             undone: state.undone.clone(),
             machines: servers.chain(nodes).collect(),
             failed_upgrade: None,
+            pending_upgrade: None,
         })
     }
 
@@ -119,6 +159,7 @@ impl Rollout {
         let mut lines = vec![format!("settings: revision {}", self.revision)];
         lines.extend(self.undone.iter().map(|failure| format!("  {}", undone(failure))));
         lines.extend(self.failed_upgrade.iter().map(|failure| format!("  {failure}")));
+        lines.extend(self.pending_upgrade.iter().map(PendingUpgrade::line));
         let mut machines = Vec::from_iter(&self.machines);
         machines.sort_by_key(|machine| (machine.part, !machine.deviates()));
         let shown = machines
@@ -188,18 +229,18 @@ pub(crate) fn undone(failure: &Failure) -> String {
         machine,
         reason,
     } = failure;
-    format!("revision {revision} was undone, because {machine} failed to start with it: {reason}")
+    format!("revision {revision} was undone, because it failed on {machine}: {reason}")
 }
 
 impl Progress {
     pub(crate) fn new(name: String, part: Part, report: Option<Report>, revision: u64) -> Self {
         let standing = match &report {
             None => Standing::Silent,
-            Some(report) if report.revision == revision => Standing::Current,
             Some(Report {
                 failure: Some(failure),
                 ..
             }) if failure.revision == revision => Standing::Failed(failure.reason.clone()),
+            Some(report) if report.revision == revision => Standing::Current,
             Some(report) => Standing::Behind(report.waiting.clone()),
         };
         Self {

@@ -50,7 +50,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let Some(client) = client else {
         return Ok(POLL_INTERVAL);
     };
-    permissions::publish_store(client, &clients(&known)).await?;
+    permissions::publish_store(env, server, client, &clients(&known)).await?;
     if let Some(own) = leaves_next(server, &members)
         && all_are_healthy(&store).await
         && api_server_uses(client, &known).await?

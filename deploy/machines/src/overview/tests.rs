@@ -265,6 +265,7 @@ fn a_dead_machine_is_not_listed_as_up_to_date() {
             undone: None,
             machines: machines.into(),
             failed_upgrade: None,
+            pending_upgrade: None,
         });
         let text = overview.lines().join("\n");
         assert_eq!(text.matches(state).count(), 2, "{text}");

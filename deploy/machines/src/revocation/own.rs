@@ -91,10 +91,10 @@ async fn show_to_nodes(env: &Env, server: &Server, list: &RevocationList) -> any
             Revoked::User(name) => copy.users.extend([(name, revocation.time)]),
         }
     }
-    let data = [(REVOCATIONS, serde_json::to_string(&copy)?)];
-    crate::permissions::show_to_nodes(&trireme_config::api::of_server(env, server)?, REVOCATIONS, &data)
-        .await
-        .map(drop)
+    let data = [(REVOCATIONS.to_owned(), serde_json::to_string(&copy)?)].into();
+    let publisher = crate::permissions::Publisher::new(env, server)?;
+    publisher.write(REVOCATIONS, &data).await?;
+    publisher.show_to_nodes(REVOCATIONS).await
 }
 
 /// Replaces this server's certificates when they are revoked, and tells the nodes of revocations,

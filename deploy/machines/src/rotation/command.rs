@@ -10,7 +10,7 @@ use super::{front_proxy, secrets};
 use crate::access::Access;
 use crate::cli::operations::Rotate;
 use crate::overview::Overview;
-use crate::permissions::{self, SYSTEM};
+use crate::permissions::{CLUSTER, Data, Publisher, SYSTEM};
 use crate::{records, servers, tokens};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
@@ -316,24 +316,22 @@ impl Rotation {
     /// Publishes the CAs that nodes should trust, and whether the rotation is still in progress.
     async fn publish(&self, bundle: &str, waits: bool) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
-        let mut data = json!({BUNDLE: bundle});
+        let publisher = Publisher::new(&self.env, &self.server)?;
+        let cluster = publisher.cluster(self.board.store()).await?;
+        let mut data = Data::from([
+            (BUNDLE.to_owned(), bundle.to_owned()),
+            (CLUSTER.to_owned(), cluster.to_string()),
+        ]);
         if waits {
             let nodes: Api<Node> = Api::all(client.clone());
             let count = with_retries(|| async { nodes.list(&ListParams::default()).await })
                 .await?
                 .items
                 .len();
-            data[SPREAD] = (count / AGENTS).to_string().into();
+            data.insert(SPREAD.to_owned(), (count / AGENTS).to_string());
         }
-        let map =
-            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": AUTHORITIES}, "data": data});
-        let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
-        let params = PatchParams::apply("trireme").force();
-        with_retries(|| async { maps.patch(AUTHORITIES, &params, &Patch::Apply(&map)).await }).await?;
-        let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
-        let nodes =
-            json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
-        permissions::grant_role(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
+        publisher.write(AUTHORITIES, &data).await?;
+        publisher.show_to_nodes(AUTHORITIES).await
     }
 
     /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.

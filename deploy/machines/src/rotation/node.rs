@@ -1,4 +1,4 @@
-//! Performs a rotation on a node, by polling a ConfigMap that nodes may read.
+//! Performs a rotation on a node, by polling a ConfigMap that only servers can write.
 //!
 //! An agent that finds different CAs there writes them to its CA file and restarts, which also
 //! gives its pods new tokens. It then requests certificates from the current CA, and confirms
@@ -6,6 +6,8 @@
 //! writes the CA file, and the agent only restarts.
 
 use super::Found;
+use crate::desired::local::Local;
+use crate::permissions::CLUSTER;
 use crate::restart::Restart;
 use crate::setup::as_node;
 use anyhow::Context as _;
@@ -98,6 +100,11 @@ async fn reconcile(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -
     if is_of_server(&agent.ca) {
         let is_written = files::read(&agent.ca)?.trim() == published.trim();
         return Ok(if is_written { Found::New } else { unchanged });
+    }
+    if let Some((cluster, pki)) = data.get(CLUSTER).zip(agent.ca.parent()) {
+        Local::new(pki, Part::Agent)
+            .load()?
+            .check_cluster(cluster.parse()?)?;
     }
     let most = spread.unwrap_or(0) * 1000;
     sleep(Duration::from_millis(env.random.below(0..most + 1))).await;

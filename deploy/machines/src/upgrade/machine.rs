@@ -5,17 +5,19 @@
 //!
 //! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its
 //!   loss. A machine that is down doesn't wait, because the upgrade may be what repairs it.
-//! - If the server or the agent doesn't start, the whole machine rolls back to the previous binary, and the
-//!   other machines abort their upgrades.
+//! - If the server or the agent doesn't start, or the cluster is worse off than before, the whole machine
+//!   rolls back to the previous binary, and the other machines abort their upgrades.
 
 use super::TURN_TIMEOUT;
 use super::release::{Installed, Release};
 use super::service::{Config, Goal, Service};
 use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
 use crate::access::Access;
+use crate::checkup::Baseline;
 use crate::overview::{self, Overview};
 use crate::setup::as_node;
 use anyhow::{Context as _, bail, ensure};
+use futures::future::BoxFuture;
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
@@ -36,6 +38,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[error("this release has failed on {0}, so it isn't installed here. Upgrade {0} first, or use --force")]
 pub(crate) struct FailedElsewhere(pub String);
 
+#[derive(Debug, thiserror::Error)]
+#[error("the order to upgrade was withdrawn")]
+pub(crate) struct Withdrawn;
+
+/// Tells whether the upgrade is still wanted.
+type Condition<'a> = &'a (dyn Fn() -> BoxFuture<'a, anyhow::Result<bool>> + Sync);
+
 struct Machine {
     env: Env,
     /// The machine's server and agent, in this order. At least one of them is present.
@@ -50,6 +59,16 @@ struct Machine {
 /// Fails if the machine isn't set up, the release has failed on another machine, or the server or agent
 /// doesn't become ready.
 pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
+    upgrade_while(pki, release, force, &|| Box::pin(async { Ok(true) })).await
+}
+
+/// Like [`upgrade`], but fails with [`Withdrawn`] if the condition ends before this machine's turn has come.
+pub(crate) async fn upgrade_while(
+    pki: &Path,
+    release: &Release,
+    force: bool,
+    is_wanted: Condition<'_>,
+) -> anyhow::Result<()> {
     let env = Env::production();
     let mut services = Vec::new();
     for part in [Part::Server, Part::Agent] {
@@ -85,7 +104,7 @@ pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Resu
     } else {
         Goal::Started
     };
-    machine.upgrade(release, goal).await
+    machine.upgrade(release, goal, is_wanted).await
 }
 
 impl Machine {
@@ -95,11 +114,13 @@ impl Machine {
         self.services[0].running().is_some() && self.services[0].serves().await
     }
 
-    async fn upgrade(&self, release: &Release, goal: Goal) -> anyhow::Result<()> {
+    async fn upgrade(&self, release: &Release, goal: Goal, is_wanted: Condition<'_>) -> anyhow::Result<()> {
+        let mut baseline = None;
         let installing = async {
             if goal == Goal::Ready {
-                self.steps
-                    .step("waiting for this machine's turn", self.wait())
+                baseline = self
+                    .steps
+                    .step("waiting for this machine's turn", self.wait(is_wanted))
                     .await?;
             }
             // Install only after the wait. Otherwise, a restart during it would run the release out of turn.
@@ -119,7 +140,14 @@ impl Machine {
         };
         for (index, service) in self.services.iter().enumerate() {
             let step = format!("upgrading its {}", service.part.role());
-            if let Err(error) = self.steps.step(&step, service.restart(wanted)).await {
+            let restarting = async {
+                service.restart(wanted).await?;
+                let is_last = index + 1 == self.services.len();
+                self.services[0]
+                    .compare(baseline.as_ref().filter(|_| is_last))
+                    .await
+            };
+            if let Err(error) = self.steps.step(&step, restarting).await {
                 eprintln!("{}", service.log_tail());
                 // Roll back before ending the turn, so that no other machine restarts while this one is down.
                 let back = self.roll_back(&installed, &self.services[..=index], goal).await;
@@ -183,11 +211,21 @@ impl Machine {
     }
 
     /// Waits until it is this machine's turn and the cluster can tolerate its loss.
-    async fn wait(&self) -> anyhow::Result<()> {
+    async fn wait(&self, is_wanted: Condition<'_>) -> anyhow::Result<Option<Baseline>> {
         let mut waiting = Waiting::new(TURN_TIMEOUT);
         loop {
-            let reason = match self.request_turn().await {
-                Ok(Permission::Go) => return Ok(()),
+            let mut baseline = None;
+            let asking = async {
+                let permission = self.request_turn().await;
+                if matches!(permission, Ok(Permission::Go)) {
+                    baseline = self.services[0].baseline().await?;
+                }
+                ensure!(is_wanted().await?, Withdrawn);
+                permission
+            };
+            let reason = match asking.await {
+                Ok(Permission::Go) => return Ok(baseline),
+                Err(error) if error.is::<Withdrawn>() => return Err(error),
                 Ok(Permission::Stop(machine)) => return Err(FailedElsewhere(machine).into()),
                 Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
                 Err(error) => format!("{} (--force doesn't wait)", explain(&error)),

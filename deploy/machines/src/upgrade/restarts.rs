@@ -65,52 +65,19 @@ impl<'a> Turn<'a> {
         spared
     }
 
+    /// Whether any server has the turn.
+    pub async fn is_taken(&self) -> anyhow::Result<bool> {
+        self.board.is_taken().await
+    }
+
     /// Ends the turn, if this server has it.
     pub async fn end(&self) -> anyhow::Result<()> {
         self.board.finish(&self.attempt, Outcome::NotTried).await
     }
 }
 
-/// A node's right to restart with new settings. One node tries them, and then all others follow.
-pub struct Canary {
-    board: Board,
-    attempt: Attempt,
-}
-
-impl Canary {
-    pub fn of_settings(client: &kube::Client, node: &str, revision: u64) -> Self {
-        Self {
-            board: Board::Nodes(client.clone()),
-            attempt: Attempt {
-                machine: node.to_owned(),
-                release: format!("settings-{revision}"),
-            },
-        }
-    }
-
-    /// # Errors
-    /// Says what to wait for.
-    pub async fn take(&self) -> anyhow::Result<()> {
-        match self.board.take(&self.attempt).await? {
-            Permission::Go => Ok(()),
-            Permission::Wait(node) => bail!("{node} has the turn, which expires after 15 minutes"),
-            Permission::Stop(node) => bail!("the settings have failed on {node}"),
-        }
-    }
-
-    /// Tells the other nodes whether the settings have worked.
-    pub async fn end(&self, has_worked: bool) -> anyhow::Result<()> {
-        let outcome = if has_worked {
-            Outcome::Worked
-        } else {
-            Outcome::Failed
-        };
-        self.board.finish(&self.attempt, outcome).await
-    }
-}
-
 /// Restarts a working server for a changed configuration, in its turn.
-/// If it doesn't start, it returns to the `former` text of its configuration file.
+/// If that makes anything worse, it returns to the `former` text of its configuration file.
 pub async fn restart_server(
     steps: &Steps,
     server: &Server,
@@ -121,15 +88,21 @@ pub async fn restart_server(
     let pki = &server.keys.pki;
     let service = Service::find(&env, pki, Part::Server)?.context("the server's configuration is gone")?;
     let turn = Turn::new(&env, server, "restart")?;
-    let waiting = until(TURN_TIMEOUT, async || turn.take().await);
-    steps.step("waiting for this server's turn", waiting).await?;
+    let waiting = until(TURN_TIMEOUT, async || {
+        turn.take().await?;
+        service.baseline().await
+    });
+    let baseline = steps.step("waiting for this server's turn", waiting).await?;
     // The server may have restarted meanwhile, because another one has given the cluster the same settings.
     let is_current = service.running().is_some_and(|process| process.is_this_program());
     let is_done = is_current && !is_new_unit && Local::new(pki, Part::Server).is_unchanged();
     let mut restarted = Ok(());
     if !is_done {
         restarted = steps
-            .step("restarting the server", service.restart(Goal::Steady))
+            .step("restarting the server", async {
+                service.restart(Goal::Steady).await?;
+                service.compare(baseline.as_ref()).await
+            })
             .await;
     }
     if let (Err(error), Some(former)) = (&restarted, former) {

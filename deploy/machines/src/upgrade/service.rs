@@ -2,6 +2,7 @@
 
 use super::READY_TIMEOUT;
 use super::crashes::{self, STABLE_PERIOD};
+use crate::checkup::{Baseline, Patient};
 use crate::processes::{self, Running, STOP_TIMEOUT};
 use crate::setup::node_is_ready;
 use crate::{overview, systemd};
@@ -9,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
@@ -146,6 +148,29 @@ impl Service {
             ready = ready => ready,
             started = started, if goal == Goal::Started => started,
             error = crashes::noticed(|| Some(self.running()?.identity)) => Err(error),
+        }
+    }
+
+    /// Notes the problems that this service sees before its restart. A store machine has no diagnosis.
+    pub async fn baseline(&self) -> anyhow::Result<Option<Baseline>> {
+        match &self.config {
+            Config::Server(server) if server.store_only => Ok(None),
+            _ => self.patient().baseline().await,
+        }
+    }
+
+    /// Fails if there is a new problem that doesn't pass.
+    pub async fn compare(&self, baseline: Option<&Baseline>) -> anyhow::Result<()> {
+        match baseline {
+            Some(_) => self.patient().observe(baseline, Duration::ZERO).await,
+            None => Ok(()),
+        }
+    }
+
+    fn patient(&self) -> Patient<'_> {
+        match &self.config {
+            Config::Server(server) => Patient::Server(&self.env, server),
+            Config::Agent(agent) => Patient::Worker(&self.env, agent),
         }
     }
 

@@ -24,6 +24,7 @@ const TURN_SECONDS: i64 = 900;
 /// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier
 /// releases, which ignore recorded failures but give up after waiting half an hour for their turn.
 const FAILURE_SECONDS: i64 = 3600;
+const MOST_SECONDS_AHEAD: i64 = 86_400;
 
 /// A machine, and the digest of the release that it installs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +57,11 @@ pub enum Permission {
 }
 
 impl Record {
+    /// No machine takes a turn that ends in the far future, even with a clock that is somewhat ahead.
+    fn is_taken(&self, now: i64) -> bool {
+        !self.over && (now..now + MOST_SECONDS_AHEAD).contains(&self.until)
+    }
+
     /// Returns the record that the machine must write to take its turn.
     /// If no write is needed or allowed, returns `Err` with the decision whether to proceed, wait or stop.
     fn take(&self, attempt: &Attempt, is_node: bool, now: i64) -> Result<Self, Permission> {
@@ -68,7 +74,7 @@ impl Record {
         if is_node && self.proven.as_ref() == Some(&attempt.release) {
             return Err(Permission::Go);
         }
-        if !self.over && self.holder != attempt.machine && self.until >= now {
+        if self.is_taken(now) && self.holder != attempt.machine {
             return Err(Permission::Wait(self.holder.clone()));
         }
         Ok(Self {
@@ -155,6 +161,11 @@ impl Board {
             return Ok(());
         }
         self.replace(&version, &finished).await
+    }
+
+    pub async fn is_taken(&self) -> anyhow::Result<bool> {
+        let record = self.read().await?;
+        Ok(record.is_some_and(|(record, _)| record.is_taken(Timestamp::now().as_second())))
     }
 
     /// Whether the release is known to have worked on a machine.
@@ -267,5 +278,10 @@ mod tests {
     fn the_turn_of_an_earlier_release_is_respected() {
         let record: Record = serde_json::from_str(r#"{"holder": "a", "until": 200}"#).expect("a record");
         assert!(record.take(&attempt("b", "2"), false, 199).is_err());
+        let endless = Record {
+            until: i64::MAX,
+            ..record
+        };
+        assert!(endless.take(&attempt("b", "2"), true, 199).is_ok());
     }
 }

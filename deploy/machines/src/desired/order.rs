@@ -1,0 +1,99 @@
+//! An order to upgrade, and how far the machines have come with it.
+
+use super::state::{Outcome, report_of};
+use crate::records;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+use trireme_config::config_file::cluster::WantedRelease;
+use trireme_config::store::{ORDER, StoreClient, UPGRADES};
+
+const FORGED: &str = "it has followed an order that no server gave, and ignores all others; reinstall it";
+
+/// The request that all machines run a release.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// It grows with each order, also after a restore: it is the time in milliseconds, or more.
+    pub number: i64,
+    pub release: WantedRelease,
+}
+
+/// A machine, and its outcome of the present order.
+#[derive(Debug)]
+pub(crate) struct UpgradeStatus {
+    pub name: String,
+    pub is_store: bool,
+    pub outcome: Option<Outcome>,
+}
+
+impl UpgradeStatus {
+    pub fn is_upgraded(&self) -> bool {
+        self.outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.failure.is_none())
+    }
+}
+
+impl Order {
+    /// The read is linearizable, because a server that was down must not see a withdrawn order.
+    pub(crate) async fn read(store: &StoreClient) -> anyhow::Result<Option<Self>> {
+        let entry = store.bytes(ORDER).await?;
+        Ok(entry
+            .map(|entry| serde_json::from_slice(&entry.content))
+            .transpose()?)
+    }
+
+    /// Returns the outcome if it is one of this order.
+    /// A machine that knows a later order has done more than this one asks.
+    pub(crate) fn answered_by(&self, outcome: Option<Outcome>) -> Option<Outcome> {
+        outcome.filter(|outcome| outcome.order >= self.number && !self.is_forged(outcome))
+    }
+
+    /// Under earlier releases, a user could give workers an order from the future.
+    fn is_forged(&self, outcome: &Outcome) -> bool {
+        outcome.order > self.number.max(Timestamp::now().as_millisecond())
+    }
+
+    /// Lists the control plane and the workers among `nodes`, without those that follow no orders.
+    pub(crate) async fn machines(
+        &self,
+        store: &StoreClient,
+        nodes: &[Node],
+    ) -> anyhow::Result<Vec<UpgradeStatus>> {
+        let mut machines = self.control_plane(store).await?;
+        for node in nodes {
+            let name = node.name_any();
+            if let Some(report) =
+                report_of(node).filter(|_| machines.iter().all(|machine| machine.name != name))
+            {
+                let outcome = match report.upgrade {
+                    Some(outcome) if self.is_forged(&outcome) => Some(Outcome {
+                        failure: Some(FORGED.to_owned()),
+                        ..outcome
+                    }),
+                    outcome => self.answered_by(outcome),
+                };
+                machines.push(UpgradeStatus {
+                    name,
+                    is_store: false,
+                    outcome,
+                });
+            }
+        }
+        Ok(machines)
+    }
+
+    pub(crate) async fn control_plane(&self, store: &StoreClient) -> anyhow::Result<Vec<UpgradeStatus>> {
+        let outcomes = store.below::<Outcome>(UPGRADES).await?;
+        let machines = records::current(store).await?.into_iter().map(|machine| {
+            let own = outcomes.iter().find(|note| note.key == machine.address);
+            UpgradeStatus {
+                name: machine.name,
+                is_store: machine.api.is_none(),
+                outcome: self.answered_by(own.map(|note| note.content.clone())),
+            }
+        });
+        Ok(machines.collect())
+    }
+}
