@@ -4,10 +4,12 @@
 //! So a new flag needs no code here. The file holds no token or key.
 
 pub mod backups;
+mod metadata;
 mod schema;
 #[cfg(test)]
 mod tests;
 
+pub use metadata::Metadata;
 pub use schema::schema;
 
 use super::{has_flag, value};
@@ -29,6 +31,7 @@ pub type Flags = BTreeMap<String, Vec<String>>;
 /// A cluster as its file describes it.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterFile {
+    pub metadata: Metadata,
     /// The settings of all servers.
     pub servers: Flags,
     /// The settings of all nodes, including those on servers.
@@ -176,6 +179,7 @@ impl ClusterFile {
             match key {
                 "apiVersion" | "kind" => {}
                 "servers" | "nodes" | "machines" | "backups" | "addons" | "release" if node.is_null() => {}
+                "metadata" => file.metadata = Metadata::parse(node)?,
                 "servers" => file.servers = Section::Servers.parse(&node.entries(key)?)?,
                 "nodes" => file.nodes = Section::Nodes.parse(&node.entries(key)?)?,
                 "machines" => file.machines = machines(node)?,
@@ -183,7 +187,7 @@ impl ClusterFile {
                 "addons" => file.addons = Some(node.read(key)?),
                 "release" => file.release = Some(WantedRelease::parse(node)?),
                 _ => bail!(
-                    "line {}: unknown key `{key}`; expected servers, nodes, machines, backups, addons or release",
+                    "line {}: unknown key `{key}`; expected metadata, servers, nodes, machines, backups, addons or release",
                     node.line
                 ),
             }

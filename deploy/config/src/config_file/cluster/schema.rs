@@ -25,6 +25,7 @@ pub fn schema() -> Value {
         "properties": {
             "apiVersion": {"const": API_VERSION},
             "kind": {"const": KIND},
+            "metadata": super::metadata::schema(),
             "servers": of_section(Section::Servers, "The settings of all servers"),
             "nodes": of_section(Section::Nodes, "The settings of all nodes, including those on servers"),
             "addons": {"type": ["array", "null"], "items": {"type": "string"}, "description": "The add-ons; others are disabled"},
