@@ -8,6 +8,7 @@
 
 pub mod archive;
 mod bucket;
+pub(crate) mod carried;
 pub mod commands;
 pub(crate) mod declared;
 mod folder;

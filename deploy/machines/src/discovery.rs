@@ -23,7 +23,7 @@ use x509_parser::extensions::GeneralName;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only API servers have certificates for this name.
-const OF_API_SERVERS: &str = "kubernetes.default.svc";
+pub const OF_API_SERVERS: &str = "kubernetes.default.svc";
 
 /// An unverified server. It has only proved that it has the private key for its certificate.
 pub struct UnverifiedServer {

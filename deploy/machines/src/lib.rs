@@ -22,6 +22,7 @@ pub mod given_flags;
 pub mod images;
 pub mod integrity;
 pub mod keys;
+mod lasting;
 pub mod leaders;
 mod leave;
 mod maintenance;

@@ -22,7 +22,7 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
-use crate::{backup, diagnosis};
+use crate::{backup, diagnosis, lasting};
 use apiserver_server::store_health::Quorum;
 use diagnosis_core::Report;
 use futures::future::{BoxFuture, maybe_done};
@@ -35,6 +35,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use trireme_config::api;
 use trireme_config::flags::Location;
+use trireme_config::identity::Identity;
 use trireme_config::pki::Pki;
 use trireme_config::simulated_nodes::is_simulated;
 use trireme_host::output::explain;
@@ -45,6 +46,9 @@ pub(crate) const AFTER_REMOVAL: &str = "It was removed, or the cluster was recov
 
 #[derive(Debug, Default, Serialize)]
 pub struct Overview {
+    /// Only a server knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
     /// The store members, sorted by name.
     pub store: Vec<StoreMember>,
     pub quorum: Quorum,
@@ -180,6 +184,11 @@ impl Overview {
             Err(reason) => overview.lacks_diagnosis(&diagnosis::Error::Unavailable(reason.to_string())),
         }
         overview.add_own_problems();
+        let record = access
+            .keys
+            .as_deref()
+            .and_then(|keys| lasting::file(keys).load().ok()?);
+        overview.identity = record.map(|record| record.identity);
         overview.certificates = certificates(access.keys.iter().chain(keys));
         overview
     }

@@ -1,39 +1,53 @@
 //! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
+//! - The result takes the original's place or is a copy ([`relation`]). [`plan`] says what goes back in time.
 //! - The backup is first restored into staging directories.
 //!   Until that has succeeded, nothing on the machine is stopped or changed.
 //! - The machine's previous keys and store are set aside, never deleted.
 //!   The node's pods, images and volumes are kept.
-//! - The restored store gets a new cluster id, and a revision that is higher than any earlier one
+//! - The restored store gets a new id, and a revision that is higher than any earlier one
 //!   ([`recover_store`]).
 //! - After an interruption, the server refuses to start until the command is run again.
 
+mod decryption;
+mod difference;
 mod exchange;
+mod objects;
+mod original;
+mod plan;
+mod relation;
 mod settings;
+mod trust;
 
 use crate::backup::archive::Contents;
 use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
+use crate::cli::Machine;
 use crate::cli::operations::Restore;
 use crate::doctor::{self, Subject};
 use crate::ownership::Ownership;
-use crate::{address, processes, quorum, setup, systemd, unfinished};
+use crate::{address, lasting, processes, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 pub(crate) use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
+use plan::{Plan, Source, Witness};
+use relation::Tie;
 use settings::PreviousConfig;
 pub(crate) use settings::{Settings, default_init};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use support::Env;
+use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::{Keys, Server};
+use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
-use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{Pki, SHARED, mode_of};
 use trireme_config::saved;
+use trireme_config::store::StoreClient;
+use trireme_host::output::{explain, printable};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::{Nodes, bootstrap_store, recover_store};
+use trireme_roles::member::{bootstrap_store, recover_store};
 
 /// Restores a backup and starts the server.
 ///
@@ -49,44 +63,67 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     let directories = &machine.directories;
     let exchange = Exchange::begin(directories)?;
     let may_replace = options.replace || exchange.is_repeated();
-    if !may_replace {
+    if !may_replace && !options.dry_run {
         refuse_used(directories)?;
     }
     let passphrase = options.passphrase.read(false)?;
-    let steps = Steps::begin("restoring a cluster:");
-    let spool = exchange.store().with_extension("snapshot");
-    let snapshot = files::nameless(&spool)?;
-    let opening = async {
-        let wanted = Wanted {
-            at: options.at,
-            cluster: options.cluster_id,
-        };
-        if let Some(url) = options.file.to_str().filter(|file| file.starts_with("s3://")) {
-            return replay::fetch(&options.bucket.at(url)?, wanted, &passphrase, &snapshot, &spool).await;
-        }
-        ensure!(
-            wanted.at.is_none() && wanted.cluster.is_none() && !options.bucket.is_given(),
-            "--at, --cluster-id and the flags that begin with --s3- need a bucket; a file has the state of one moment"
-        );
-        Contents::unpack(&options.file, &passphrase, &snapshot)
-    };
-    let contents = steps.step("opening the backup", opening).await?;
-    let settings = Settings::new(options, machine.clone(), &contents, &former)?;
-    let server = &settings.server;
-    let subject = Subject::planned(Some(server), settings.agent.as_ref());
+    let steps = Steps::begin(if options.dry_run {
+        "trying a restore:"
+    } else {
+        "restoring a cluster:"
+    });
+    let opening = open(&env, options, &exchange, &machine, &former, &passphrase);
+    let (mut plan, snapshot) = steps.step("opening the backup", opening).await?;
+    let server = &plan.settings.server;
+    let subject = Subject::planned(Some(server), plan.settings.agent.as_ref());
     if directories.parts().is_empty() {
         doctor::require(&subject).await?;
     } else {
         doctor::require_to_start(&subject).await?;
     }
-    let ownership = survey(&settings)?;
+    let ownership = survey(&plan.settings)?;
     // Stage the store before stopping anything, so that an unusable backup leaves the machine running.
-    let staging = async { stage(&env, &exchange, server, &contents, snapshot) };
+    let staging = async { stage(&env, &exchange, server, &plan.contents, snapshot.try_clone()?) };
     steps.step("restoring the store", staging).await?;
-    let others = others(server, &former, &contents)?;
+    if options.dry_run {
+        preview(&env, &plan, &former, &snapshot).await;
+    }
+    drop(snapshot);
+    let is_successor = plan.amendment.relation == Relation::Successor;
+    let members = if is_successor {
+        plan.contents.about.members.clone()
+    } else {
+        Vec::new()
+    };
+    let others = original::others(server, former.server.is_some(), members);
+    let mut stops_original = plan.tie == Tie::Member && former.server.is_some();
     if !others.is_empty() {
-        let looking = refuse_if_quorum(&env, &exchange, server, &others, may_replace);
-        steps.step("looking for the former servers", looking).await?;
+        let may_replace = may_replace || options.dry_run && former.server.is_some();
+        let keys = exchange.keys();
+        let looking = original::refuse_if_quorum(&env, &keys, server, &others, may_replace);
+        stops_original |= steps.step("looking for the former servers", looking).await?;
+    }
+    let given = bucket(options)?;
+    let schedule = plan.amendment.lasting.schedule.as_mut();
+    if let Some(schedule) = schedule.filter(|schedule| is_successor && schedule.has_bucket()) {
+        let asking = async {
+            plan.remarks
+                .extend(schedule.renew_credentials(given.as_ref()).await);
+            if !stops_original {
+                plan.remarks.extend(original::refuse_if_shipping(schedule).await?);
+            }
+            Ok(())
+        };
+        steps.step("looking at the cluster's bucket", asking).await?;
+    }
+    if options.dry_run {
+        let flag = if may_replace || refuse_used(directories).is_ok() {
+            ""
+        } else {
+            " with --replace"
+        };
+        steps.finish(&format!("the backup can be restored{flag}; nothing was changed"));
+        return Ok(());
     }
 
     if !directories.parts().is_empty() {
@@ -96,12 +133,11 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
             .await?;
         doctor::require_ports(&subject)?;
     }
-    let installing = install(exchange, ownership, &settings, &contents, Nodes::Stale);
+    let installing = install(exchange, ownership, &plan.settings, &plan.contents, Some(&plan));
     let remarks = steps
         .step("installing data, keys and settings", installing)
         .await?;
-    println!("  state of the cluster at {}", contents.about.time);
-    for remark in settings.remarks.iter().chain(&remarks) {
+    for remark in plan.remarks.iter().chain(&remarks) {
         println!("  {remark}");
     }
     if !others.is_empty() {
@@ -110,7 +146,73 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
              add --delete-cluster if this server's address is new"
         );
     }
-    init::start(&steps, &settings.init, support::shutdown_signal()?).await
+    init::start(&steps, &plan.settings.init, support::shutdown_signal()?).await
+}
+
+/// Returns the bucket that the command line names.
+fn bucket(options: &Restore) -> anyhow::Result<Option<S3>> {
+    let url = options.file.to_str().filter(|file| file.starts_with("s3://"));
+    url.map(|url| options.bucket.at(url)).transpose()
+}
+
+/// Reads the backup. Returns what it becomes on this machine, and its store.
+async fn open(
+    env: &Env,
+    options: &Restore,
+    exchange: &Exchange,
+    machine: &Machine,
+    former: &PreviousConfig,
+    passphrase: &[u8],
+) -> anyhow::Result<(Plan, File)> {
+    let spool = exchange.store().with_extension("snapshot");
+    let fetch = async |wanted: Wanted| {
+        let snapshot = files::nameless(&spool)?;
+        if let Some(bucket) = bucket(options)? {
+            return Ok((
+                replay::fetch(&bucket, wanted, passphrase, &snapshot, &spool).await?,
+                snapshot,
+            ));
+        }
+        ensure!(
+            wanted.at.is_none() && wanted.cluster.is_none() && !options.bucket.is_given(),
+            "--at, --cluster-id and the flags that begin with --s3- need a bucket; a file has the state of one moment"
+        );
+        Ok((Contents::unpack(&options.file, passphrase, &snapshot)?, snapshot))
+    };
+    let (contents, snapshot) = fetch(Wanted {
+        at: options.at,
+        cluster: options.cluster_id,
+    })
+    .await?;
+    let own = Witness::of_machine(env, exchange, machine, former).await;
+    let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
+    if options.at.is_some() && source.relation == Relation::Successor && !source.has_witness {
+        let cluster = Some(source.decrypted.inventory.identity.id.0);
+        let last = fetch(Wanted { at: None, cluster }).await;
+        match last.and_then(|(contents, snapshot)| Witness::of_backup(contents, &snapshot)) {
+            Ok(witness) => source.hear(&witness),
+            Err(error) => eprintln!(
+                "WARNING: failed to read later revocations from the bucket: {}",
+                explain(&error)
+            ),
+        }
+    }
+    Ok((source.plan(env, options, machine.clone(), former)?, snapshot))
+}
+
+/// Prints the plan, and what it takes back if this machine's cluster runs.
+async fn preview(env: &Env, plan: &Plan, former: &PreviousConfig, snapshot: &File) {
+    let mut lines = plan.remarks.clone();
+    if let Some(server) = &former.server {
+        match async { difference::lines(snapshot, &StoreClient::new(env, server)?).await }.await {
+            Ok(difference) => lines.extend(difference),
+            Err(error) => lines.push(format!(
+                "the changes since the backup are unknown: {}",
+                explain(&error)
+            )),
+        }
+    }
+    lines.iter().for_each(|line| println!("  {}", printable(line)));
 }
 
 /// Notes the files that the machine has before the restore.
@@ -177,85 +279,32 @@ pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> any
     pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())
 }
 
-/// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one
-/// of its servers. Returns an empty list if the backup is restored as a copy at another address, because that
-/// doesn't affect the original cluster.
-fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyhow::Result<Vec<String>> {
-    let own = server.peer_url();
-    let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
-    let mut known = contents.about.members.clone();
-    if former.server.is_some() {
-        match members::known(&server.keys.pki) {
-            Ok(saved) => known.extend(saved),
-            Err(_) => eprintln!(
-                "WARNING: failed to read the list of members; stop the servers that joined after the backup"
-            ),
-        }
-    } else if !known.iter().any(is_own) && settings::saved_by(contents)? != Some(server.address) {
-        return Ok(Vec::new());
-    }
-    let others = known.iter().filter(|member| !is_own(member));
-    let mut others: Vec<String> = others.filter_map(KnownMember::endpoint).collect();
-    others.sort();
-    others.dedup();
-    Ok(others)
-}
-
-/// Fails if the former cluster still has a quorum. The exception is a cluster that this restore will stop, if
-/// `may_replace` is set.
-async fn refuse_if_quorum(
-    env: &Env,
-    exchange: &Exchange,
-    server: &Server,
-    others: &[String],
-    may_replace: bool,
-) -> anyhow::Result<()> {
-    let saved = Pki::new(&exchange.keys());
-    let present = Pki::new(&server.keys.pki);
-    let (with_saved, with_present) = tokio::join!(
-        quorum::find(env, &saved, others),
-        // Also try to connect with the machine's current keys, because the keys may have been
-        // rotated since the backup.
-        quorum::find(env, &present, others)
-    );
-    let (current, notices) = match (with_saved?, with_present.unwrap_or_default()) {
-        (Some(current), _) => {
-            let notices = current.lists(&server.peer_url());
-            (current, notices)
-        }
-        (None, Some(current)) => (current, false),
-        (None, None) => return Ok(()),
-    };
-    let endpoint = current.endpoint;
-    ensure!(
-        notices,
-        "the former cluster still works (its store answers at {endpoint}), and would keep running beside the restored one: stop \
-         its other servers and store members first"
-    );
-    ensure!(
-        may_replace,
-        "the cluster still works (its store answers at {endpoint}), and a restore at this address would stop it. `trireme \
-         join` replaces a lost server; --replace goes back to the backup"
-    );
-    Ok(())
-}
-
 /// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
+/// An import has no `plan`, because its data describes the machines as they are.
 pub(crate) async fn install(
     exchange: Exchange,
     mut ownership: Ownership,
     settings: &Settings,
     contents: &Contents,
-    nodes: Nodes,
+    plan: Option<&Plan>,
 ) -> anyhow::Result<Vec<String>> {
     let server = &settings.server;
     let machine = &settings.init.machine;
     let directories = &machine.directories;
-    let mut remarks = contents.named.put_back(server)?;
-    remarks.extend(exchange.swap(&mut ownership)?);
+    let mut remarks = exchange.swap(&mut ownership)?;
+    plan.map_or(Ok(()), |plan| plan.decrypted.install())?;
+    remarks.extend(contents.named.put_back(server)?);
     setup::write_kubeconfig(&directories.pki, server)?;
     // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.
-    bootstrap_store(server, nodes)
+    let amending = async {
+        let Some(Plan { amendment, .. }) = plan else {
+            return Ok(());
+        };
+        let env = Env::production();
+        let store = StoreClient::new(&env, server)?;
+        amendment.apply(&store, &server.codec(&env.random)?).await
+    };
+    bootstrap_store(server, Box::pin(amending))
         .await
         .context("failed to start the store")?;
     if let Some(plan) = &settings.schedule {
@@ -271,7 +320,11 @@ pub(crate) async fn install(
         files::remove(&directories.config(Part::Agent))?;
     }
     directories.write(Part::Server, server)?;
-    // This comes last: until then, `init` and `join` refuse to start the partly restored machine.
+    // Until here, `init` and `join` refuse to start the partly restored machine.
     exchange.finish()?;
+    // A repeated attempt must still find the former cluster's record.
+    if let Some(plan) = plan {
+        lasting::file(&directories.pki).save(&plan.amendment.lasting)?;
+    }
     Ok(remarks)
 }

@@ -12,7 +12,7 @@ pub use own::keep_valid;
 
 use crate::cli::Output;
 use crate::cli::revocation::{Command, Revoke, Selection};
-use crate::records;
+use crate::{lasting, records};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
 use jiff::Timestamp;
@@ -36,7 +36,11 @@ const NODE_PREFIX: &str = "system:node:";
 /// Runs the subcommand.
 pub async fn run(command: &Command) -> anyhow::Result<()> {
     match command {
-        Command::Revoke(options) => revoke(options).await,
+        Command::Revoke(options) => {
+            revoke(options).await?;
+            lasting::refresh(&options.pki).await;
+            Ok(())
+        }
         Command::Revoked { pki, output } => show(&stored::read(&open(pki)?.1).await?.0, *output),
         Command::Unrevoke { selection, all, pki } => {
             let (_, store) = open(pki)?;
@@ -45,9 +49,11 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
                     .write(RevocationList::KEY, &RevocationList::default())
                     .await?;
                 println!("no certificate is revoked any more");
-                return Ok(());
+            } else {
+                unrevoke(&store, selection).await?;
             }
-            unrevoke(&store, selection).await
+            lasting::refresh(pki).await;
+            Ok(())
         }
     }
 }

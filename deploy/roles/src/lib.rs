@@ -4,7 +4,6 @@
 //! `trireme-machines` combines them with a machine's background tasks into `trireme server` and
 //! `trireme agent`.
 
-mod after_restore;
 pub mod balancer;
 mod budgets;
 mod certificate;

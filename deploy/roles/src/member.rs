@@ -3,7 +3,6 @@
 pub use kvstore_backup_cli::Command as SnapshotCommand;
 pub use kvstore_cli::usage;
 
-use crate::after_restore;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_record;
 use futures::future::LocalBoxFuture;
@@ -14,7 +13,6 @@ use support::Env;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
 use trireme_config::flags::{Server, StoreState};
-use trireme_config::store::StoreClient;
 
 /// Exit status of a server whose member was removed from the store. Restarting it wouldn't help.
 pub const REMOVED: u8 = 64;
@@ -36,16 +34,11 @@ pub fn run(program: &str, arguments: &[String]) -> ExitCode {
     }
 }
 
-/// Whether the Nodes in a store's data describe the machines as they are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Nodes {
-    Current,
-    /// The data comes from a backup, so the machines may be gone.
-    Stale,
-}
-
-/// Bootstraps a new cluster's store in the server's data directory. Stale machines are marked as gone.
-pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+/// Bootstraps a new cluster's store in the server's data directory, and runs `work` as its only client.
+pub fn bootstrap_store<'a>(
+    server: &'a Server,
+    work: LocalBoxFuture<'a, anyhow::Result<()>>,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         let env = Env::production();
         let mut config = configuration::member(&Server {
@@ -55,14 +48,7 @@ pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyh
         // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier
         // clusters on this machine.
         config.cluster_token = env.random.uuid();
-        let forgetting = async {
-            if nodes == Nodes::Current {
-                return Ok(());
-            }
-            let codec = server.codec(&env.random)?;
-            after_restore::forget(&StoreClient::new(&env, server)?, &codec, env.clock.now()).await
-        };
-        run_once(config, forgetting).await
+        run_once(config, work).await
     })
 }
 

@@ -82,7 +82,6 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     });
     assert!(status(&world)["cluster"]["last_backup"]["time"].is_string());
     a_server_is_deleted_unless_it_is_needed(&world);
-    // The restored servers have the same keys as the lost ones, so both can't run at the same time.
     drop(world);
     let restored = World::topology(
         "restored",

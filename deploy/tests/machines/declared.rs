@@ -92,6 +92,21 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     status_says(server, &[], 0, &["was undone", "problems: none"]);
     all_refuse();
     assert!(server.trireme(&apply).contains("nothing to change"));
+    a_reinstalled_first_server_founds_no_second_cluster(&mut machines[0], &for_servers);
+}
+
+fn a_reinstalled_first_server_founds_no_second_cluster(server: &mut Machine, token: &str) {
+    server.kubectl("create namespace shop");
+    server.kill();
+    server.wipe("/etc/trireme");
+    server.wipe("/var/lib/trireme-server");
+    let said = server.refuses(&format!("init --config {FILE} --token {token}"));
+    assert!(
+        said.contains("exists already") && said.contains("trireme join --config"),
+        "{said}"
+    );
+    server.start_until_ready(&format!("join --config {FILE} --token {token}"));
+    server.kubectl("get namespace shop");
 }
 
 #[test]

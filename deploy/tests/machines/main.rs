@@ -19,6 +19,7 @@ mod migration_steps;
 mod network;
 mod no_anonymous;
 mod pages;
+mod restoring;
 mod revocation;
 mod stacked;
 mod systemd;

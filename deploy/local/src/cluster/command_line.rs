@@ -66,6 +66,7 @@ pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec
         (_, Start::Bootstrap(Some(source))) => args
             .word("restore")
             .word(source.backup.display())
+            .word("--copy")
             .flag("--key-file", source.key_file.display())
             .flag("--endpoint", endpoint),
         (_, Start::Bootstrap(None)) => args

@@ -15,7 +15,7 @@ use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::store::StoreClient;
 
-const KEY: &str = "/registry/trireme/keys/backups";
+pub(super) const KEY: &str = "/registry/trireme/keys/backups";
 const ATTEMPTS: usize = 10;
 
 /// The store has settings that this server can't use.

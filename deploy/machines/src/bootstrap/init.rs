@@ -5,7 +5,7 @@
 //! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again
 //!   applies changed flags ([`reconfigure`]) and starts the server.
 
-use crate::bootstrap::{admission, reconfigure};
+use crate::bootstrap::{admission, existing, reconfigure};
 use crate::cli::{Init, Machine};
 use crate::convergence;
 use crate::desired::record::Record;
@@ -13,7 +13,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{integrity, permissions, unfinished, upgrade};
+use crate::{integrity, lasting, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -32,7 +32,7 @@ use trireme_config::saved;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::{Nodes, bootstrap_store};
+use trireme_roles::member::bootstrap_store;
 use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
@@ -89,6 +89,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         }
         let agent = agent(machine, &server);
         server.timers.check()?;
+        existing::refuse_second_cluster(machine, &server).await?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
             crate::backup::declared::for_bootstrap(&file)?;
@@ -241,7 +242,7 @@ async fn bootstrap(env: &Env, steps: &Steps, options: &Init, server: &Server) ->
         steps
             .step(
                 "bootstrapping the store",
-                bootstrap_store(&server, Nodes::Current),
+                bootstrap_store(&server, Box::pin(async { Ok(()) })),
             )
             .await?;
     } else {
@@ -381,6 +382,7 @@ async fn get_ready(
         }
         how => how?,
     };
+    lasting::refresh(&directories.pki).await;
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;

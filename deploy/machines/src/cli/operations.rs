@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
+use trireme_config::identity::Relation;
 use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
@@ -212,8 +213,28 @@ pub struct Restore {
     /// Replace the cluster that this machine belongs to. Its data is set aside; pods and volumes stay
     #[arg(long)]
     pub replace: bool,
+    /// Take the place of the lost cluster, with its CAs, nodes and bucket [default: on its machines, and at its
+    /// servers' addresses or endpoint]
+    #[arg(long)]
+    pub take_over: bool,
+    /// Create a copy that can't reach the original's nodes or bucket [default: elsewhere]
+    #[arg(long, conflicts_with = "take_over")]
+    pub copy: bool,
+    /// Only check the backup, and show what a restore would change
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Restore a backup that has values which no key decrypts
+    #[arg(long)]
+    pub allow_partial: bool,
     #[command(flatten)]
     pub machine: Machine,
+}
+
+impl Restore {
+    /// Returns the relation to the original that the flags ask for.
+    pub fn relation(&self) -> Option<Relation> {
+        (self.take_over.then_some(Relation::Successor)).or(self.copy.then_some(Relation::Copy))
+    }
 }
 
 #[derive(Debug, Args)]

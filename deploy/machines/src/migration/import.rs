@@ -33,7 +33,6 @@ use trireme_config::pki::{self, ENCRYPTION_KEY};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
 use trireme_roles::components;
-use trireme_roles::member::Nodes;
 
 /// The name of the `EncryptionConfiguration` in the PKI directory.
 /// It is copied there, because `kubeadm reset` may delete the original.
@@ -152,7 +151,7 @@ pub(super) async fn install(env: &Env, steps: &Steps, translated: Translated) ->
     let exchange = Exchange::begin(&settings.init.machine.directories)?;
     let staging = async { restore::stage(env, &exchange, &settings.server, &contents, snapshot) };
     steps.step("creating the store", staging).await?;
-    let installing = restore::install(exchange, ownership, &settings, &contents, Nodes::Current);
+    let installing = restore::install(exchange, ownership, &settings, &contents, None);
     for remark in steps
         .step("installing data, keys and settings", installing)
         .await?

@@ -53,6 +53,7 @@ impl Overview {
                     .flat_map(|settings| settings.lines(|machine| self.is_machine_ready(machine)))
                     .collect(),
             ),
+            Vec::from_iter(self.identity.iter().map(|identity| format!("id: {identity}"))),
             Vec::from_iter(disabled),
             Vec::from_iter(certificate),
             section(Section::LastBackup, "last backup", vec![backup]),

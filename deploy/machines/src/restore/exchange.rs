@@ -46,6 +46,8 @@ pub fn has_store(data: &Path) -> bool {
 /// One restore attempt. Its staging directories are removed when it is dropped.
 pub struct Exchange {
     directories: Directories,
+    /// The directories that this attempt has created.
+    created: Vec<PathBuf>,
     /// A file lock that prevents concurrent restores.
     _lock: File,
 }
@@ -56,6 +58,8 @@ impl Exchange {
     /// # Errors
     /// Fails if another restore is running, or a directory can't be written.
     pub fn begin(directories: &Directories) -> anyhow::Result<Self> {
+        let mut created = vec![directories.server_data.clone(), directories.pki.clone()];
+        created.retain(|directory| !directory.exists());
         files::chosen_directory(&directories.pki)?;
         let lock = File::open(&directories.pki)
             .with_context(|| format!("failed to open {}", directories.pki.display()))?;
@@ -71,6 +75,7 @@ impl Exchange {
         }
         let exchange = Self {
             directories: directories.clone(),
+            created,
             _lock: lock,
         };
         exchange.clear()?;
@@ -81,6 +86,19 @@ impl Exchange {
     /// Whether an earlier attempt has already begun to replace the files.
     pub fn is_repeated(&self) -> bool {
         self.marker().exists()
+    }
+
+    /// Returns the directories with the keys that the machine had before the first attempt.
+    pub fn places_of_former_keys(&self) -> Vec<PathBuf> {
+        let pki = &self.directories.pki;
+        let name = files::read(&self.marker())
+            .ok()
+            .filter(|name| name.starts_with(REPLACED));
+        match name.map(|name| pki.join(name)) {
+            Some(aside) if aside.exists() => vec![aside],
+            Some(aside) => vec![files::with_suffix(&aside, "partial"), pki.clone()],
+            None => vec![pki.clone()],
+        }
     }
 
     /// Returns the staging directory for the new keys.
@@ -186,6 +204,9 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         // Ignore errors, because the next attempt removes any leftovers.
         let _left = self.clear();
+        for directory in &self.created {
+            let _used = std::fs::remove_dir(directory);
+        }
     }
 }
 

@@ -1,0 +1,244 @@
+//! Decides what a backup becomes on this machine. Nothing here changes the machine.
+//!
+//! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
+//! backups, what describes the machine, and its files stay.
+
+use super::decryption::Decrypted;
+use super::exchange::Exchange;
+use super::objects::Amendment;
+use super::relation::{self, Places, Tie};
+use super::settings::{PreviousConfig, Settings};
+use super::trust::{self, Keys};
+use crate::backup::archive::Contents;
+use crate::cli::Machine;
+use crate::cli::operations::Restore;
+use crate::lasting::{self, Lasting};
+use anyhow::ensure;
+use std::fs::File;
+use std::time::Duration;
+use support::Env;
+use tokio::time::timeout;
+use trireme_config::identity::Relation;
+use trireme_config::saved::server_of;
+use trireme_config::store::StoreClient;
+use trireme_host::ip::{self, ELSEWHERE};
+
+/// How long a restore waits for the store that it replaces.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What is known of a cluster apart from the backup.
+pub struct Witness {
+    pub lasting: Option<Lasting>,
+    pub keys: Keys,
+}
+
+impl Witness {
+    /// Returns what this machine knows of its cluster. A store that works knows best.
+    pub async fn of_machine(
+        env: &Env,
+        exchange: &Exchange,
+        machine: &Machine,
+        former: &PreviousConfig,
+    ) -> Self {
+        let of_store = async {
+            let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
+            let store = StoreClient::new(env, server).ok()?;
+            Lasting::of_store(&store, &server.codec(&env.random).ok()?)
+                .await
+                .ok()
+        };
+        let of_file = || {
+            let loaded = lasting::file(&machine.directories.pki).load();
+            loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
+        };
+        Self {
+            lasting: timeout(STORE_TIMEOUT, of_store)
+                .await
+                .ok()
+                .flatten()
+                .or_else(of_file),
+            keys: trust::read(&exchange.places_of_former_keys()),
+        }
+    }
+
+    /// Returns what a later backup knows.
+    pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
+        let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
+        Ok(Self {
+            lasting: Some(Lasting::of_snapshot(snapshot, &codec, inventory.identity)?),
+            keys: contents.keys,
+        })
+    }
+}
+
+/// An opened backup, and its relation to this machine.
+pub struct Source {
+    pub contents: Contents,
+    pub decrypted: Decrypted,
+    pub tie: Tie,
+    pub relation: Relation,
+    reason: &'static str,
+    lasting: Lasting,
+    /// Whether anything but the backup has told of revocations.
+    pub has_witness: bool,
+    has_new_trust: bool,
+    remarks: Vec<String>,
+}
+
+/// All that a restore installs.
+pub struct Plan {
+    pub contents: Contents,
+    pub decrypted: Decrypted,
+    pub settings: Settings,
+    pub amendment: Amendment,
+    pub tie: Tie,
+    /// What to tell the user.
+    pub remarks: Vec<String>,
+}
+
+impl Source {
+    /// # Errors
+    /// Fails if the backup has values that nothing decrypts, or would become a copy inside of its original.
+    pub async fn new(
+        options: &Restore,
+        machine: &Machine,
+        own: &Witness,
+        contents: Contents,
+        snapshot: &File,
+    ) -> anyhow::Result<Self> {
+        let decrypted = Decrypted::new(&contents, snapshot)?;
+        let Decrypted { inventory, codec, .. } = &decrypted;
+        let mut remarks = Vec::new();
+        if let Some(unreadable) = &inventory.unreadable {
+            ensure!(
+                options.allow_partial,
+                "{unreadable}. Put the EncryptionConfiguration of that time at its path, or add --allow-partial to \
+                 restore the rest"
+            );
+            remarks.push(format!("WARNING: {unreadable}"));
+        }
+        let saved = contents.server.as_deref().map(server_of).transpose()?;
+        let places = Places::of(&contents, saved.as_ref(), snapshot, codec)?;
+        let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
+        let is_proven = match &own.lasting {
+            Some(own) => own.identity.id == inventory.identity.id,
+            // Workers, store machines and servers of earlier releases have no record.
+            None => trust::overlaps(&own.keys, &contents.keys),
+        };
+        // A rotation since the backup has changed such a machine's CA.
+        let is_listed = own.lasting.is_none()
+            && !machine.directories.parts().is_empty()
+            && (places.nodes.contains(&address) || places.servers.contains(&address));
+        let tie = match options.relation() {
+            _ if is_proven || is_listed => Tie::Member,
+            Some(_) => Tie::None,
+            None => places.tie(address, &options.endpoints).await,
+        };
+        let (relation, reason) = relation::decide(options.relation(), tie)?;
+        if let Some(other) = own.lasting.as_ref().filter(|_| !is_proven) {
+            let other = &other.identity;
+            remarks.push(format!(
+                "WARNING: it replaces another cluster on this machine, {other}"
+            ));
+        }
+        let mut source = Self {
+            lasting: Lasting::of_snapshot(snapshot, codec, inventory.identity.clone())?,
+            contents,
+            decrypted,
+            tie,
+            relation,
+            reason,
+            has_witness: false,
+            has_new_trust: false,
+            remarks,
+        };
+        source.hear(own);
+        Ok(source)
+    }
+
+    /// Keeps what has happened since the backup, if the witness is of the same cluster.
+    pub fn hear(&mut self, witness: &Witness) {
+        let is_same = |other: &&Lasting| other.identity.id == self.lasting.identity.id;
+        let Some(later) = witness.lasting.as_ref().filter(is_same) else {
+            return;
+        };
+        self.has_witness = true;
+        self.lasting.merge(later);
+        if !trust::is_later(&witness.keys, &self.contents.keys) {
+            return;
+        }
+        let remark = if trust::is_intact(&witness.keys) {
+            trust::replace(&mut self.contents.keys, &witness.keys);
+            self.has_new_trust = true;
+            "the CAs and the service account key were rotated after the backup, and stay"
+        } else {
+            "WARNING: the keys of a later rotation are damaged, so the former ones return; run `trireme keys rotate`"
+        };
+        self.remarks.push(remark.to_owned());
+    }
+
+    pub fn plan(
+        mut self,
+        env: &Env,
+        options: &Restore,
+        machine: Machine,
+        former: &PreviousConfig,
+    ) -> anyhow::Result<Plan> {
+        let now = env.clock.now();
+        let Self { relation, reason, .. } = self;
+        let inventory = &self.decrypted.inventory;
+        let original = &inventory.identity;
+        let mut lasting = self.lasting;
+        lasting.identity = (lasting.identity).restored(relation, inventory.store, now, &env.random);
+        let mut remarks = vec![
+            format!("state of the cluster at {}", self.contents.about.time),
+            inventory.summary(),
+        ];
+        match relation {
+            Relation::Successor => remarks.extend([
+                format!("it takes the place of cluster {original}, because {reason}"),
+                "objects go back to that time, also role bindings and Secrets that were deleted since"
+                    .to_owned(),
+                if self.has_witness { KEPT } else { UNKNOWN }.to_owned(),
+            ]),
+            Relation::Copy => {
+                trust::renew(&mut self.contents.keys, &env.random, now)?;
+                self.has_new_trust = true;
+                remarks.push(format!("it is a COPY of cluster {original}, because {reason}"));
+                remarks.extend(OF_COPY.map(str::to_owned));
+                if let Some(schedule) = &mut lasting.schedule {
+                    remarks.extend(schedule.detach(now));
+                }
+            }
+        }
+        // A token names the CA, and one for servers leads to its key.
+        if self.has_new_trust {
+            lasting.tokens.clear();
+        }
+        let mut settings = Settings::new(options, machine, &self.contents, former, relation)?;
+        remarks.extend(self.remarks);
+        remarks.extend(self.decrypted.place(&mut settings.server, relation)?);
+        remarks.append(&mut settings.remarks);
+        Ok(Plan {
+            contents: self.contents,
+            decrypted: self.decrypted,
+            settings,
+            amendment: Amendment {
+                relation,
+                has_new_trust: self.has_new_trust,
+                lasting,
+                now,
+            },
+            tie: self.tie,
+            remarks,
+        })
+    }
+}
+
+const KEPT: &str = "revoked certificates and join tokens stay revoked, and the schedule of backups stays";
+const UNKNOWN: &str = "WARNING: this machine knows nothing later than that time; repeat any `trireme keys revoke`, \
+                       `keys rotate`, `token delete` and `backup schedule` since then";
+const OF_COPY: [&str; 2] = [
+    "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
+    "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",
+];
