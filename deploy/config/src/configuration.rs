@@ -32,10 +32,10 @@ pub use crate::flags::API_PORT;
 /// Upstream's default for `--cluster-signing-duration`.
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
-const LEASE_RENEWALS: u32 = 4;
+pub(crate) const LEASE_RENEWALS: u32 = 4;
 /// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because
 /// earlier releases saved it in every `agent.yaml`.
-const DEFAULT_LEASE_SECONDS: u32 = 12;
+pub(crate) const DEFAULT_LEASE_SECONDS: u32 = 12;
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 /// The node agent's port, which is the same as the kubelet's.

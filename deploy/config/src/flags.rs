@@ -15,6 +15,7 @@ mod timers;
 
 pub use api::{ApiSettings, BudgetFlags};
 pub use durations::duration;
+pub(crate) use durations::period;
 pub use endpoint::{API_PORT, InvalidEndpoint, endpoint_host, saved_endpoint};
 pub use location::Location;
 pub use nodeagent_server::node_taints;

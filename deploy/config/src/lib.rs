@@ -13,6 +13,7 @@ pub mod machine;
 pub mod members;
 pub mod pki;
 pub mod saved;
+pub mod settings;
 pub mod simulated_nodes;
 pub mod store;
 mod store_error;

@@ -1,22 +1,23 @@
 //! The cluster file: one YAML document that describes a cluster, for `init`, `join`, `apply` and `up`.
 //!
 //! The keys of its sections are flags, and each value is checked by its flag's parser.
-//! So a new flag needs no code here. The file holds no token or key.
+//! So a new flag needs only its row in [`crate::settings`]. The file holds no token or key.
 
 pub mod backups;
 mod metadata;
 mod schema;
+mod section;
 #[cfg(test)]
 mod tests;
 
 pub use metadata::Metadata;
 pub use schema::schema;
 
-use super::{has_flag, value};
-use crate::flags::{Agent, ClusterNetwork, Server, StoreTimers, names_file};
-use crate::machine::{Directories, check_name};
+use super::has_flag;
+use crate::machine::check_name;
+use crate::settings::{Section, Setting};
 use anyhow::{Context as _, bail, ensure};
-use clap::{Arg, ArgAction, Args as _, Command};
+use clap::Command;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,6 +33,8 @@ pub type Flags = BTreeMap<String, Vec<String>>;
 #[derive(Debug, Clone, Default)]
 pub struct ClusterFile {
     pub metadata: Metadata,
+    /// Which of the next three the file has. The cluster keeps its settings for the others.
+    pub sections: Vec<Section>,
     /// The settings of all servers.
     pub servers: Flags,
     /// The settings of all nodes, including those on servers.
@@ -81,73 +84,15 @@ pub struct ListedMachine {
 }
 
 /// What a machine runs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
+    #[serde(alias = "control-plane")]
     Server,
     #[default]
+    #[serde(alias = "worker")]
     Node,
     Store,
-}
-
-/// The parts of the file whose keys are flags.
-#[derive(Debug, Clone, Copy)]
-enum Section {
-    Servers,
-    Nodes,
-    Machine,
-}
-
-impl Section {
-    fn keys(self) -> Vec<Arg> {
-        let command = Command::new("section");
-        let network = ClusterNetwork::augment_args(command.clone());
-        let no_node = Arg::new("no-node").long("no-node").action(ArgAction::SetTrue);
-        let (command, without) = match self {
-            Self::Servers => (
-                Server::augment_args(command),
-                "config pki address listen data name member store-state store-only region zone",
-            ),
-            Self::Nodes => (
-                Agent::augment_args(command),
-                "config name address server ca token-file data run provider-id",
-            ),
-            Self::Machine => (
-                StoreTimers::augment_args(Directories::augment_args(Agent::augment_args(command)))
-                    .arg(no_node.help("Run no pods on this server")),
-                "config name server ca token-file data run",
-            ),
-        };
-        let belongs = |key: &str| {
-            without.split(' ').all(|other| other != key)
-                && (matches!(self, Self::Servers) || !has_flag(&network, key))
-        };
-        let arguments = command.get_arguments();
-        arguments
-            .filter(|flag| flag.get_long().is_some_and(belongs))
-            .cloned()
-            .collect()
-    }
-
-    fn parse(self, entries: &[(&str, &Node)]) -> anyhow::Result<Flags> {
-        let keys = self.keys();
-        let mut flags = Flags::new();
-        for &(key, node) in entries {
-            let line = node.line;
-            let flag = keys.iter().find(|flag| flag.get_long() == Some(key));
-            let flag = flag.with_context(|| {
-                format!("line {line}: unknown key `{key}`; `trireme apply --schema` lists the keys")
-            })?;
-            let words = value::flags(flag, key, node)?;
-            let is_absolute = |word: &String| word.starts_with(&format!("--{key}=/"));
-            ensure!(
-                !names_file(flag) || words.iter().all(is_absolute),
-                "line {line}: {key}: expected an absolute path"
-            );
-            flags.insert(key.to_owned(), words);
-        }
-        Ok(flags)
-    }
 }
 
 impl ClusterFile {
@@ -176,6 +121,8 @@ impl ClusterFile {
         );
         let mut file = Self::default();
         for &(key, node) in &entries {
+            let section = Section::ALL.into_iter().find(|section| section.name() == key);
+            file.sections.extend(section.filter(|_| !node.is_null()));
             match key {
                 "apiVersion" | "kind" => {}
                 "servers" | "nodes" | "machines" | "backups" | "addons" | "release" if node.is_null() => {}
@@ -193,6 +140,10 @@ impl ClusterFile {
             }
         }
         Ok(Some(file))
+    }
+
+    pub fn has(&self, section: Section) -> bool {
+        self.sections.contains(&section)
     }
 
     /// Returns the machines with this role, in the order of the file.
@@ -221,7 +172,13 @@ impl ClusterFile {
             (other, _) => bail!("`trireme {other}` takes no cluster file"),
         }
         if let Some(own) = own {
-            flags.extend(own.flags.clone());
+            for (key, words) in &own.flags {
+                let entries = |flags| Vec::from_iter(values(flags, key).flat_map(|value| value.split(',')));
+                let merged = Setting::named(key)
+                    .and_then(|setting| setting.merge(&entries(&self.nodes), &entries(&own.flags)));
+                let merged = merged.map(|entries| vec![format!("--{key}={}", entries.join(","))]);
+                flags.insert(key.clone(), merged.unwrap_or_else(|| words.clone()));
+            }
             let role = match own.role {
                 Role::Server => Some("server"),
                 Role::Store => Some("store"),
@@ -273,7 +230,7 @@ fn machines(list: &Node) -> anyhow::Result<Vec<ListedMachine>> {
         let machine = ListedMachine {
             name: name.text().to_owned(),
             role: take("role").map_or(Ok(Role::Node), |role| role.read("role"))?,
-            flags: Section::Machine.parse(&entries)?,
+            flags: Section::Machines.parse(&entries)?,
         };
         check_name(&machine.name).with_context(|| format!("line {line}"))?;
         let address = values(&machine.flags, "address").next();

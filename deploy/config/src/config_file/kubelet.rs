@@ -59,6 +59,14 @@ pub(super) fn flags(
     Ok(flags)
 }
 
+/// Returns the flag that stands for a field of the kubelet.
+pub(super) fn flag(field: &str) -> Option<&'static str> {
+    match verdict(field)? {
+        Verdict::Flag(flag) => Some(flag),
+        Verdict::Fixed { .. } => None,
+    }
+}
+
 /// Explains a key that names a setting of the kubelet, as a field or as a flag.
 pub(super) fn advice(key: &str) -> Option<String> {
     let letters = key.replace('-', "");

@@ -20,10 +20,26 @@ pub(super) enum ValueError {
 
 /// Converts the entry `key: node` to command-line flags.
 pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
+    if let (Content::Map(_), Some(separator)) = (&node.content, separator(flag)) {
+        let pairs = node.entries(key)?.into_iter().map(|(name, value)| {
+            let scalar = value.as_scalar().filter(|scalar| !scalar.is_null());
+            let scalar = scalar.ok_or_else(|| value.mismatch(key, "a single value"))?;
+            let text = checked(flag, format!("{name}{separator}{}", scalar.text()));
+            let text = text.map_err(|why| anyhow!("line {}: {key}: {why}", value.line))?;
+            Ok(format!("--{key}={text}"))
+        });
+        return pairs.collect();
+    }
+    let form = match (flag.get_action(), flag.get_value_names()) {
+        (ArgAction::Append, Some([name])) => format!("{name}, or a list of those"),
+        _ => "a single value".to_owned(),
+    };
     let values = match (&node.content, flag.get_action()) {
         _ if node.is_null() || is_unset(flag, node) => &[],
         (_, ArgAction::SetTrue) => {
-            let is_set = node.as_scalar().and_then(Scalar::as_bool);
+            let is_set = node
+                .as_scalar()
+                .and_then(|scalar| scalar.as_bool().or_else(|| scalar.text().parse().ok()));
             let is_set = is_set.ok_or_else(|| node.mismatch(key, "a boolean"))?;
             return Ok(Vec::from_iter(is_set.then(|| format!("--{key}"))));
         }
@@ -34,11 +50,19 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
     };
     let flags = values.iter().map(|value| {
         let scalar = value.as_scalar().filter(|scalar| !scalar.is_null());
-        let scalar = scalar.ok_or_else(|| value.mismatch(key, "a single value"))?;
+        let scalar = scalar.ok_or_else(|| value.mismatch(key, &form))?;
         let text = argument(flag, scalar).map_err(|why| anyhow!("line {}: {key}: {why}", value.line))?;
         Ok(format!("--{key}={text}"))
     });
     flags.collect()
+}
+
+/// Returns what stands between a name and its value, if the flag takes pairs. A map can stand for those.
+pub(super) fn separator(flag: &Arg) -> Option<char> {
+    match flag.get_value_names()?.first()?.as_str() {
+        "THRESHOLD" => Some('<'),
+        form => (form.contains('=') && !form.contains(':')).then_some('='),
+    }
 }
 
 /// As in Go, an empty string is an absent value, unless the flag gives it a meaning, has a

@@ -113,6 +113,21 @@ impl Protection {
         self
     }
 
+    /// Validates the flags that name no file.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        self.tls.policy(self.hardened)?;
+        self.required_claims().try_for_each(|claim| claim.map(drop))
+    }
+
+    fn required_claims(&self) -> impl Iterator<Item = anyhow::Result<(String, String)>> {
+        self.oidc_required_claims.iter().map(|claim| {
+            let (name, value) = claim
+                .split_once('=')
+                .with_context(|| format!("--oidc-required-claim {claim:?} isn't CLAIM=VALUE"))?;
+            Ok((name.to_owned(), value.to_owned()))
+        })
+    }
+
     /// Configures the server according to these flags.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         let admission = self.admission_control_config_file.as_deref();
@@ -129,12 +144,6 @@ impl Protection {
         let (Some(issuer), Some(client_id)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
             return Ok(server);
         };
-        let claims = self.oidc_required_claims.iter().map(|claim| {
-            let (name, value) = claim
-                .split_once('=')
-                .with_context(|| format!("--oidc-required-claim {claim:?} isn't CLAIM=VALUE"))?;
-            Ok((name.to_owned(), value.to_owned()))
-        });
         let prefix = self.oidc_username_prefix.clone();
         server.with_oidc(&OidcConfig {
             issuer: issuer.clone(),
@@ -150,7 +159,7 @@ impl Protection {
             username_prefix: prefix.map(|prefix| if prefix == "-" { String::new() } else { prefix }),
             groups_claim: self.oidc_groups_claim.clone(),
             groups_prefix: self.oidc_groups_prefix.clone().unwrap_or_default(),
-            required_claims: claims.collect::<anyhow::Result<_>>()?,
+            required_claims: self.required_claims().collect::<anyhow::Result<_>>()?,
         })
     }
 }

@@ -112,7 +112,7 @@ impl Reviewers {
         server.with_authorizers(&self.authorizers()?)
     }
 
-    fn authorizers(&self) -> anyhow::Result<Vec<AuthorizerConfig>> {
+    pub(crate) fn authorizers(&self) -> anyhow::Result<Vec<AuthorizerConfig>> {
         let modes = &self.authorization_mode;
         ensure!(
             self.authorization_webhook_config_file.is_none() || modes.iter().any(|mode| mode == WEBHOOK),

@@ -124,6 +124,35 @@ impl AgentRuntime {
         self.apply(&mut blank())
     }
 
+    /// Runs those checks of [`Self::apply`] that don't depend on a machine's files, programs or size.
+    pub(crate) fn check_for_any_machine(&self) -> [anyhow::Result<()>; 4] {
+        let config = &mut blank();
+        let containers = Containers {
+            resolv_conf: None,
+            image_credential_provider_config: None,
+            ..self.containers.clone()
+        };
+        [
+            node_taints(&self.register_with_taints)
+                .map(drop)
+                .context("--register-with-taints"),
+            self.evictions.apply(config),
+            containers.apply(config),
+            self.apply_mirrors(config).and_then(|()| {
+                config
+                    .registries
+                    .load(self.is_external())
+                    .map(drop)
+                    .context("--registry-mirror")
+            }),
+        ]
+    }
+
+    /// Returns `--max-pods` or its default.
+    pub(crate) fn pod_limit(&self) -> u32 {
+        self.max_pods.unwrap_or_else(|| blank().max_pods)
+    }
+
     /// Returns a warning if `--max-pods` is too high for the built-in network.
     pub fn lack_of_addresses(&self) -> Option<String> {
         let mut config = blank();
@@ -214,7 +243,7 @@ impl AgentRuntime {
         Ok(())
     }
 
-    fn apply_registries(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+    fn apply_mirrors(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
         let sources = &mut config.registries;
         for mirror in &self.registry_mirrors {
             let parts = mirror.split_once('=');
@@ -222,6 +251,12 @@ impl AgentRuntime {
                 parts.with_context(|| format!("--registry-mirror {mirror}: expected REGISTRY=URL"))?;
             sources.mirrors.insert(registry.to_owned(), url.to_owned());
         }
+        Ok(())
+    }
+
+    fn apply_registries(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+        self.apply_mirrors(config)?;
+        let sources = &mut config.registries;
         if let Some(file) = self.private_registry.as_ref().filter(|file| !file.exists()) {
             bail!("--private-registry: there is no file {}", file.display());
         }

@@ -1,6 +1,7 @@
 //! The JSON schema of the cluster file, for editors and linters. It is derived from the flags.
 
 use super::{API_VERSION, KIND, Section};
+use crate::config_file::value::separator;
 use clap::{Arg, ArgAction};
 use serde_json::{Map, Value, json};
 use std::any::TypeId;
@@ -8,14 +9,13 @@ use std::any::TypeId;
 /// Returns the schema.
 pub fn schema() -> Value {
     let mut machine = of_section(
-        Section::Machine,
+        Section::Machines,
         "A machine. Its settings take precedence over those of `nodes`",
     );
     machine["required"] = json!(["name"]);
     machine["properties"]["name"] =
         json!({"type": "string", "description": "The machine's host name, or its --name"});
-    machine["properties"]["role"] =
-        json!({"enum": ["server", "node", "store"], "default": "node", "description": "The machine's role"});
+    machine["properties"]["role"] = json!({"enum": ["server", "node", "store", "worker", "control-plane"], "default": "node", "description": "The machine's role"});
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "A Trireme cluster",
@@ -81,6 +81,9 @@ fn of_flag(flag: &Arg) -> Value {
         json!({"type": ["string", "number"]})
     };
     let mut schema = match flag.get_action() {
+        ArgAction::Append if separator(flag).is_some() => {
+            json!({"anyOf": [one, {"type": "array", "items": one}, {"type": "object"}]})
+        }
         ArgAction::Append => json!({"anyOf": [one, {"type": "array", "items": one}]}),
         _ => one,
     };

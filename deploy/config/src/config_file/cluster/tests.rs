@@ -61,6 +61,16 @@ fn a_mistake_is_named_with_its_line() {
             "servers: {scheduler-config: here.yaml}",
             "expected an absolute path",
         ),
+        ("nodes: {maxPods: 5}", "use `max-pods` under `nodes`"),
+        ("servers: {podPidsLimit: 5}", "use `pod-max-pids` under `nodes`"),
+        ("servers: {tls-san: a}", "use `endpoint` under `servers`"),
+        ("servers: {hardend: true}", "a similar one is `hardened`"),
+        (
+            "nodes: {register-with-taints: [{key: a}]}",
+            "expected KEY=VALUE:EFFECT",
+        ),
+        ("metadata: {uid: prod}", "16 hexadecimal digits"),
+        ("metadata: {name: ''}", "expected a text"),
         ("machines: {m1: {}}", "expected a list"),
         ("machines: [{role: server}]", "has no name"),
         ("machines: [{name: a, role: master}]", "role"),
@@ -87,4 +97,25 @@ fn the_schema_has_the_types_of_the_flags() {
     assert_eq!(key("servers", "cni")["enum"][1], "wireguard");
     assert_eq!(key("servers", "endpoint")["anyOf"][1]["type"], "array");
     assert!(key("servers", "pki").is_null());
+}
+
+#[test]
+fn the_forms_of_kubernetes_are_accepted_and_a_machine_adds_to_the_labels() {
+    let text = "metadata: {name: shop, uid: 0123456701234567}
+nodes: {hardened: 'true', node-labels: {a: yes, b: 1.10}, eviction-hard: {nodefs.available: 10%}}
+machines: [{name: w1, role: worker, node-labels: 'a=no,c=d', system-reserved: {cpu: 200m}}]";
+    let file = parse(text).unwrap();
+    assert_eq!(file.metadata.uid.unwrap().to_string(), "0123456701234567");
+    let keys = ["eviction-hard", "hardened", "node-labels", "system-reserved"];
+    let join = Command::new("join").args(keys.map(|key| Arg::new(key).long(key)));
+    let expected = [
+        "--eviction-hard=nodefs.available<10%",
+        "--hardened",
+        "--node-labels=b=1.10,a=no,c=d",
+        "--system-reserved=cpu=200m",
+    ];
+    assert_eq!(
+        Vec::from_iter(file.flags(&join, "w1").unwrap().into_values().flatten()),
+        expected
+    );
 }
