@@ -3,32 +3,75 @@
 use crate::addons::declared;
 use crate::cluster::Cluster;
 use crate::{access, twin};
-use trireme_config::config_file::cluster;
+use trireme_config::config_file::cluster::{self, ClusterFile};
+use trireme_config::settings::check::Severity;
 use trireme_host::output::print_json;
+use trireme_machines::access::Access;
 use trireme_machines::cli::Cluster as Which;
 use trireme_machines::cli::operations::Apply;
+use trireme_machines::convergence::addressee::Addressee;
+use trireme_machines::convergence::apply::Options;
 use trireme_machines::{commands, convergence};
 
-/// Gives a cluster the settings, the release and the add-ons of a cluster file.
+/// Runs the command.
 pub async fn run(options: &Apply) -> anyhow::Result<()> {
-    let Some(path) = &options.file else {
+    if options.schema {
         return print_json(&cluster::schema());
-    };
-    let mut file = convergence::apply::read(path)?;
-    let addons = file.addons.as_deref().map(declared::parse).transpose()?;
+    }
+    let file = options
+        .file
+        .as_deref()
+        .map(convergence::apply::read)
+        .transpose()?;
     let access = access::open(&options.target)?;
     let which = options.target.cluster();
-    if let Which::Local(name) = &which {
-        file = twin::adapt(&file, &Cluster::open(name)?.profile);
-    }
-    let mut differs = commands::follow(&access, &file, options.dry_run).await?;
-    if let Some(wanted) = addons {
-        differs |= declared::apply(&access.client, &wanted, &which, options.dry_run).await?;
-    }
+    let how = Options {
+        is_dry_run: options.dry_run,
+        is_confirmed: options.yes || options.force,
+        refuses: (!options.force).then_some(Severity::Risky),
+        addressee: Addressee::Real,
+        removed_addons: Vec::new(),
+    };
+    let differs = match (file, options.to_revision) {
+        (Some(file), _) => apply(&access, &which, file, how).await?,
+        (None, Some(revision)) => commands::return_to(&access, revision, &how).await?,
+        (None, None) if options.revisions => return convergence::revisions::print(&access).await,
+        (None, None) => {
+            return convergence::export::print(&access, declared::installed(&access.client).await?).await;
+        }
+    };
     if !differs {
         println!("nothing to change");
     } else if options.dry_run {
         println!("a dry run changes nothing");
     }
     Ok(())
+}
+
+/// Gives a cluster the settings, the release and the add-ons of a file. Returns whether they differ.
+async fn apply(
+    access: &Access,
+    which: &Which,
+    mut file: ClusterFile,
+    mut how: Options,
+) -> anyhow::Result<bool> {
+    let addons = file.addons.as_deref().map(declared::parse).transpose()?;
+    if let Some(wanted) = &addons {
+        how.removed_addons = declared::installed(&access.client).await?;
+        how.removed_addons
+            .retain(|name| wanted.addons.iter().all(|addon| addon.name != name));
+    }
+    if let Which::Local(name) = which {
+        how.addressee = Addressee::Local;
+        if !convergence::apply::is_own(access, &file).await? {
+            file = twin::adapt(&file, &Cluster::open(name)?.profile);
+        } else if file.release.take().is_some() {
+            println!("a local cluster leaves out: release");
+        }
+    }
+    let mut differs = commands::follow(access, &file, &how).await?;
+    if let Some(wanted) = addons {
+        differs |= declared::apply(&access.client, &wanted, which, how.is_dry_run).await?;
+    }
+    Ok(differs)
 }

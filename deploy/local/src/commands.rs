@@ -124,9 +124,9 @@ async fn up(mut options: Up) -> anyhow::Result<()> {
     if let Some(part) = wanted.parts.iter().find(|part| options.disable.contains(part)) {
         bail!("`{part}` is in both --addons and --disable");
     }
-    cluster::up(&options).await?;
-    if let Some(file) = &file {
-        twin::configure(&options.selected.profile, file).await?;
+    match &file {
+        Some(file) => twin::up(&options, file).await?,
+        None => cluster::up(&options).await?,
     }
     addons::after_up(&options.selected.profile, &wanted, &options.disable).await?;
     if is_for_person() {

@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use trireme_config::api::{bounded, is_status, with_retries};
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
 use trireme_config::flags::node_taints;
-
-/// The keys that a twin leaves out.
-const OF_THE_ORIGINAL: &str = "endpoint virtual-ip pod-cidr service-cidr cni cluster-domain cluster-dns store store-ca \
-                               store-cert store-key history-directory tracing-config-file cloud-provider pod-manifest-path \
-                               container-runtime-endpoint cgroup-driver";
-const AUDIT_LOG: &str = "--audit-log-path=/var/lib/trireme-server/audit.log";
+use trireme_config::settings::check::Severity;
+use trireme_config::settings::{Setting, Twin};
+use trireme_machines::cli::DEFAULT_PKI;
+use trireme_machines::convergence::addressee::Addressee;
+use trireme_machines::convergence::apply::Options;
+use trireme_machines::convergence::review;
 
 /// Fills in the flags of `up` that the file implies and the command line lacks.
 pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
@@ -69,12 +69,29 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a running twin the file's settings.
-pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
+/// Starts a twin, and gives it the file's settings.
+pub async fn up(options: &Up, file: &ClusterFile) -> anyhow::Result<()> {
+    let name = &options.selected.profile;
+    let is_new = Profile::load(name)?.is_none();
+    if is_new {
+        review::of_new_cluster(&without_original(file).0, DEFAULT_PKI.as_ref())?;
+    }
+    crate::cluster::up(options).await?;
+    let how = Options {
+        is_dry_run: false,
+        is_confirmed: is_new,
+        refuses: Some(if is_new {
+            Severity::Unusual
+        } else {
+            Severity::Risky
+        }),
+        addressee: Addressee::Twin,
+        removed_addons: Vec::new(),
+    };
     let cluster = Cluster::open(name)?;
     let access = cluster.access()?;
     let twin = adapt(file, &cluster.profile);
-    if !trireme_machines::commands::follow(&access, &twin, false).await? {
+    if !trireme_machines::commands::follow(&access, &twin, &how).await? {
         println!("nothing to change");
     }
     for machine in cluster.profile.with_runtime() {
@@ -136,36 +153,50 @@ pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
     twin
 }
 
-/// Returns the adapted file, and the keys that it lacks. Machines of one role correspond in their order.
+/// Returns the adapted file, and the keys that it lacks.
+/// Machines of one role correspond in their order, unless the file has the local cluster's own names.
 fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<String>) {
-    let mut left_out = BTreeSet::new();
-    let mut own = |flags: &Flags| {
-        let is_foreign = |key: &str| OF_THE_ORIGINAL.split(' ').any(|foreign| foreign == key);
-        let (foreign, own): (Flags, Flags) = flags.clone().into_iter().partition(|(key, _)| is_foreign(key));
-        left_out.extend(foreign.into_keys());
-        own
-    };
-    let mut twin = ClusterFile {
-        servers: own(&file.servers),
-        nodes: own(&file.nodes),
-        ..ClusterFile::default()
-    };
-    for (role, machines) in [(Role::Server, &profile.servers), (Role::Node, &profile.nodes)] {
-        for (listed, machine) in file.with_role(role).zip(machines) {
-            twin.machines.push(ListedMachine {
-                name: machine.name.clone(),
-                role,
-                flags: own(&listed.flags),
-            });
-        }
-    }
-    // All machines would share the host's file.
-    if let Some(words) = twin.servers.get_mut("audit-log-path") {
-        *words = vec![AUDIT_LOG.to_owned()];
+    let (mut twin, left_out) = without_original(file);
+    let mut own = profile.servers.iter().chain(&profile.nodes);
+    if !own.any(|machine| file.machines.iter().any(|listed| listed.name == machine.name)) {
+        let servers = twin.with_role(Role::Server).zip(&profile.servers);
+        let pairs = servers.chain(twin.with_role(Role::Node).zip(&profile.nodes));
+        twin.machines = Vec::from_iter(pairs.map(|(listed, machine)| ListedMachine {
+            name: machine.name.clone(),
+            ..listed.clone()
+        }));
     }
     if profile.api_faults {
         twin.servers
             .insert("api-faults".to_owned(), vec!["--api-faults".to_owned()]);
+    }
+    (twin, left_out)
+}
+
+/// Returns the file without what belongs to the real cluster, and the keys that it then lacks.
+fn without_original(file: &ClusterFile) -> (ClusterFile, BTreeSet<String>) {
+    let mut twin = ClusterFile {
+        backups: None,
+        release: None,
+        ..file.clone()
+    };
+    let mut left_out = BTreeSet::new();
+    let machines = twin.machines.iter_mut().map(|machine| &mut machine.flags);
+    for flags in machines.chain([&mut twin.servers, &mut twin.nodes]) {
+        flags.retain(
+            |key, words| match Setting::named(key).map_or(Twin::LeftOut, |setting| setting.twin) {
+                Twin::Same => true,
+                Twin::Anew => false,
+                Twin::Replaced(value) => {
+                    words.fill(format!("--{key}={value}"));
+                    true
+                }
+                Twin::LeftOut => {
+                    left_out.insert(key.clone());
+                    false
+                }
+            },
+        );
     }
     left_out.extend(file.backups.as_ref().map(|_| "backups".to_owned()));
     left_out.extend(file.release.as_ref().map(|_| "release".to_owned()));

@@ -4,6 +4,7 @@
 use crate::access::Access;
 use crate::cli::Target;
 use crate::cli::operations::{Export, Import, Key, Restore, Save, Schedule};
+use crate::convergence::apply::Options;
 use crate::doctor::Doctor;
 use crate::upgrade::release::Release;
 use futures::future::LocalBoxFuture;
@@ -20,8 +21,15 @@ pub fn save(options: &Save, open: Open) -> Running<'_> {
 }
 
 /// Gives a cluster the settings and the release of a cluster file. Returns whether they differ.
-pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, is_dry_run: bool) -> Running<'a, bool> {
-    Box::pin(crate::convergence::apply::apply(access, file, is_dry_run))
+pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, options: &'a Options) -> Running<'a, bool> {
+    Box::pin(crate::convergence::apply::apply(access, file, options))
+}
+
+/// Gives a cluster the settings of an earlier revision. Returns whether they differ.
+pub fn return_to<'a>(access: &'a Access, revision: u64, options: &'a Options) -> Running<'a, bool> {
+    Box::pin(crate::convergence::revisions::return_to(
+        access, revision, options,
+    ))
 }
 
 /// Upgrades this machine as `trireme apply` has ordered.

@@ -8,12 +8,20 @@
 //! - An edit on one machine stays there and is reported as drift. The cluster adopts what all its servers run
 //!   with. That is also how a cluster of an earlier release gets its first revision.
 
+pub mod addressee;
 pub mod apply;
 mod apply_release;
 mod encryption;
+pub mod export;
+#[cfg(test)]
+mod file_tests;
 mod locations;
 pub mod node;
 pub mod release;
+mod removals;
+pub mod review;
+pub mod revisions;
 pub mod server;
 #[cfg(test)]
 mod tests;
+mod wanted;

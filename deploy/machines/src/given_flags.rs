@@ -5,42 +5,15 @@
 
 use anyhow::bail;
 use clap::parser::ValueSource;
-use clap::{ArgAction, ArgMatches, Args as _, Command, CommandFactory as _};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use trireme_config::config_file::has_flag;
-use trireme_config::flags::{Cli, ClusterNetwork};
+use trireme_config::flags::Cli;
 use trireme_config::machine::Part;
 use trireme_config::saved::{agent_of, server_of};
+use trireme_config::settings::{Mutability, Scope, Setting};
 use trireme_host::yaml_edit;
-
-/// Flags that the commands handle themselves, and that aren't saved as settings.
-const OF_COMMAND: [&str; 11] = [
-    "config",
-    "foreground",
-    "no-node",
-    "no-tokens",
-    "pki",
-    "store-ca",
-    "store-cert",
-    "store-key",
-    "token",
-    "token-hours",
-    "wait",
-];
-/// Flags of `join` that aren't saved as settings. The server and the agent have unrelated flags
-/// with the same names.
-const OF_JOIN: [&str; 2] = ["server", "store"];
-/// Flags that are saved under a different key: the flag, whose file has the key (server or
-/// agent), and the key.
-const RENAMED: [(&str, Part, &str); 3] = [
-    ("server-data", Part::Server, "data"),
-    ("agent-data", Part::Agent, "data"),
-    ("agent-run", Part::Agent, "run"),
-];
-/// New values of this flag are appended to the saved values, because certificates and clients
-/// still use the old ones.
-const ADDED: &str = "endpoint";
 
 /// The settings that the user gave on the command line or with `--config`, by flag name.
 #[derive(Debug, Clone, Default)]
@@ -67,16 +40,14 @@ impl GivenFlags {
             let (id, Some(flag)) = (argument.get_id().as_str(), argument.get_long()) else {
                 continue;
             };
-            let is_setting =
-                !(OF_COMMAND.contains(&flag) || command.get_name() == "join" && OF_JOIN.contains(&flag));
-            let values = matches.try_get_raw(id).ok().flatten();
-            let Some(values) = values.filter(|_| is_setting) else {
+            let setting = setting(argument).filter(|setting| setting.mutability != Mutability::ByCommand);
+            let Some((setting, values)) = setting.zip(matches.try_get_raw(id).ok().flatten()) else {
                 continue;
             };
             if matches.value_source(id) == Some(ValueSource::DefaultValue) {
                 continue;
             }
-            let is_directory = RENAMED.iter().any(|(renamed, ..)| *renamed == flag);
+            let is_directory = matches!(setting.scope, Scope::Directory(..));
             let mut values = values.map(|value| match std::path::absolute(value) {
                 Ok(path) if is_directory => Value::from(path.to_string_lossy()),
                 _ => Value::from(value.to_string_lossy()),
@@ -138,8 +109,9 @@ impl GivenFlags {
             let Some(key) = key(part, &role, flag) else {
                 continue;
             };
+            let grows = Setting::named(key).is_some_and(|setting| setting.mutability == Mutability::Growing);
             let value = match (key, value, before.get(key)) {
-                (ADDED, Value::Array(new), Some(Value::Array(old))) => {
+                (_, Value::Array(new), Some(Value::Array(old))) if grows => {
                     let new = new.iter().filter(|value| !old.contains(value));
                     old.iter().chain(new).cloned().collect()
                 }
@@ -172,7 +144,7 @@ impl GivenFlags {
             let saved = shown(&value(&before, key));
             Some(format!(
                 "--{flag} differs from this machine's setting ({saved}): {}",
-                why_fixed(key)?
+                Setting::named(key)?.why_fixed()?
             ))
         });
         let rejections: Vec<String> = rejections.collect();
@@ -203,7 +175,7 @@ impl std::fmt::Display for Change {
     }
 }
 
-fn shown(value: &Value) -> String {
+pub(crate) fn shown(value: &Value) -> String {
     match value {
         Value::Null => "the default".to_owned(),
         Value::String(text) => text.clone(),
@@ -212,20 +184,11 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// Returns the reason why a setting is immutable once the machine is set up, or `None` if it can change.
-pub(crate) fn why_fixed(key: &str) -> Option<&'static str> {
-    match key {
-        "name" => Some("a machine keeps its name until `trireme leave`"),
-        "data" | "run" => Some("stop the machine, move the directory and edit its configuration"),
-        "store" => Some("edit server.yaml if the same store has other addresses"),
-        "container-runtime-endpoint" => {
-            Some("its pods would stay in the former runtime; run `trireme leave` first")
-        }
-        _ if has_flag(&ClusterNetwork::augment_args(Command::new("network")), key) => {
-            Some("all machines of a cluster share it, and it is chosen when the cluster is created")
-        }
-        _ => None,
-    }
+/// Returns the setting that a flag of `init` or `join` stands for.
+fn setting(flag: &Arg) -> Option<&'static Setting> {
+    // `join --server` and `join --store` choose a role. The settings with these names are unrelated.
+    let is_role = matches!(flag.get_id().as_str(), "as_server" | "as_store");
+    Setting::named(flag.get_long()?).filter(|_| !is_role)
 }
 
 pub(crate) fn role(part: Part) -> Command {
@@ -243,9 +206,9 @@ pub(crate) fn is_switch(role: &Command, key: &str) -> bool {
 /// Returns the key for `flag` in the server's or the agent's configuration file, or `None` if
 /// there is no such key.
 fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
-    match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
-        Some((_, owner, key)) => (*owner == part).then_some(key),
-        None => has_flag(role, flag).then_some(flag),
+    match Setting::named(flag)?.scope {
+        Scope::Directory(owner, key) => (owner == part).then_some(key),
+        _ => has_flag(role, flag).then_some(flag),
     }
 }
 
@@ -260,7 +223,7 @@ pub(crate) fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Val
 
 #[cfg(test)]
 mod tests {
-    use super::{GivenFlags, OF_COMMAND, OF_JOIN, Part, key, role};
+    use super::{GivenFlags, Part, setting};
     use crate::cli::Cli;
     use clap::CommandFactory as _;
 
@@ -278,17 +241,16 @@ mod tests {
 
     #[test]
     fn every_flag_is_a_setting_of_some_part_or_known_to_the_command() {
-        let roles = [Part::Server, Part::Agent].map(|part| (part, role(part)));
-        for name in ["init", "join"] {
-            let program = Cli::command();
+        let program = Cli::command();
+        for (name, expected) in [
+            ("init", "foreground no-tokens token token-hours"),
+            ("join", "wait token server store foreground"),
+        ] {
             let arguments = program.find_subcommand(name).expect("it exists").get_arguments();
-            for flag in arguments.filter_map(|argument| argument.get_long()) {
-                let is_setting = roles.iter().any(|(part, role)| key(*part, role, flag).is_some());
-                assert!(
-                    is_setting || OF_COMMAND.contains(&flag) || OF_JOIN.contains(&flag),
-                    "{name} --{flag}"
-                );
-            }
+            let others = arguments
+                .filter(|flag| setting(flag).is_none())
+                .filter_map(|flag| flag.get_long());
+            assert_eq!(Vec::from_iter(others).join(" "), expected);
         }
     }
 

@@ -71,7 +71,13 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         Contents::unpack(&options.file, &passphrase, &snapshot)
     };
     let contents = steps.step("opening the backup", opening).await?;
-    let settings = Settings::new(options, machine.clone(), &contents, &former)?;
+    let settings = Settings::new(
+        options,
+        machine.clone(),
+        &contents,
+        &former,
+        trireme_config::identity::Relation::Successor,
+    )?;
     let server = &settings.server;
     let subject = Subject::planned(Some(server), settings.agent.as_ref());
     if directories.parts().is_empty() {

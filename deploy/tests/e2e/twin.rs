@@ -5,6 +5,7 @@ use crate::world::World;
 const FILE: &str = "
 apiVersion: trireme.io/v1
 kind: Cluster
+metadata: {name: shop, uid: 0123456789abcdef}
 servers: {virtual-ip: 192.0.2.9, default-not-ready-toleration-seconds: 77}
 machines:
 - {name: m1, role: server, address: 192.0.2.1, max-pods: 40, zone: a, register-with-taints: [db=yes:PreferNoSchedule]}
@@ -39,4 +40,7 @@ fn a_twin_has_the_settings_of_the_file_and_none_of_its_addresses() {
     world.file("cluster.yaml", &format!("{FILE}addons: [ingress]"));
     let said = world.trireme(&["apply", "-f", &file, "--dry-run"]);
     assert!(said.contains("addons: ingress is to be enabled"), "{said}");
+    world.file("cluster.yaml", &world.trireme(&["apply", "--export"]));
+    let said = world.trireme(&["apply", "-f", &file]);
+    assert!(said.contains("nothing to change"), "{said}");
 }

@@ -264,7 +264,9 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
             .trireme(&format!("{apply} --dry-run"))
             .contains("backups: keep")
     );
-    assert!(server.trireme(apply).contains("the backups follow the file"));
+    assert!(server.refuses(apply).contains("all but the last 2 are deleted"));
+    let said = server.trireme(&format!("{apply} --yes"));
+    assert!(said.contains("the backups follow the file"));
 
     // The buffer overflows, and the store compacts what is missing. So only a full backup can continue.
     storage.kill();

@@ -146,6 +146,8 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
     server.trireme(&apply(encrypted, &["b"]));
 
     let locking_out = apply(&format!("{encrypted}, authorization-mode: [Node]"), &["b"]);
+    is_refused(locking_out.clone(), "lacks RBAC");
+    let locking_out = format!("{locking_out} --force");
     let said = std::thread::scope(|scope| {
         let applying = scope.spawn(|| server.refuses(&locking_out));
         a_backup_waits_for_the_trial(&server, "authorization-mode");
@@ -160,6 +162,50 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
         "Yg=="
     );
     status_says(&server, &[], 0, &["was undone"]);
+    careless_files_take_nothing_away(&server);
+}
+
+fn careless_files_take_nothing_away(server: &Machine) {
+    let apply = |text: &str| {
+        write(
+            server.path(FILE),
+            format!("apiVersion: trireme.io/v1\nkind: Cluster\n{text}"),
+        )
+        .expect("written");
+        format!("apply -f {FILE}")
+    };
+    server.trireme(&apply("nodes: {hardened: true}"));
+    server.trireme(&apply("metadata: {name: shop}\nbackups: {every: 1h}"));
+    let exported = server.trireme("apply --export");
+    for kept in ["hardened: true", KEYS, "name: shop", "every: 1h"] {
+        assert!(exported.contains(kept), "{exported}");
+    }
+    for (text, reason) in [
+        ("nodes: {max-pods: 50}", "add --yes"),
+        (
+            "nodes: {eviction-hard: nodefs.available<98%}",
+            "what must stay free",
+        ),
+        ("metadata: {name: test}", "for another cluster"),
+        ("metadata: {uid: 0123456789abcdef}", "for another cluster"),
+        ("machines: [{name: elsewhere}]", "for another cluster"),
+    ] {
+        let said = server.refuses(&apply(&format!("{text}\nbackups: {{every: 2h}}")));
+        assert!(said.contains(reason), "{said}");
+    }
+    assert_eq!(server.trireme("apply --export"), exported);
+
+    server.trireme(&format!("{} --yes", apply("nodes: {max-pods: 50}")));
+    let revisions = server.trireme("apply --revisions");
+    assert!(
+        revisions.contains("(current)\n  nodes: hardened changes from true"),
+        "{revisions}"
+    );
+    let revision = exported.split_whitespace().nth(2).expect("a revision");
+    server.trireme(&format!("apply --to-revision {revision}"));
+    write(server.path(FILE), &exported).expect("written");
+    let said = server.trireme(&format!("apply -f {FILE}"));
+    assert!(said.contains("nothing to change"), "{said}");
 }
 
 /// Starts a backup while the server tries `setting`, which must not last.

@@ -21,6 +21,17 @@ pub fn parse(names: &[String]) -> anyhow::Result<Wanted> {
     Ok(wanted)
 }
 
+/// Returns the names of the add-ons that the cluster has.
+pub async fn installed(client: &kube::Client) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for addon in ADDONS {
+        if Installation::new(client, addon)?.is_installed().await? {
+            names.push(addon.name.to_owned());
+        }
+    }
+    Ok(names)
+}
+
 /// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their
 /// images. Returns whether the cluster had others. Fails if a wanted one doesn't work.
 pub async fn apply(

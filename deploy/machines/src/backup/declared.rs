@@ -76,6 +76,16 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     Ok(true)
 }
 
+/// Returns the cluster's policy, or `None` for a local cluster.
+pub async fn policy(access: &Access) -> anyhow::Result<Option<Policy>> {
+    let machine = access.keys.as_deref().zip(access.own_server()?);
+    if machine.is_some_and(|(keys, server)| is_local_machine(keys, &server.keys.pki)) {
+        return Ok(None);
+    }
+    let settings = Stored::open(access)?.read().await?;
+    Ok(Some(settings.map(|settings| settings.policy).unwrap_or_default()))
+}
+
 /// Returns the policy's values, with keys such as `s3.url`.
 fn values(policy: &Policy) -> anyhow::Result<Values> {
     let mut values: Values = serde_json::from_value(serde_json::to_value(policy)?)?;

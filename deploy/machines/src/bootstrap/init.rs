@@ -24,11 +24,12 @@ use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::api::is_full;
-use trireme_config::configuration::{check_agent, store_tls};
+use trireme_config::configuration::store_tls;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved;
+use trireme_config::settings::check;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
@@ -42,12 +43,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
-    options.api.check()?;
-    for endpoint in &options.endpoints {
-        if let Err(reason) = trireme_config::flags::endpoint_host(endpoint) {
-            eprintln!("warning: no client can use --endpoint {endpoint}: {reason}");
-        }
-    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),
@@ -88,13 +83,14 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             println!("note: {note}");
         }
         let agent = agent(machine, &server);
-        server.timers.check()?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
+            convergence::review::of_new_cluster(&file, &directories.pki)?;
             crate::backup::declared::for_bootstrap(&file)?;
         }
+        check::own_server(None, &server)?;
+        check::own_agent(None, &agent)?;
         virtual_ip::check(server.virtual_ip)?;
-        check_agent(&agent)?;
         doctor::require(&Subject::planned(
             Some(&server),
             (!machine.no_node).then_some(&agent),

@@ -25,11 +25,12 @@ use jiff::Timestamp;
 use std::net::IpAddr;
 use support::Env;
 use tokio_util::sync::CancellationToken;
-use trireme_config::configuration::{api_servers, check_agent};
+use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
 use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::settings::check;
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -199,7 +200,7 @@ impl<'a> Joining<'a> {
             (contact, checked) => checked.and(contact)?,
         };
         let agent = self.agent(&contact);
-        check_agent(&agent)?;
+        check::own_agent(None, &agent)?;
         if !self.has_node() {
             self.machine.given.warn_of_unused(&[Part::Server]);
         }

@@ -10,12 +10,12 @@ use crate::{address, processes};
 use anyhow::{Context as _, bail, ensure};
 use std::net::IpAddr;
 use support::Env;
-use trireme_config::configuration;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{CLIENT_PORT, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
+use trireme_config::settings::check;
 use trireme_host::{files, ip, yaml_edit};
 
 /// The server's or the agent's configuration before and after the flags are applied.
@@ -154,6 +154,12 @@ async fn check(
     server: Option<&Changed<Server>>,
     agent: Option<&Changed<Agent>>,
 ) -> anyhow::Result<()> {
+    if let Some(Changed { before, after, .. }) = server {
+        check::own_server(Some(before), after)?;
+    }
+    if let Some(Changed { before, after, .. }) = agent {
+        check::own_agent(Some(before), after)?;
+    }
     if let Some(Changed { before, after, .. }) = server
         && before.virtual_ip.virtual_ip != after.virtual_ip.virtual_ip
     {
@@ -161,11 +167,6 @@ async fn check(
     }
     let server = server.map(|server| &server.after);
     let agent = agent.map(|agent| &agent.after);
-    if let Some(server) = server {
-        server.timers.check()?;
-        server.api.check()?;
-    }
-    agent.map_or(Ok(()), configuration::check_agent)?;
     doctor::require_to_start(&Subject::of_machine(&directories.pki, server, agent)).await
 }
 

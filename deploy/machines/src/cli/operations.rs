@@ -31,15 +31,34 @@ pub enum Command {
 }
 
 #[derive(Debug, Args)]
+#[command(
+    group = clap::ArgGroup::new("task").args(["file", "to_revision", "export", "revisions", "schema"]).required(true),
+    group = clap::ArgGroup::new("printing").args(["export", "revisions", "schema"]).conflicts_with_all(["dry_run", "yes", "force"])
+)]
 pub struct Apply {
     /// The cluster file
-    #[arg(short, long, value_name = "FILE", required_unless_present = "schema")]
+    #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Only show the diff
+    /// Return to the settings that servers and nodes had in an earlier revision
+    #[arg(long, value_name = "REVISION")]
+    pub to_revision: Option<u64>,
+    /// Only check the settings and show the diff
     #[arg(long)]
     pub dry_run: bool,
+    /// Remove settings without asking
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Apply values that the check refuses; implies --yes
+    #[arg(long)]
+    pub force: bool,
+    /// Print the cluster's settings as a cluster file
+    #[arg(long)]
+    pub export: bool,
+    /// List the last revisions with their changes
+    #[arg(long)]
+    pub revisions: bool,
     /// Print the JSON schema of cluster files
-    #[arg(long, conflicts_with_all = ["file", "dry_run"])]
+    #[arg(long)]
     pub schema: bool,
     #[command(flatten)]
     pub target: Target,

@@ -1,125 +1,57 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and
 //! waits for the machines.
 
+use super::addressee::{self, Addressee, Naming};
+use super::removals::Removals;
+use super::review::{self, Facts};
+use super::wanted::Wanted;
 use super::{encryption, locations};
 use crate::access::Access;
 use crate::backup;
-use crate::desired::files::{self, Contents};
 use crate::desired::record::{Record, Stored};
 use crate::desired::rollout::{self, Part, Progress, Rollout, Standing};
-use crate::desired::settings::{self, Settings, changes};
-use crate::desired::state::{NodeSettings, State};
-use crate::named_files::NamedFiles;
+use crate::desired::settings;
+use crate::desired::state::State;
 use crate::overview::Overview;
 use crate::records;
 use crate::upgrade::TURN_TIMEOUT;
 use anyhow::{Context as _, bail, ensure};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use kuberules::status::node_readiness;
 use std::collections::BTreeSet;
 use std::path::Path;
+use support::Random;
 use trireme_config::api;
-use trireme_config::config_file::cluster::{self, ClusterFile, Flags};
+use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::flags::Server;
+use trireme_config::identity;
+use trireme_config::settings::Section;
+use trireme_config::settings::check::Severity;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
-/// What a cluster file asks for.
-pub(super) struct Wanted {
-    pub servers: Settings,
-    pub contents: Contents,
-    pub nodes: NodeSettings,
+/// How a file is applied.
+#[derive(Debug, Clone)]
+pub struct Options {
+    pub is_dry_run: bool,
+    /// Whether the user has agreed to all removals.
+    pub is_confirmed: bool,
+    /// The least severity of a finding that stops the change. With `None`, all findings are warnings.
+    pub refuses: Option<Severity>,
+    pub addressee: Addressee,
+    /// The add-ons that the caller is going to disable.
+    pub removed_addons: Vec<String>,
 }
 
-impl Wanted {
-    /// Reads the files that the servers' settings name from this machine, whose keys are in `pki`.
-    pub fn new(file: &ClusterFile, state: &State, pki: &Path) -> anyhow::Result<Self> {
-        let mut server = settings::server_with(&file.servers).context("servers")?;
-        (server.keys.pki, server.external) = (pki.to_owned(), Default::default());
-        server.api.check().context("servers")?;
-        if let Some(path) = NamedFiles::of(&server, Path::new("/"))?
-            .left_out()
-            .find(|path| !path.is_file())
-        {
-            bail!("servers: there is no file {} on this machine", path.display());
-        }
-        let (mut servers, contents) = files::settings_of(&server)?;
-        servers.values = settings::of_servers(&file.servers, &state.servers.values).context("servers")?;
-        let mut nodes = NodeSettings {
-            all: settings::of_nodes(&file.nodes, &Flags::new()).context("nodes")?,
-            revision: state.nodes.revision,
-            ..NodeSettings::default()
-        };
-        for machine in &file.machines {
-            let own =
-                settings::of_nodes(&machine.flags, &file.nodes).with_context(|| machine.name.clone())?;
-            if !own.is_empty() {
-                nodes.machines.insert(machine.name.clone(), own);
-            }
-        }
-        Ok(Self {
-            servers,
-            contents,
-            nodes,
-        })
-    }
-
-    /// Describes how this differs from the state, with a line for each setting.
-    pub fn differences(&self, state: &State) -> Vec<String> {
-        let before = &state.servers;
-        let after = &self.servers;
-        let mut lines = Vec::new();
-        lines.extend(
-            changes(&before.values, &after.values)
-                .iter()
-                .map(|change| format!("servers: {change}")),
-        );
-        for (path, digest) in &after.files {
-            if before.files.get(path).is_some_and(|former| former != digest) {
-                lines.push(format!("servers: the content of {} changes", path.display()));
-            }
-        }
-        let before = &state.nodes;
-        let after = &self.nodes;
-        lines.extend(
-            changes(&before.all, &after.all)
-                .iter()
-                .map(|change| format!("nodes: {change}")),
-        );
-        for name in BTreeSet::from_iter(before.machines.keys().chain(after.machines.keys())) {
-            let is_own = |key: &String| {
-                let own = [before, after].map(|nodes| nodes.machines.get(name));
-                own.iter().flatten().any(|values| values.contains_key(key))
-            };
-            let own = changes(&before.of(name), &after.of(name));
-            let own = own.iter().filter(|change| is_own(&change.key));
-            lines.extend(own.map(|change| format!("node {name}: {change}")));
-        }
-        lines
-    }
-
-    /// Writes the next revision. It concerns nodes if their settings change, or `renews_nodes` is set.
-    async fn write(
-        self,
-        record: &Record,
-        stored: &Stored,
-        renews_nodes: bool,
-    ) -> anyhow::Result<Option<State>> {
-        let now = Timestamp::now().as_second();
-        let mut next = stored.state.next(self.servers, &record.servers().await?, now);
-        next.enforced = next.revision;
-        if renews_nodes || self.nodes != next.nodes {
-            next.nodes = NodeSettings {
-                revision: next.revision,
-                ..self.nodes
-            };
-        }
-        let is_written = record.replace(stored, &next, &self.contents).await?;
-        Ok(is_written.then_some(next))
-    }
+/// A cluster, as one of its servers sees it.
+pub(super) struct Cluster {
+    server: Server,
+    /// Whether that server is this machine. The servers of a local cluster have their own files.
+    is_here: bool,
+    pub record: Record,
+    pub stored: Stored,
 }
 
 /// Reads a file that must be a cluster file.
@@ -134,109 +66,204 @@ pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
 
 /// Gives a cluster the settings and then the release of a file, and waits until its machines run with them.
 /// Returns whether the file differs from the cluster.
-pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<bool> {
-    let (server, record) = rollout::open(access)?
-        .context("run the command on a server, or on the host of a local cluster with a topology")?;
-    let mut differs = apply_settings(access, &server, &record, file, is_dry_run).await?;
+pub async fn apply(access: &Access, file: &ClusterFile, options: &Options) -> anyhow::Result<bool> {
+    let cluster = Cluster::open(access).await?;
+    let wanted = |state: &State| Wanted::new(file, state, &cluster.server.keys.pki);
+    let mut differs = cluster.change(access, file, wanted, options).await?;
     if let Some(release) = &file.release {
-        differs |= super::apply_release::apply(access, &record, release, is_dry_run).await?;
+        differs |= super::apply_release::apply(access, &cluster.record, release, options.is_dry_run).await?;
     }
     Ok(differs)
 }
 
-async fn apply_settings(
-    access: &Access,
-    server: &Server,
-    record: &Record,
-    file: &ClusterFile,
-    is_dry_run: bool,
-) -> anyhow::Result<bool> {
-    let stored = record.read().await?;
-    let stored =
-        stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
-    let state = &stored.state;
-    let wanted = Wanted::new(file, state, &server.keys.pki)?;
-    let checked = encryption::check(
-        record,
-        &server.keys.pki,
-        &state.servers,
-        &wanted.servers,
-        &wanted.contents,
-    )
-    .await;
-    // The servers of a local cluster have copies of the host's file.
-    let is_here = access
-        .own_server()?
-        .is_some_and(|own| own.keys.pki == server.keys.pki);
-    if is_here
-        && checked
-            .as_ref()
-            .is_err_and(|error| error.is::<encryption::Refused>())
-    {
-        if is_dry_run {
-            eprintln!(
-                "warning: if you have edited the file that this server runs with, change it back before the server restarts"
-            );
-        } else if let Err(error) = encryption::take_back(record, &state.servers).await {
-            eprintln!(
-                "warning: change the file back before this server restarts: {}",
-                explain(&error)
-            );
-        }
-    }
-    checked?;
-    let backups_change = backup::declared::apply(access, file, is_dry_run).await?;
-    let nodes = nodes(access).await?;
-    let before = Rollout::of(record, state, &nodes).await?;
-    let mut lines = wanted.differences(state);
-    let deviating = Vec::from_iter(before.machines.iter().filter(|machine| machine.deviates()));
-    lines.extend(
-        deviating
-            .iter()
-            .map(|machine| format!("{}: {}", machine.title(), machine.state())),
-    );
-    lines.iter().for_each(|line| println!("{}", printable(line)));
-    note_machines(file, &before);
-    for note in locations::notes(file, &records::current(&record.store).await?, &nodes) {
-        println!("{}", printable(&note));
-    }
-    let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
-    if !changes {
-        println!("the settings are those of revision {}", state.revision);
-    } else if lines
-        .iter()
-        .any(|line| line.starts_with("node") && line.contains("register-with-taints"))
-    {
-        println!(
-            "note: register-with-taints only concerns nodes that join later; use `kubectl taint` for the others"
-        );
-    }
-    if is_dry_run {
-        return Ok(changes || backups_change);
-    }
-    let absent = absent(access, &before, &nodes).await;
-    if !changes {
-        return wait(access, record, state, &absent).await.map(|_| backups_change);
-    }
-    if changes_virtual_ip(&wanted, state) {
-        trireme_roles::virtual_ip::check(settings::server_with(&file.servers)?.virtual_ip)?;
-    }
-    let renews_nodes = deviating.iter().any(|machine| machine.part == Part::Node);
-    let next = wanted.write(record, &stored, renews_nodes).await?;
-    let next = next.context("the cluster's settings have just changed; run the command again")?;
-    let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
-    steps.finish(&match wait(access, record, &next, &absent).await? {
-        0 => format!("the cluster runs with revision {}", next.revision),
-        behind => format!(
-            "revision {} is stored; {behind} of the servers and nodes get it when they are back",
-            next.revision
-        ),
-    });
-    Ok(true)
+/// Whether the file has the id of this cluster.
+pub async fn is_own(access: &Access, file: &ClusterFile) -> anyhow::Result<bool> {
+    let Some(uid) = file.metadata.uid else {
+        return Ok(false);
+    };
+    Ok(addressee::identity(access, &Cluster::open(access).await?.record)
+        .await?
+        .id
+        == uid)
 }
 
-fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {
-    wanted.servers.values.get("virtual-ip") != state.servers.values.get("virtual-ip")
+impl Cluster {
+    pub async fn open(access: &Access) -> anyhow::Result<Self> {
+        let (server, record) = rollout::open(access)?
+            .context("run the command on a server, or on the host of a local cluster with a topology")?;
+        let stored = record.read().await?;
+        Ok(Self {
+            stored: stored
+                .context("no server of the cluster follows a desired state yet; upgrade the servers first")?,
+            is_here: access
+                .own_server()?
+                .is_some_and(|own| own.keys.pki == server.keys.pki),
+            server,
+            record,
+        })
+    }
+
+    /// Shows, checks, stores and rolls out the `wanted` settings and the file's backups, in this order.
+    /// Returns whether they differ from the cluster's.
+    pub async fn change(
+        &self,
+        access: &Access,
+        file: &ClusterFile,
+        wanted: impl FnOnce(&State) -> anyhow::Result<Wanted>,
+        options: &Options,
+    ) -> anyhow::Result<bool> {
+        let (record, state) = (&self.record, &self.stored.state);
+        let nodes = nodes(access).await?;
+        let machines = addressee::machines(record, &nodes).await?;
+        let naming = options.addressee.check(access, record, file, &machines).await?;
+        let wanted = wanted(state)?;
+        if file.has(Section::Servers) {
+            self.check_encryption(&wanted, options.is_dry_run).await?;
+        }
+        let before = Rollout::of(record, state, &nodes).await?;
+        let deviating = before
+            .machines
+            .iter()
+            .filter(|machine| machine.deviates() && describes(file, machine.part));
+        let deviating = Vec::from_iter(deviating);
+        let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
+        let mut lines = wanted.differences(state);
+        lines.extend(
+            deviating
+                .iter()
+                .map(|machine| format!("{}: {}", machine.title(), machine.state())),
+        );
+        if wanted
+            .changes(state)
+            .iter()
+            .any(|(_, change)| change.key == "register-with-taints")
+        {
+            lines.push("note: register-with-taints only concerns nodes that join later; use `kubectl taint` for the others".to_owned());
+        }
+        lines.extend(locations::notes(
+            file,
+            &records::current(&record.store).await?,
+            &nodes,
+        ));
+        lines.extend(locations::ignored(file, &machines));
+        lines.extend((!changes).then(|| format!("the settings are those of revision {}", state.revision)));
+        lines.iter().for_each(|line| println!("{}", printable(line)));
+
+        let mut facts = Facts::of_file(file);
+        facts.add_machines(&machines, &nodes);
+        self.approve(access, file, &wanted, facts, options).await?;
+        let backups_change = backup::declared::apply(access, file, options.is_dry_run).await?;
+        if options.is_dry_run {
+            return Ok(changes || backups_change);
+        }
+        if let Some(naming) = naming {
+            naming.write(&record.store).await?;
+        }
+        if file.sections.is_empty() {
+            return Ok(backups_change);
+        }
+        let absent = absent(access, &before, &nodes).await;
+        if !changes {
+            return wait(access, record, state, &absent).await.map(|_| backups_change);
+        }
+        let mut enforced = Vec::from_iter(deviating.iter().map(|machine| machine.part));
+        enforced.extend(file.has(Section::Servers).then_some(Part::Server));
+        let next = wanted.write(record, &self.stored, &enforced).await?;
+        let next = next.context("the cluster's settings have just changed; run the command again")?;
+        let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
+        steps.finish(&match wait(access, record, &next, &absent).await? {
+            0 => format!("the cluster runs with revision {}", next.revision),
+            behind => format!(
+                "revision {} is stored; {behind} of the servers and nodes get it when they are back",
+                next.revision
+            ),
+        });
+        Ok(true)
+    }
+
+    /// Fails unless the change passes the check, and the user agrees to what it removes.
+    async fn approve(
+        &self,
+        access: &Access,
+        file: &ClusterFile,
+        wanted: &Wanted,
+        mut facts: Facts,
+        options: &Options,
+    ) -> anyhow::Result<()> {
+        let state = &self.stored.state;
+        let usage = facts.add_usage(access, wanted, state).await;
+        let mut findings = review::findings(wanted, Some(state), &facts)?;
+        if let Err(error) = usage {
+            findings.risk(format!(
+                "failed to read what the cluster uses: {}",
+                explain(&error)
+            ));
+        }
+        if self.is_here
+            && findings.0.is_empty()
+            && let Err(error) = review::of_own_node(&self.server.keys.pki, wanted, state)
+        {
+            findings.add(Severity::Implausible, explain(&error));
+        }
+        let mut removals = Removals::of_settings(wanted, state);
+        let addons = options.removed_addons.iter();
+        removals
+            .guarded
+            .extend(addons.map(|name| format!("addons: {name} is disabled")));
+        if let Some(after) = &file.backups
+            && let Some(before) = backup::declared::policy(access).await?
+        {
+            findings.include("backups", review::of_backups(&before, after));
+            removals.add_backups(&before, after);
+        }
+        match options.refuses.map(|least| findings.refuse(least)) {
+            Some(Err(refused)) => bail!(
+                "{refused}
+If you mean them, use `trireme apply --force`."
+            ),
+            Some(Ok(())) => {}
+            None => findings.warn(),
+        }
+        if wanted.servers.values.get("virtual-ip") != state.servers.values.get("virtual-ip") {
+            trireme_roles::virtual_ip::check(settings::server_from(&wanted.servers.values)?.virtual_ip)?;
+        }
+        match (options.is_confirmed, options.is_dry_run) {
+            (true, _) => {}
+            (false, true) => removals.announce(),
+            (false, false) => removals.confirm()?,
+        }
+        Ok(())
+    }
+
+    async fn check_encryption(&self, wanted: &Wanted, is_dry_run: bool) -> anyhow::Result<()> {
+        let (pki, present) = (&self.server.keys.pki, &self.stored.state.servers);
+        let checked = encryption::check(&self.record, pki, present, &wanted.servers, &wanted.contents).await;
+        if self.is_here
+            && checked
+                .as_ref()
+                .is_err_and(|error| error.is::<encryption::Refused>())
+        {
+            if is_dry_run {
+                eprintln!(
+                    "warning: if you have edited the file that this server runs with, change it back before the server restarts"
+                );
+            } else if let Err(error) = encryption::take_back(&self.record, present).await {
+                eprintln!(
+                    "warning: change the file back before this server restarts: {}",
+                    explain(&error)
+                );
+            }
+        }
+        checked
+    }
+}
+
+/// Whether the file has settings for this part of the machines. Otherwise their edits stay.
+fn describes(file: &ClusterFile, part: Part) -> bool {
+    match part {
+        Part::Server => file.has(Section::Servers),
+        Part::Node => file.has(Section::Nodes) || file.has(Section::Machines),
+    }
 }
 
 /// Gives a new cluster the settings of the file with which `init` founds it.
@@ -248,10 +275,14 @@ pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) ->
         if stored.state.enforced != 0 || stored.state.revision > 1 {
             return Ok(wanted.differences(&stored.state).is_empty());
         }
+        if let Some(name) = &file.metadata.name {
+            let identity = identity::read(&record.store, &server.codec(&Random::from_os())?).await?;
+            Naming::new(identity.id, name).write(&record.store).await?;
+        }
         backup::declared::initialize(server, file).await?;
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
-        if let Some(next) = wanted.write(record, &stored, false).await? {
+        if let Some(next) = wanted.write(record, &stored, &[Part::Server]).await? {
             return super::node::publish(&record.admin, &next.nodes, None)
                 .await
                 .map(|()| true);
@@ -263,20 +294,6 @@ pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
     let real = real_nodes();
     Ok(api::with_retries(|| nodes.list(&real)).await?.items)
-}
-
-/// Names the machines of the file that the cluster lacks. `apply` adds and removes none.
-fn note_machines(file: &ClusterFile, rollout: &Rollout) {
-    let listed = file
-        .machines
-        .iter()
-        .filter(|listed| listed.role != cluster::Role::Store);
-    for listed in listed.filter(|listed| rollout.machines.iter().all(|machine| machine.name != listed.name)) {
-        println!(
-            "note: {} hasn't joined; run `trireme join --config FILE` on it",
-            listed.name
-        );
-    }
 }
 
 /// Returns the titles of the machines that are down, which get the settings when they return.

@@ -1,9 +1,11 @@
-//! Compares the regions and zones of a cluster file with those of the machines. `apply` changes neither.
+//! Notes what a cluster file says about single machines, such as their zones. `apply` changes none of it.
 
+use super::addressee::Joined;
+use crate::desired::settings::is_shared;
 use apiserver_server::store_health::Machine;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use trireme_config::config_file::cluster::{ClusterFile, values};
 use trireme_config::flags::Location;
 use trireme_config::members::DEDICATED;
@@ -22,6 +24,42 @@ pub(super) fn notes(file: &ClusterFile, servers: &[Machine], nodes: &[Node]) -> 
         .iter()
         .filter_map(|(name, location)| note(file, name, location))
         .collect()
+}
+
+/// Returns a note for each machine that isn't as it is listed, and one for the other keys that `apply` ignores.
+pub(super) fn ignored(file: &ClusterFile, machines: &[Joined]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for listed in &file.machines {
+        let name = &listed.name;
+        let Some(machine) = machines.iter().find(|machine| machine.name == *name) else {
+            notes.push(format!(
+                "note: {name} hasn't joined; run `trireme join --config FILE` on it"
+            ));
+            continue;
+        };
+        if let Some(own) = &machine.address
+            && values(&listed.flags, "address").any(|address| address != own)
+        {
+            notes.push(format!(
+                "note: `apply` doesn't change the address of {name}, which is {own}"
+            ));
+        }
+    }
+    let sections = file
+        .machines
+        .iter()
+        .map(|machine| &machine.flags)
+        .chain([&file.servers, &file.nodes]);
+    let keys = sections.flat_map(|flags| flags.keys().map(String::as_str));
+    let is_compared = |key: &str| matches!(key, "address" | "region" | "zone");
+    let keys = BTreeSet::from_iter(keys.filter(|key| !is_shared(key) && !is_compared(key)));
+    if !keys.is_empty() {
+        notes.push(format!(
+            "note: `apply` ignores what describes one machine: {}; to change that, repeat `init` or `join` there with the flag",
+            Vec::from_iter(keys).join(", ")
+        ));
+    }
+    notes
 }
 
 fn note(file: &ClusterFile, name: &str, location: &Location) -> Option<String> {

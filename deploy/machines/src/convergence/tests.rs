@@ -1,5 +1,6 @@
-use super::apply::{Wanted, pending, verdict};
+use super::apply::{pending, verdict};
 use super::server::Plan;
+use super::wanted::Wanted;
 use crate::desired::files::{Contents, settings_of};
 use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::rollout::{Part as Role, Progress, Rollout, failed_upgrade};
@@ -51,9 +52,13 @@ fn applied(revision: u64, enforced: u64, settings: Settings) -> Applied {
     }
 }
 
-fn wanted(text: &str, state: &State) -> anyhow::Result<Wanted> {
-    let file = ClusterFile::parse(&format!("apiVersion: trireme.io/v1\nkind: Cluster\n{text}"))?;
-    Wanted::new(&file.unwrap(), state, Path::new("/p"))
+pub(super) fn file(text: &str) -> ClusterFile {
+    let file = ClusterFile::parse(&format!("apiVersion: trireme.io/v1\nkind: Cluster\n{text}"));
+    file.expect(text).unwrap()
+}
+
+pub(super) fn wanted(text: &str, state: &State) -> anyhow::Result<Wanted> {
+    Wanted::new(&file(text), state, Path::new("/p"))
 }
 
 #[test]

@@ -58,6 +58,25 @@ impl Contents {
         ))
     }
 
+    /// Finds the files of earlier settings, in the cluster or on this machine.
+    /// The cluster keeps only the last ones, because they may have keys that were retired.
+    pub async fn recover(admin: &kube::Client, settings: &Settings) -> anyhow::Result<Self> {
+        let mut contents = Self::fetch(admin).await?;
+        for (path, wanted) in &settings.files {
+            if contents.get(wanted).is_none() {
+                let content = disk::read(path)?.filter(|content| digest(content) == *wanted);
+                let content = content.with_context(|| {
+                    format!(
+                        "the cluster no longer has that revision's {}; put the file back on this machine",
+                        path.display()
+                    )
+                })?;
+                contents.0.insert(wanted.clone(), content);
+            }
+        }
+        Ok(contents)
+    }
+
     pub fn get(&self, digest: &str) -> Option<&[u8]> {
         self.0.get(digest).map(Vec::as_slice)
     }

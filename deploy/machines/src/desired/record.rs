@@ -10,11 +10,23 @@ use crate::given_flags::GivenFlags;
 use crate::records::{self, REPORTS};
 use anyhow::Context as _;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use support::Env;
+use trireme_config::api::is_full;
 use trireme_config::flags::Server;
 use trireme_config::store::StoreClient;
 
-const STATE: &str = "/registry/trireme/desired";
+pub(crate) const STATE: &str = "/registry/trireme/desired";
+/// The earlier revisions are below this prefix. Each takes the key of the oldest one.
+const REVISIONS: &str = "/registry/trireme/revisions/";
+const KEPT_REVISIONS: u64 = 20;
+
+/// An earlier revision.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Replaced {
+    pub state: State,
+    pub until: Timestamp,
+}
 
 /// A server's access to the desired state.
 pub struct Record {
@@ -70,7 +82,31 @@ impl Record {
     ) -> anyhow::Result<bool> {
         let kept = [&next.fallback, &former.state.servers];
         contents.publish(&self.admin, &next.servers, &kept).await?;
+        if former.version != 0 {
+            let key = format!("{REVISIONS}{}", former.state.revision % KEPT_REVISIONS);
+            let replaced = Replaced {
+                state: former.state.clone(),
+                until: Timestamp::now(),
+            };
+            match self.store.write(&key, &replaced).await {
+                // The next revision may be the one that raises the quota.
+                Err(error) if is_full(&error) => tracing::warn!(%error, "failed to keep the former settings"),
+                written => written?,
+            }
+        }
         self.store.replace(STATE, former.version, next).await
+    }
+
+    /// Returns the earlier revisions, the oldest first. After a failed write, the present one is among them.
+    pub(crate) async fn revisions(&self) -> anyhow::Result<Vec<Replaced>> {
+        let mut all = Vec::new();
+        self.store
+            .visit(REVISIONS, &mut |_, value| all.push(serde_json::from_slice(value)))
+            .await?;
+        let all: Result<Vec<Replaced>, _> = all.into_iter().collect();
+        let mut all = all.context("an earlier revision of the settings is damaged")?;
+        all.sort_by_key(|replaced| replaced.state.revision);
+        Ok(all)
     }
 
     /// Returns the servers of the cluster with their reports.

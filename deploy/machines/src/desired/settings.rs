@@ -2,7 +2,7 @@
 //!
 //! A value is normalised by parsing it with its flag, so `1m` equals `60s`.
 
-use crate::given_flags::{Change, is_switch, role, settings, why_fixed};
+use crate::given_flags::{Change, is_switch, role, settings};
 use anyhow::bail;
 use clap::Parser as _;
 use serde::{Deserialize, Serialize};
@@ -10,28 +10,14 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use trireme_config::config_file::cluster::Flags;
-use trireme_config::flags::{Cli, Command, Server, ServerRole};
+use trireme_config::flags::{Agent, Cli, Command, Server, ServerRole};
 use trireme_config::machine::Part;
+use trireme_config::saved::server_of;
+use trireme_config::settings::{Setting, entries};
 use trireme_host::yaml_edit;
 
 /// Values by the name of their flag. An absent value and `null` stand for the default.
 pub type Values = BTreeMap<String, Value>;
-
-/// The keys of `server.yaml` that describe one machine.
-const OF_ONE_SERVER: &str = "pki address listen data name member store-state store-only region zone heartbeat-interval \
-                             election-timeout lease-reads store store-ca store-cert store-key history-directory memory-budget";
-/// The keys of a cluster file that only `init` and `join` give to a node.
-const OF_SET_UP: &str = "address region zone provider-id container-runtime-endpoint no-node pki server-data agent-data \
-                         agent-run heartbeat-interval election-timeout lease-reads";
-/// The keys that keep their values if a cluster file omits them, because `init` may have chosen them.
-const KEPT: [&str; 6] = [
-    "service-cidr",
-    "pod-cidr",
-    "cni",
-    "cluster-domain",
-    "disable",
-    "endpoint",
-];
 
 /// What all servers have in common, or what the cluster prescribes for a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -55,14 +41,9 @@ impl Settings {
     }
 }
 
-/// Whether all servers have the same value for this key.
+/// Whether this key belongs to the desired state, and not to one machine.
 pub fn is_shared(key: &str) -> bool {
-    OF_ONE_SERVER.split(' ').all(|own| own != key)
-}
-
-/// Whether a running node can get this key of a cluster file.
-pub fn reaches_nodes(key: &str) -> bool {
-    OF_SET_UP.split(' ').all(|own| own != key)
+    Setting::named(key).is_some_and(Setting::is_shared)
 }
 
 /// Returns the shared values of a server that aren't defaults.
@@ -76,7 +57,7 @@ pub fn of_server(server: &Server) -> anyhow::Result<Values> {
 /// Returns the values of a configuration file in the form in which [`of_server`] and [`of_nodes`] give them.
 pub fn of_text(part: Part, text: &str) -> anyhow::Result<Values> {
     match part {
-        Part::Server => of_server(&trireme_config::saved::server_of(text)?),
+        Part::Server => of_server(&server_of(text)?),
         Part::Agent => Ok(settings(part, text)?.into_iter().collect()),
     }
 }
@@ -95,15 +76,55 @@ pub fn server_with(flags: &Flags) -> anyhow::Result<Server> {
 /// Fails if the flags contradict each other, or would change what is fixed.
 pub fn of_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
     let mut values = of_server(&server_with(flags)?)?;
-    for key in KEPT.into_iter().filter(|key| !flags.contains_key(*key)) {
-        values.extend(present.get(key).map(|value| (key.to_owned(), value.clone())));
+    // JSON has no infinity and no NaN.
+    if let Some((key, _)) = values.iter().find(|(_, value)| value.is_null()) {
+        bail!("{key}: expected a finite number");
     }
-    for change in changes(present, &values) {
-        if let Some(why) = why_fixed(&change.key) {
+    let is_kept =
+        |key: &String| !flags.contains_key(key) && Setting::named(key).is_some_and(Setting::is_kept);
+    values.extend(present.clone().into_iter().filter(|(key, _)| is_kept(key)));
+    refuse_fixed(present, &values)?;
+    Ok(values)
+}
+
+/// Fails if a value differs that can't change.
+pub fn refuse_fixed(present: &Values, wanted: &Values) -> anyhow::Result<()> {
+    for change in changes(present, wanted) {
+        if let Some(why) = Setting::named(&change.key).and_then(Setting::why_fixed) {
             bail!("{change}, but {why}");
         }
     }
-    Ok(values)
+    Ok(())
+}
+
+/// Returns a server with these shared values, on no particular machine.
+pub fn server_from(values: &Values) -> anyhow::Result<Server> {
+    let mut values = values.clone();
+    values.extend([("pki", "/"), ("address", "0.0.0.0")].map(|(key, value)| (key.to_owned(), value.into())));
+    server_of(&yaml::to_string(&values)?)
+}
+
+/// Returns an agent with these shared values in the cluster of `server`, on no particular machine.
+pub fn agent_from(values: &Values, server: &Server) -> anyhow::Result<Agent> {
+    Ok(Agent {
+        network: server.network.clone(),
+        ..agent_with(&flags_of(values))?
+    })
+}
+
+/// Returns the flags that stand for the values of nodes.
+pub fn flags_of(values: &Values) -> Flags {
+    let words = |key: &String, value| {
+        Vec::from_iter(entries(value).iter().map(|entry| match entry {
+            Value::Bool(true) => format!("--{key}"),
+            Value::String(text) => format!("--{key}={text}"),
+            number => format!("--{key}={number}"),
+        }))
+    };
+    values
+        .iter()
+        .map(|(key, value)| (key.clone(), words(key, value)))
+        .collect()
 }
 
 /// Returns the values of the keys in `flags` that a running node can get.
@@ -111,14 +132,20 @@ pub fn of_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
 pub fn of_nodes(flags: &Flags, inherited: &Flags) -> anyhow::Result<Values> {
     let mut all = inherited.clone();
     all.extend(flags.clone());
-    all.retain(|key, _| reaches_nodes(key));
-    let base = ["agent", "--name=n", "--address=0.0.0.0", "--server=s", "--ca=/"];
-    let Command::Agent(agent) = parsed(&base, &all)? else {
-        bail!("internal error: the flags of an agent select another command");
-    };
-    let values = serde_json::to_value(agent)?;
-    let keys = flags.keys().filter(|key| reaches_nodes(key));
+    all.retain(|key, _| is_shared(key));
+    let values = serde_json::to_value(agent_with(&all)?)?;
+    let keys = flags.keys().filter(|key| is_shared(key));
     Ok(keys.map(|key| (key.clone(), values[key].clone())).collect())
+}
+
+fn agent_with(flags: &Flags) -> anyhow::Result<Agent> {
+    match parsed(
+        &["agent", "--name=n", "--address=0.0.0.0", "--server=s", "--ca=/"],
+        flags,
+    )? {
+        Command::Agent(agent) => Ok(agent),
+        _ => bail!("internal error: the flags of an agent select another command"),
+    }
 }
 
 fn parsed(base: &[&str], flags: &Flags) -> anyhow::Result<Command> {

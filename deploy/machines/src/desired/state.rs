@@ -4,7 +4,9 @@ use super::settings::{Settings, Values};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
+use trireme_config::settings::{Restored, Setting, entries};
 
 /// A failure undoes a change only within this many seconds.
 /// A server that was off for longer must not take settings away that the others have long been running with.
@@ -54,9 +56,16 @@ pub struct NodeSettings {
 
 impl NodeSettings {
     pub fn of(&self, node: &str) -> Values {
-        let own = self.machines.get(node).into_iter().flatten();
-        let both = self.all.iter().chain(own);
-        both.map(|(key, value)| (key.clone(), value.clone())).collect()
+        fn texts(value: &Value) -> Vec<&str> {
+            entries(value).iter().filter_map(Value::as_str).collect()
+        }
+        let mut values = self.all.clone();
+        for (key, own) in self.machines.get(node).into_iter().flatten() {
+            let merged = Setting::named(key).zip(self.all.get(key));
+            let merged = merged.and_then(|(setting, common)| setting.merge(&texts(common), &texts(own)));
+            values.insert(key.clone(), merged.map_or_else(|| own.clone(), Value::from));
+        }
+        values
     }
 }
 
@@ -120,6 +129,29 @@ impl State {
             fallback: servers.clone(),
             servers,
             ..Self::default()
+        }
+    }
+
+    /// Returns the state of a restored copy whose server has these settings.
+    /// No machine gets from it what would reach the original.
+    #[must_use]
+    pub fn for_copy(&self, servers: Settings) -> Self {
+        let revision = self.revision + 1;
+        let mut nodes = self.nodes.clone();
+        for values in nodes.machines.values_mut().chain([&mut nodes.all]) {
+            values.retain(|key, _| {
+                Setting::named(key).is_some_and(|setting| setting.copy != Restored::Dropped)
+            });
+        }
+        nodes.machines.retain(|_, values| !values.is_empty());
+        if nodes != self.nodes {
+            nodes.revision = revision;
+        }
+        Self {
+            revision,
+            nodes,
+            enforced: self.enforced,
+            ..Self::first(servers)
         }
     }
 

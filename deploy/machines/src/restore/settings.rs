@@ -1,21 +1,24 @@
-//! Computes a restored server's settings: everything in the backup except machine-specific settings.
+//! Computes a restored server's settings, as the [table](trireme_config::settings::TABLE) says.
 //! The user is told about each setting that isn't restored.
 
 use crate::backup::archive::{Contents, SCHEDULE};
 use crate::backup::released::Plan;
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
-use crate::cli::{AnyCommand, Cli, Command, Init, Machine};
+use crate::cli::{AnyCommand, Cli, Command, Init, LOCAL_CLUSTER, Machine};
+use crate::given_flags::shown;
 use crate::named_files::Missing;
 use anyhow::{Context as _, bail};
 use clap::Parser as _;
+use serde::Serialize;
 use serde_json::{Map, Value};
 use std::net::IpAddr;
-use std::path::Path;
 use trireme_config::flags::{Agent, Server};
+use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::DEDICATED;
 use trireme_config::saved::{agent_of, server_of};
+use trireme_config::settings::{Restored, TABLE, Twin};
 use trireme_roles::virtual_ip;
 
 /// This machine's configuration before the restore.
@@ -86,6 +89,7 @@ impl Settings {
         machine: Machine,
         contents: &Contents,
         former: &PreviousConfig,
+        relation: Relation,
     ) -> anyhow::Result<Self> {
         let init = Init {
             machine,
@@ -99,8 +103,16 @@ impl Settings {
             );
         }
         let mut server = init::plan(&init)?;
-        match saved(contents)? {
-            Some(saved) => server = on_this_machine(saved, server, &mut remarks),
+        let saved = saved(contents)?;
+        let target = Target {
+            relation,
+            is_same_machine: saved
+                .as_ref()
+                .is_some_and(|saved| (&saved.name, saved.address) == (&server.name, server.address)),
+            is_local: std::env::var_os(LOCAL_CLUSTER).is_some(),
+        };
+        match &saved {
+            Some(saved) => server = target.server(saved, &server, former, &mut remarks)?,
             None => remarks.push("NOT RESTORED: the server's settings, which were given as flags".to_owned()),
         }
         for endpoint in &options.endpoints {
@@ -108,7 +120,7 @@ impl Settings {
                 server.endpoints.push(endpoint.clone());
             }
         }
-        // Check that the virtual IP is free, or a copy of a running cluster would take it from the original.
+        // A former server may still hold the virtual IP, or this machine may be in another subnet.
         let had_it = former
             .server
             .as_ref()
@@ -117,7 +129,9 @@ impl Settings {
             remarks.push(format!("NOT RESTORED: {error:#}"));
             server.virtual_ip = Default::default();
         }
-        let missing = contents.named.missing(&server)?;
+        let mut missing = contents.named.missing(&server)?;
+        let kept = values(&server)?;
+        missing.retain(|file| file.setting == SCHEDULE || kept.contains_key(&file.setting));
         let server = without(server, &missing, &mut remarks)?;
         if let Some(before) = former.server.as_ref().filter(|before| !before.store_only) {
             remarks.extend(changes(before, &server)?);
@@ -126,9 +140,8 @@ impl Settings {
         let saved_schedule = saved_schedule.filter(|_| missing.iter().all(|file| file.setting != SCHEDULE));
         // A copy of a running cluster must not share its backup directory, because retention would delete the
         // original's backups.
-        let is_copy = former.server.is_none() && saved_by(contents)? != Some(server.address);
         let (shared, saved_schedule) = match saved_schedule {
-            Some(plan) if is_copy && has_files(&plan.directory) => (Some(plan), None),
+            Some(plan) if relation == Relation::Copy => (Some(plan), None),
             other => (None, other),
         };
         remarks.extend(shared.map(|plan| {
@@ -143,7 +156,8 @@ impl Settings {
             None => "the schedule of backups is that of the restored cluster; `trireme status` shows it"
                 .to_owned(),
         });
-        let agent = (!init.machine.no_node).then(|| agent(&init.machine, &server, contents, former));
+        let agent = (!init.machine.no_node)
+            .then(|| target.agent(&init.machine, &server, contents, former, &mut remarks));
         let agent = agent.transpose()?;
         let static_pods = agent
             .as_ref()
@@ -154,7 +168,7 @@ impl Settings {
                 directory.display()
             ));
         }
-        if saved(contents)?.is_some_and(|saved| saved.name != server.name) {
+        if saved.is_some_and(|saved| saved.name != server.name) {
             remarks.push("local volumes stay tied to the names of their nodes, and this machine has another name than the server that saved the backup".to_owned());
         }
         let present = std::fs::read_to_string(server.keys.pki.join("ca.key")).ok();
@@ -177,10 +191,6 @@ pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
     Ok(saved(contents)?.map(|server| server.address))
 }
 
-fn has_files(directory: &Path) -> bool {
-    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
-}
-
 fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
     let saved = contents.server.as_deref().map(server_of).transpose();
     saved.context("failed to read the server's configuration in the backup")
@@ -194,62 +204,122 @@ pub fn default_init() -> anyhow::Result<Init> {
     }
 }
 
-/// Merges the `saved` server settings with the machine-specific ones of `new`.
-/// The restored server runs the store's only member.
-fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Server {
-    if !saved.external.urls.is_empty() {
-        remarks.push(
-            "the store now runs on this server; `trireme join --store` moves it to other machines".to_owned(),
-        );
-    }
-    if new.place.labels().is_empty() && !saved.place.labels().is_empty() {
-        remarks.push(
-            "NOT RESTORED: region and zone, which describe a machine; use --region and --zone".to_owned(),
-        );
-    }
-    Server {
-        listen: saved.listen_at(new.address),
-        keys: new.keys,
-        address: new.address,
-        data: new.data,
-        name: new.name,
-        members: new.members,
-        store_state: new.store_state,
-        store_only: new.store_only,
-        external: new.external,
-        place: new.place,
-        timers: new.timers.or(saved.timers),
-        ..saved
-    }
+/// What a backup is restored as, and where.
+#[derive(Clone, Copy)]
+struct Target {
+    relation: Relation,
+    /// Whether this machine has the name and the address of the one that saved the backup.
+    is_same_machine: bool,
+    is_local: bool,
 }
 
-/// Builds the agent's configuration from this machine's former agent, or else from the agent in the backup.
-fn agent(
-    machine: &Machine,
-    server: &Server,
-    contents: &Contents,
-    former: &PreviousConfig,
-) -> anyhow::Result<Agent> {
-    let new = init::agent(machine, server);
-    let saved = contents.agent.as_deref().map(agent_of).transpose();
-    let saved = saved.context("failed to read the agent's configuration in the backup")?;
-    let Some(mut kept) = former.agent.clone().or(saved) else {
-        return Ok(new);
-    };
-    if new.runtime != Default::default() {
-        kept.runtime = new.runtime;
+/// The configurations from which that of a restored server or agent is merged.
+struct Sources {
+    /// What `init` would make of the command line.
+    new: Map<String, Value>,
+    /// The values that the command line has.
+    given: Map<String, Value>,
+    former: Option<Map<String, Value>>,
+    saved: Map<String, Value>,
+}
+
+impl Target {
+    /// The restored server runs the store's only member.
+    fn server(
+        self,
+        saved: &Server,
+        new: &Server,
+        former: &PreviousConfig,
+        remarks: &mut Vec<String>,
+    ) -> anyhow::Result<Server> {
+        if !saved.external.urls.is_empty() {
+            remarks.push(
+                "the store now runs on this server; `trireme join --store` moves it to other machines"
+                    .to_owned(),
+            );
+        }
+        let sources = Sources {
+            new: values(new)?,
+            given: values(&new.place)?,
+            former: former.server.as_ref().map(values).transpose()?,
+            saved: values(&Server {
+                listen: saved.listen_at(new.address),
+                timers: new.timers.or(saved.timers),
+                ..saved.clone()
+            })?,
+        };
+        server_of(&self.merge(&sources, remarks)?)
     }
-    Ok(Agent {
-        name: new.name,
-        address: new.address,
-        servers: new.servers,
-        ca: new.ca,
-        token_file: new.token_file,
-        directories: new.directories,
-        network: new.network,
-        place: new.place,
-        ..kept
-    })
+
+    /// This machine's former agent takes the place of the one in the backup.
+    fn agent(
+        self,
+        machine: &Machine,
+        server: &Server,
+        contents: &Contents,
+        former: &PreviousConfig,
+        remarks: &mut Vec<String>,
+    ) -> anyhow::Result<Agent> {
+        let new = Agent {
+            place: server.place.clone(),
+            ..init::agent(machine, server)
+        };
+        let saved = contents.agent.as_deref().map(agent_of).transpose();
+        let saved = saved.context("failed to read the agent's configuration in the backup")?;
+        let Some(saved) = former.agent.clone().or(saved) else {
+            return Ok(new);
+        };
+        let mut given = values(&new.runtime)?;
+        given.extend(values(&new.place)?);
+        let sources = Sources {
+            new: values(&new)?,
+            given,
+            former: former.agent.as_ref().map(values).transpose()?,
+            saved: values(&Agent {
+                network: new.network,
+                ..saved
+            })?,
+        };
+        agent_of(&self.merge(&sources, remarks)?)
+    }
+
+    /// Returns the text of the configuration file.
+    fn merge(self, sources: &Sources, remarks: &mut Vec<String>) -> anyhow::Result<String> {
+        let of_machine = sources
+            .former
+            .as_ref()
+            .or(self.is_same_machine.then_some(&sources.saved));
+        let mut merged = sources.given.clone();
+        for setting in TABLE
+            .iter()
+            .filter(|setting| !sources.given.contains_key(setting.key))
+        {
+            let key = setting.key;
+            let treatment = match self.relation {
+                Relation::Successor => setting.successor,
+                Relation::Copy => setting.copy,
+            };
+            let (source, reason) = match treatment {
+                Restored::Backup => (Some(&sources.saved), None),
+                Restored::Anew => (Some(&sources.new), None),
+                Restored::Machine => (of_machine, Some("describes the machine that saved the backup")),
+                Restored::Dropped => (None, Some("belongs to the cluster of which this is a copy")),
+            };
+            if let Some(value) = source.and_then(|source| source.get(key)) {
+                let value = match setting.twin {
+                    Twin::Replaced(local) if self.is_local => local.into(),
+                    _ => value.clone(),
+                };
+                merged.insert(key.to_owned(), value);
+            } else if let Some((saved, reason)) = sources.saved.get(key).zip(reason) {
+                let remark = format!("NOT RESTORED: {key} ({}), which {reason}", shown(saved));
+                if !remarks.contains(&remark) {
+                    remarks.push(remark);
+                }
+            }
+        }
+        Ok(yaml::to_string(&merged)?)
+    }
 }
 
 /// Removes each setting whose file is missing. Settings whose names start with the same word, such as
@@ -289,14 +359,14 @@ fn changes(before: &Server, after: &Server) -> anyhow::Result<Option<String>> {
     Ok((!changed.is_empty()).then(|| format!("these settings of the server change: {}", changed.join(", "))))
 }
 
-/// Returns the server's settings by flag name.
-fn values(server: &Server) -> anyhow::Result<Map<String, Value>> {
-    Ok(serde_json::from_value(serde_json::to_value(server)?)?)
+/// Returns settings by flag name.
+fn values(flags: &impl Serialize) -> anyhow::Result<Map<String, Value>> {
+    Ok(serde_json::from_value(serde_json::to_value(flags)?)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{PreviousConfig, Settings, values};
+    use super::{PreviousConfig, Relation, Settings, values};
     use crate::backup::archive::Contents;
     use crate::cli::operations::Command;
     use crate::cli::{AnyCommand, Cli};
@@ -307,15 +377,77 @@ mod tests {
                          oidc-issuer-url: https://id.example.com\noidc-client-id: k\nservice-cidr: 10.43.0.0/16\n";
 
     fn restored(saved: &str, former: &PreviousConfig, flags: &[&str]) -> Settings {
+        restored_as(Relation::Successor, saved, former, flags)
+    }
+
+    fn restored_as(relation: Relation, saved: &str, former: &PreviousConfig, flags: &[&str]) -> Settings {
+        let agent = "{name: old, address: 10.0.0.1, server: 's:1', ca: /c, max-pods: 50, cloud-provider: external, provider-id: i}";
         let words = [&["trireme", "restore", "FILE"], flags].concat();
         let AnyCommand::Operations(Command::Restore(options)) = Cli::parse_from(words).command else {
             panic!("another command");
         };
         let contents = Contents {
             server: Some(saved.to_owned()),
+            agent: Some(agent.to_owned()),
             ..Contents::default()
         };
-        Settings::new(&options, former.machine(&options.machine), &contents, former).expect("settings")
+        Settings::new(
+            &options,
+            former.machine(&options.machine),
+            &contents,
+            former,
+            relation,
+        )
+        .expect("settings")
+    }
+
+    #[test]
+    fn a_copy_has_nothing_of_the_original_but_what_the_command_line_gives() {
+        let saved = format!(
+            "{SAVED}endpoint: api\nvirtual-ip: 10.0.0.9\ntracing-config-file: /t\nservice-account-issuer: i"
+        );
+        let flags = [
+            "--name=new",
+            "--address=10.0.0.2",
+            "--endpoint=copy",
+            "--node-labels=a=b",
+        ];
+        let copy = restored_as(Relation::Copy, &saved, &PreviousConfig::default(), &flags);
+        assert_eq!(copy.server.shared_endpoints(), ["copy"]);
+        let mut all = values(&copy.server).expect("values");
+        all.extend(values(&copy.agent).expect("values"));
+        for key in [
+            "virtual-ip",
+            "tracing-config-file",
+            "service-account-issuer",
+            "cloud-provider",
+            "provider-id",
+        ] {
+            let is_named = copy
+                .remarks
+                .iter()
+                .any(|remark| remark.contains(key) && remark.contains("a copy"));
+            assert!(is_named && !all.contains_key(key), "{key}");
+        }
+        assert!(all["max-pods"] == 50 && all["node-labels"][0] == "a=b" && all["anonymous-auth"] == false);
+    }
+
+    #[test]
+    fn what_describes_a_machine_returns_only_to_that_machine() {
+        let saved = format!("{SAVED}endpoint: api\nmemory-budget: 64Gi\nhistory-directory: /big\nzone: a");
+        for (flags, returns) in [
+            (["--name=old", "--address=10.0.0.1"], true),
+            (["--name=new", "--address=10.0.0.2"], false),
+        ] {
+            let settings = restored(&saved, &PreviousConfig::default(), &flags);
+            let mut all = values(&settings.server).expect("values");
+            all.extend(values(&settings.agent).expect("values"));
+            for key in ["memory-budget", "history-directory", "zone", "provider-id"] {
+                assert_eq!(all.contains_key(key), returns, "{key}");
+                assert_ne!(settings.remarks.concat().contains(key), returns, "{key}");
+            }
+            assert!(all.contains_key("endpoint") && all.contains_key("cloud-provider"));
+        }
     }
 
     #[test]

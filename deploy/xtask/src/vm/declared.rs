@@ -10,7 +10,7 @@ use super::writer::while_writing;
 use anyhow::ensure;
 
 pub const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/trireme/admin.conf";
-const APPLY: &str = "sudo trireme apply -f cluster.yaml";
+const APPLY: &str = "sudo trireme apply -f cluster.yaml --yes";
 const ADMISSION: &str =
     "servers: {enable-admission-plugins: [DenyServiceExternalIPs]}\nnodes: {max-pods: 60}";
 const SHOP: &str = include_str!("shop.yaml");

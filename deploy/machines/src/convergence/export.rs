@@ -1,0 +1,97 @@
+//! `trireme apply --export`: describes a running cluster in a file whose application changes nothing.
+
+use super::addressee::{self, Joined};
+use super::apply::{Cluster, nodes};
+use crate::access::Access;
+use crate::backup;
+use crate::desired::settings::Values;
+use crate::desired::state::State;
+use serde::Serialize;
+use trireme_config::config_file::cluster::backups::Policy;
+use trireme_config::config_file::cluster::{API_VERSION, KIND, Metadata, Role};
+
+/// It has no `release`, because the machines may have been upgraded in another way since the last order.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Exported {
+    api_version: &'static str,
+    kind: &'static str,
+    metadata: Metadata,
+    servers: Values,
+    nodes: Values,
+    machines: Vec<Listed>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backups: Option<Policy>,
+    addons: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    role: Role,
+    #[serde(flatten)]
+    values: Values,
+}
+
+/// Prints the file of a cluster that has these add-ons.
+pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
+    let Cluster { record, stored, .. } = Cluster::open(access).await?;
+    let id = addressee::identity(access, &record).await?.id;
+    let nodes = nodes(access).await?;
+    let mut file = Exported {
+        metadata: Metadata {
+            name: addressee::name(&record.store, id).await?,
+            uid: Some(id),
+        },
+        backups: backup::declared::policy(access).await?,
+        addons,
+        ..Exported::new(&stored.state, addressee::machines(&record, &nodes).await?)
+    };
+    for server in file
+        .machines
+        .iter_mut()
+        .filter(|machine| machine.role == Role::Server)
+    {
+        if nodes
+            .iter()
+            .all(|node| node.metadata.name.as_ref() != Some(&server.name))
+        {
+            server.values.insert("no-node".to_owned(), true.into());
+        }
+    }
+    println!(
+        "# Revision {}\n{}",
+        stored.state.revision,
+        yaml::to_string(&file)?.trim_end()
+    );
+    Ok(())
+}
+
+impl Exported {
+    pub fn new(state: &State, joined: Vec<Joined>) -> Self {
+        let mut own = state.nodes.machines.clone();
+        let mut machines = Vec::new();
+        for Joined { name, role, address } in joined {
+            let mut values = own.remove(&name).unwrap_or_default();
+            // A worker's address may change.
+            let address = address.filter(|_| role != Role::Node);
+            values.extend(address.map(|address| ("address".to_owned(), address.into())));
+            machines.push(Listed { name, role, values });
+        }
+        machines.extend(own.into_iter().map(|(name, values)| Listed {
+            name,
+            role: Role::Node,
+            values,
+        }));
+        Self {
+            api_version: API_VERSION,
+            kind: KIND,
+            metadata: Metadata::default(),
+            servers: state.servers.values.clone(),
+            nodes: state.nodes.all.clone(),
+            machines,
+            backups: None,
+            addons: Vec::new(),
+        }
+    }
+}
