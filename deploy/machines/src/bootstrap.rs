@@ -13,7 +13,7 @@ use crate::access::client_of;
 use crate::cli::{Cluster, Command, CreateToken, Output, Target, TokenCommand};
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
-use crate::{lasting, leave, permissions, rotation, server_data};
+use crate::{cluster_record, leave, permissions, rotation, server_data};
 use anyhow::{Context as _, bail};
 use serde_json::json;
 use support::Env;
@@ -41,7 +41,7 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
             Command::Leave(options) => leave::leave(&options).await,
             Command::Token(TokenCommand::Create(options)) => {
                 create_token(&options, local).await?;
-                lasting::refresh(&options.target.pki).await;
+                cluster_record::refresh(&options.target.pki).await;
                 Ok(())
             }
             Command::Token(TokenCommand::Generate { for_server }) => {
@@ -51,7 +51,7 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
             Command::Token(TokenCommand::List(target)) => list_tokens(&target, output, local).await,
             Command::Token(TokenCommand::Delete { id, target }) => {
                 tokens::delete(&administrator(&target, local)?, &id).await?;
-                lasting::refresh(&target.pki).await;
+                cluster_record::refresh(&target.pki).await;
                 println!("the token is revoked");
                 Ok(())
             }

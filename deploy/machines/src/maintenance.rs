@@ -5,7 +5,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{convergence, images, lasting, records, revocation, rotation};
+use crate::{cluster_record, convergence, images, records, revocation, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             let Some(client) = &client else { return };
             tokio::join!(
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
-                supervise(UNIT, || lasting::keep(&env, &server)),
+                supervise(UNIT, || cluster_record::keep(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
                 supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread::run(&env, &server)),

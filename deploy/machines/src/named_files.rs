@@ -14,10 +14,9 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use trireme_config::flags::{Cli, ExternalStore, Server, names_file};
+use trireme_config::settings::Setting;
 use trireme_host::files;
 
-/// Settings that name an output file of the server.
-const WRITTEN: [&str; 1] = ["audit-log-path"];
 /// Keys in a kubeconfig or an AuthorizationConfiguration that refer to further files.
 const NAMING: [&str; 5] = [
     "certificate-authority",
@@ -56,7 +55,7 @@ impl NamedFiles {
     pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
         let mut named = Self::default();
         for (setting, path) in settings(server)? {
-            if !WRITTEN.contains(&setting.as_str()) {
+            if !is_output(&setting) {
                 named.add(&setting, &path, root);
             }
         }
@@ -94,7 +93,7 @@ impl NamedFiles {
     /// Returns the settings whose files would be missing on this machine even after [`NamedFiles::put_back`].
     pub fn missing(&self, server: &Server) -> anyhow::Result<Vec<Missing>> {
         let mut needed = settings(server)?;
-        needed.retain(|(setting, path)| !WRITTEN.contains(&setting.as_str()) && !self.0.contains_key(path));
+        needed.retain(|(setting, path)| !is_output(setting) && !self.0.contains_key(path));
         for (path, file) in self.0.iter().filter(|(_, file)| file.content.is_none()) {
             needed.extend(
                 file.settings
@@ -131,10 +130,14 @@ impl NamedFiles {
     }
 }
 
+fn is_output(key: &str) -> bool {
+    Setting::named(key).is_some_and(Setting::is_output)
+}
+
 /// Creates the directories for the server's output files.
 pub fn make_output_directories(server: &Server) -> anyhow::Result<()> {
     for (setting, path) in settings(server)? {
-        if WRITTEN.contains(&setting.as_str()) {
+        if is_output(&setting) {
             make_parent(&path)?;
         }
     }

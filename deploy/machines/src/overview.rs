@@ -22,7 +22,7 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
-use crate::{backup, diagnosis, lasting};
+use crate::{backup, cluster_record, diagnosis};
 use apiserver_server::store_health::Quorum;
 use diagnosis_core::Report;
 use futures::future::{BoxFuture, maybe_done};
@@ -187,7 +187,7 @@ impl Overview {
         let record = access
             .keys
             .as_deref()
-            .and_then(|keys| lasting::file(keys).load().ok()?);
+            .and_then(|keys| cluster_record::file(keys).load().ok()?);
         overview.identity = record.map(|record| record.identity);
         overview.certificates = certificates(access.keys.iter().chain(keys));
         overview

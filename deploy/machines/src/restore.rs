@@ -26,11 +26,11 @@ use crate::cli::Machine;
 use crate::cli::operations::Restore;
 use crate::doctor::{self, Subject};
 use crate::ownership::Ownership;
-use crate::{address, lasting, processes, setup, systemd, unfinished};
+use crate::{address, cluster_record, processes, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 pub(crate) use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
-use plan::{Plan, Source, Witness};
+use plan::{LaterState, Plan, Source};
 use relation::Tie;
 use settings::PreviousConfig;
 pub(crate) use settings::{Settings, default_init};
@@ -104,7 +104,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         stops_original |= steps.step("looking for the former servers", looking).await?;
     }
     let given = bucket(options)?;
-    let schedule = plan.amendment.lasting.schedule.as_mut();
+    let schedule = plan.amendment.record.schedule.as_mut();
     if let Some(schedule) = schedule.filter(|schedule| is_successor && schedule.has_bucket()) {
         let asking = async {
             plan.remarks
@@ -184,13 +184,13 @@ async fn open(
         cluster: options.cluster_id,
     })
     .await?;
-    let own = Witness::of_machine(env, exchange, machine, former).await;
+    let own = LaterState::of_machine(env, exchange, machine, former).await;
     let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
-    if options.at.is_some() && source.relation == Relation::Successor && !source.has_witness {
+    if options.at.is_some() && source.relation == Relation::Successor && !source.has_later_state {
         let cluster = Some(source.decrypted.inventory.identity.id.0);
         let last = fetch(Wanted { at: None, cluster }).await;
-        match last.and_then(|(contents, snapshot)| Witness::of_backup(contents, &snapshot)) {
-            Ok(witness) => source.hear(&witness),
+        match last.and_then(|(contents, snapshot)| LaterState::of_backup(contents, &snapshot)) {
+            Ok(state) => source.keep_from(&state),
             Err(error) => eprintln!(
                 "WARNING: failed to read later revocations from the bucket: {}",
                 explain(&error)
@@ -297,12 +297,10 @@ pub(crate) async fn install(
     setup::write_kubeconfig(&directories.pki, server)?;
     // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.
     let amending = async {
-        let Some(Plan { amendment, .. }) = plan else {
-            return Ok(());
-        };
-        let env = Env::production();
-        let store = StoreClient::new(&env, server)?;
-        amendment.apply(&store, &server.codec(&env.random)?).await
+        match plan {
+            Some(plan) => plan.amendment.apply(&Env::production(), server).await,
+            None => Ok(()),
+        }
     };
     bootstrap_store(server, Box::pin(amending))
         .await
@@ -324,7 +322,7 @@ pub(crate) async fn install(
     exchange.finish()?;
     // A repeated attempt must still find the former cluster's record.
     if let Some(plan) = plan {
-        lasting::file(&directories.pki).save(&plan.amendment.lasting)?;
+        cluster_record::file(&directories.pki).save(&plan.amendment.record)?;
     }
     Ok(remarks)
 }

@@ -12,7 +12,7 @@ pub use own::keep_valid;
 
 use crate::cli::Output;
 use crate::cli::revocation::{Command, Revoke, Selection};
-use crate::{lasting, records};
+use crate::{cluster_record, records};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
 use jiff::Timestamp;
@@ -38,7 +38,7 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Revoke(options) => {
             revoke(options).await?;
-            lasting::refresh(&options.pki).await;
+            cluster_record::refresh(&options.pki).await;
             Ok(())
         }
         Command::Revoked { pki, output } => show(&stored::read(&open(pki)?.1).await?.0, *output),
@@ -52,7 +52,7 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
             } else {
                 unrevoke(&store, selection).await?;
             }
-            lasting::refresh(pki).await;
+            cluster_record::refresh(pki).await;
             Ok(())
         }
     }

@@ -2,7 +2,7 @@
 
 use super::bucket::{Bucket, Connection};
 use super::settings::{Origin, Settings};
-use super::{layout, stored};
+use super::stored;
 use apiserver_server::Codec;
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -98,8 +98,5 @@ impl Schedule {
 }
 
 async fn works(s3: &S3, connection: &Connection) -> bool {
-    match Bucket::new(s3, connection) {
-        Ok(bucket) => bucket.list(layout::FULL, "").await.is_ok(),
-        Err(_) => false,
-    }
+    Bucket::open(s3, connection).await.is_ok()
 }

@@ -13,7 +13,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{integrity, lasting, permissions, unfinished, upgrade};
+use crate::{cluster_record, integrity, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -378,7 +378,7 @@ async fn get_ready(
         }
         how => how?,
     };
-    lasting::refresh(&directories.pki).await;
+    cluster_record::refresh(&directories.pki).await;
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;

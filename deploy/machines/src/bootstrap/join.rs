@@ -18,7 +18,7 @@ use crate::ownership::Ownership;
 use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
-use crate::{address, integrity, lasting, unfinished};
+use crate::{address, cluster_record, integrity, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use contact::Contact;
 use jiff::Timestamp;
@@ -481,7 +481,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         }
         if !server.store_only {
             admin = Some(setup::wait_for_server(env, steps, &server).await?);
-            lasting::refresh(&directories.pki).await;
+            cluster_record::refresh(&directories.pki).await;
         }
     }
     if parts.contains(&Part::Agent) {

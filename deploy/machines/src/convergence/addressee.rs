@@ -93,8 +93,15 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
             address: Some(server.address),
         }
     }));
+    // A restored copy lists its original's nodes, without their addresses.
+    let is_reachable = |node: &&Node| {
+        node.status
+            .as_ref()
+            .is_some_and(|status| status.addresses.is_some())
+    };
     let workers = nodes
         .iter()
+        .filter(is_reachable)
         .filter(|node| all.iter().all(|server| server.name != node.name_any()));
     let workers = Vec::from_iter(workers.map(|node| Joined {
         name: node.name_any(),

@@ -5,7 +5,10 @@
 //! - A copy loses all that leads to the original's nodes, pods and disks.
 
 use crate::backup::carried::{self, Schedule};
-use crate::lasting::Lasting;
+use crate::cluster_record::ClusterRecord;
+use crate::desired::files::settings_of;
+use crate::desired::record::STATE;
+use crate::desired::state::State;
 use crate::tokens;
 use apiserver_server::store_health::MACHINES;
 use apiserver_server::{Codec, FrontProxyCa, RevocationList};
@@ -16,6 +19,8 @@ use jiff::Timestamp;
 use kuberules::folder_volumes::PROVISIONER;
 use serde_json::{Value, json};
 use std::net::IpAddr;
+use support::Env;
+use trireme_config::flags::Server;
 use trireme_config::identity::{self, Relation};
 use trireme_config::store::{ORDER, StoreClient, TURN, UPGRADES};
 
@@ -58,23 +63,32 @@ pub struct Amendment {
     pub relation: Relation,
     /// Whether the cluster has other CAs than the backup.
     pub has_new_trust: bool,
-    pub lasting: Lasting,
+    pub record: ClusterRecord,
     pub now: Timestamp,
 }
 
 impl Amendment {
     /// Changes a store that has no other client.
-    pub async fn apply(&self, store: &StoreClient, codec: &Codec) -> anyhow::Result<()> {
-        let lasting = &self.lasting;
-        store.write(identity::KEY, &lasting.identity).await?;
-        if lasting.revocations != RevocationList::default() {
-            store.write(RevocationList::KEY, &lasting.revocations).await?;
+    pub async fn apply(&self, env: &Env, server: &Server) -> anyhow::Result<()> {
+        let store = &StoreClient::new(env, server)?;
+        let codec = &server.codec(&env.random)?;
+        if self.relation == Relation::Copy
+            && let Some(state) = store.read::<State>(STATE).await?
+        {
+            store
+                .write(STATE, &state.content.for_copy(settings_of(server)?.0))
+                .await?;
+        }
+        let record = &self.record;
+        store.write(identity::KEY, &record.identity).await?;
+        if record.revocations != RevocationList::default() {
+            store.write(RevocationList::KEY, &record.revocations).await?;
         }
         // A copy must not keep a schedule that only a later release can read.
-        if lasting.schedule.is_some() || self.relation == Relation::Copy {
+        if record.schedule.is_some() || self.relation == Relation::Copy {
             store.remove(Schedule::KEY, false).await?;
         }
-        if let Some(schedule) = &lasting.schedule {
+        if let Some(schedule) = &record.schedule {
             store
                 .replace_bytes(Schedule::KEY, 0, &schedule.seal(codec)?)
                 .await?;
@@ -84,7 +98,7 @@ impl Amendment {
         }
         for key in store.keys(tokens::STORE_DIRECTORY).await? {
             // The garbage collector deletes what belongs to a token.
-            if tokens::id_at(&key).is_some_and(|id| !lasting.tokens.contains(id)) {
+            if tokens::id_at(&key).is_some_and(|id| !record.tokens.contains(id)) {
                 store.remove(&key, false).await?;
             }
         }
@@ -257,7 +271,7 @@ mod tests {
         let amendment = Amendment {
             relation,
             has_new_trust: relation == Relation::Copy,
-            lasting: Lasting {
+            record: ClusterRecord {
                 identity: Identity {
                     id: ClusterId(1),
                     ancestors: Vec::new(),

@@ -12,7 +12,7 @@ use super::trust::{self, Keys};
 use crate::backup::archive::Contents;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
-use crate::lasting::{self, Lasting};
+use crate::cluster_record::{self, ClusterRecord};
 use anyhow::ensure;
 use std::fs::File;
 use std::time::Duration;
@@ -27,12 +27,12 @@ use trireme_host::ip::{self, ELSEWHERE};
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is known of a cluster apart from the backup.
-pub struct Witness {
-    pub lasting: Option<Lasting>,
+pub struct LaterState {
+    pub record: Option<ClusterRecord>,
     pub keys: Keys,
 }
 
-impl Witness {
+impl LaterState {
     /// Returns what this machine knows of its cluster. A store that works knows best.
     pub async fn of_machine(
         env: &Env,
@@ -43,16 +43,16 @@ impl Witness {
         let of_store = async {
             let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
             let store = StoreClient::new(env, server).ok()?;
-            Lasting::of_store(&store, &server.codec(&env.random).ok()?)
+            ClusterRecord::of_store(&store, &server.codec(&env.random).ok()?)
                 .await
                 .ok()
         };
         let of_file = || {
-            let loaded = lasting::file(&machine.directories.pki).load();
+            let loaded = cluster_record::file(&machine.directories.pki).load();
             loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
         };
         Self {
-            lasting: timeout(STORE_TIMEOUT, of_store)
+            record: timeout(STORE_TIMEOUT, of_store)
                 .await
                 .ok()
                 .flatten()
@@ -65,7 +65,7 @@ impl Witness {
     pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
         let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
         Ok(Self {
-            lasting: Some(Lasting::of_snapshot(snapshot, &codec, inventory.identity)?),
+            record: Some(ClusterRecord::of_snapshot(snapshot, &codec, inventory.identity)?),
             keys: contents.keys,
         })
     }
@@ -78,9 +78,9 @@ pub struct Source {
     pub tie: Tie,
     pub relation: Relation,
     reason: &'static str,
-    lasting: Lasting,
+    record: ClusterRecord,
     /// Whether anything but the backup has told of revocations.
-    pub has_witness: bool,
+    pub has_later_state: bool,
     has_new_trust: bool,
     remarks: Vec<String>,
 }
@@ -102,7 +102,7 @@ impl Source {
     pub async fn new(
         options: &Restore,
         machine: &Machine,
-        own: &Witness,
+        own: &LaterState,
         contents: Contents,
         snapshot: &File,
     ) -> anyhow::Result<Self> {
@@ -120,13 +120,13 @@ impl Source {
         let saved = contents.server.as_deref().map(server_of).transpose()?;
         let places = Places::of(&contents, saved.as_ref(), snapshot, codec)?;
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
-        let is_proven = match &own.lasting {
+        let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,
             // Workers, store machines and servers of earlier releases have no record.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
         // A rotation since the backup has changed such a machine's CA.
-        let is_listed = own.lasting.is_none()
+        let is_listed = own.record.is_none()
             && !machine.directories.parts().is_empty()
             && (places.nodes.contains(&address) || places.servers.contains(&address));
         let tie = match options.relation() {
@@ -135,40 +135,40 @@ impl Source {
             None => places.tie(address, &options.endpoints).await,
         };
         let (relation, reason) = relation::decide(options.relation(), tie)?;
-        if let Some(other) = own.lasting.as_ref().filter(|_| !is_proven) {
+        if let Some(other) = own.record.as_ref().filter(|_| !is_proven) {
             let other = &other.identity;
             remarks.push(format!(
                 "WARNING: it replaces another cluster on this machine, {other}"
             ));
         }
         let mut source = Self {
-            lasting: Lasting::of_snapshot(snapshot, codec, inventory.identity.clone())?,
+            record: ClusterRecord::of_snapshot(snapshot, codec, inventory.identity.clone())?,
             contents,
             decrypted,
             tie,
             relation,
             reason,
-            has_witness: false,
+            has_later_state: false,
             has_new_trust: false,
             remarks,
         };
-        source.hear(own);
+        source.keep_from(own);
         Ok(source)
     }
 
-    /// Keeps what has happened since the backup, if the witness is of the same cluster.
-    pub fn hear(&mut self, witness: &Witness) {
-        let is_same = |other: &&Lasting| other.identity.id == self.lasting.identity.id;
-        let Some(later) = witness.lasting.as_ref().filter(is_same) else {
+    /// Keeps what has happened since the backup, if `state` is of the same cluster.
+    pub fn keep_from(&mut self, state: &LaterState) {
+        let is_same = |other: &&ClusterRecord| other.identity.id == self.record.identity.id;
+        let Some(later) = state.record.as_ref().filter(is_same) else {
             return;
         };
-        self.has_witness = true;
-        self.lasting.merge(later);
-        if !trust::is_later(&witness.keys, &self.contents.keys) {
+        self.has_later_state = true;
+        self.record.merge(later);
+        if !trust::is_later(&state.keys, &self.contents.keys) {
             return;
         }
-        let remark = if trust::is_intact(&witness.keys) {
-            trust::replace(&mut self.contents.keys, &witness.keys);
+        let remark = if trust::is_intact(&state.keys) {
+            trust::replace(&mut self.contents.keys, &state.keys);
             self.has_new_trust = true;
             "the CAs and the service account key were rotated after the backup, and stay"
         } else {
@@ -188,8 +188,8 @@ impl Source {
         let Self { relation, reason, .. } = self;
         let inventory = &self.decrypted.inventory;
         let original = &inventory.identity;
-        let mut lasting = self.lasting;
-        lasting.identity = (lasting.identity).restored(relation, inventory.store, now, &env.random);
+        let mut record = self.record;
+        record.identity = (record.identity).restored(relation, inventory.store, now, &env.random);
         let mut remarks = vec![
             format!("state of the cluster at {}", self.contents.about.time),
             inventory.summary(),
@@ -199,21 +199,21 @@ impl Source {
                 format!("it takes the place of cluster {original}, because {reason}"),
                 "objects go back to that time, also role bindings and Secrets that were deleted since"
                     .to_owned(),
-                if self.has_witness { KEPT } else { UNKNOWN }.to_owned(),
+                if self.has_later_state { KEPT } else { UNKNOWN }.to_owned(),
             ]),
             Relation::Copy => {
                 trust::renew(&mut self.contents.keys, &env.random, now)?;
                 self.has_new_trust = true;
                 remarks.push(format!("it is a COPY of cluster {original}, because {reason}"));
                 remarks.extend(OF_COPY.map(str::to_owned));
-                if let Some(schedule) = &mut lasting.schedule {
+                if let Some(schedule) = &mut record.schedule {
                     remarks.extend(schedule.detach(now));
                 }
             }
         }
         // A token names the CA, and one for servers leads to its key.
         if self.has_new_trust {
-            lasting.tokens.clear();
+            record.tokens.clear();
         }
         let mut settings = Settings::new(options, machine, &self.contents, former, relation)?;
         remarks.extend(self.remarks);
@@ -226,7 +226,7 @@ impl Source {
             amendment: Amendment {
                 relation,
                 has_new_trust: self.has_new_trust,
-                lasting,
+                record,
                 now,
             },
             tie: self.tie,

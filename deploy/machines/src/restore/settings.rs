@@ -12,7 +12,6 @@ use anyhow::{Context as _, bail};
 use clap::Parser as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
-use std::net::IpAddr;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
@@ -151,11 +150,11 @@ impl Settings {
             )
         }));
         let schedule = former.schedule.clone().or(saved_schedule);
-        remarks.push(match &schedule {
-            Some(plan) => format!("scheduled backups continue in {}", plan.directory.display()),
-            None => "the schedule of backups is that of the restored cluster; `trireme status` shows it"
-                .to_owned(),
-        });
+        remarks.extend(
+            schedule
+                .iter()
+                .map(|plan| format!("scheduled backups continue in {}", plan.directory.display())),
+        );
         let agent = (!init.machine.no_node)
             .then(|| target.agent(&init.machine, &server, contents, former, &mut remarks));
         let agent = agent.transpose()?;
@@ -172,7 +171,10 @@ impl Settings {
             remarks.push("local volumes stay tied to the names of their nodes, and this machine has another name than the server that saved the backup".to_owned());
         }
         let present = std::fs::read_to_string(server.keys.pki.join("ca.key")).ok();
-        if present.is_some_and(|present| contents.keys.get("ca.key").is_some_and(|saved| *saved != present)) {
+        if relation == Relation::Successor
+            && present
+                .is_some_and(|present| contents.keys.get("ca.key").is_some_and(|saved| *saved != present))
+        {
             remarks.push("WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other machines must leave and join again".to_owned());
         }
         remarks.push("images and the contents of volumes aren't part of a backup".to_owned());
@@ -184,11 +186,6 @@ impl Settings {
             remarks,
         })
     }
-}
-
-/// Returns the address of the server that saved the backup.
-pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
-    Ok(saved(contents)?.map(|server| server.address))
 }
 
 fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {

@@ -43,7 +43,7 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     );
     // Revoke first, because an agent with a valid certificate would register the Node again.
     revoke_node(&store, name).await?;
-    crate::lasting::refresh(&options.pki).await;
+    crate::cluster_record::refresh(&options.pki).await;
     let deleted = api::delete_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;
     println!("node {name} is removed");

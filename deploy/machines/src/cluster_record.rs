@@ -33,7 +33,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// It holds secrets, so it doesn't implement `Debug`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Lasting {
+pub struct ClusterRecord {
     pub identity: Identity,
     pub revocations: RevocationList,
     /// The ids of the join tokens that nobody has revoked.
@@ -42,11 +42,11 @@ pub struct Lasting {
 }
 
 /// Returns a server's copy.
-pub fn file(pki: &Path) -> Checkpoint<Lasting> {
+pub fn file(pki: &Path) -> Checkpoint<ClusterRecord> {
     Checkpoint::new(pki.join(FILE), "a running server writes it again")
 }
 
-impl Lasting {
+impl ClusterRecord {
     /// Reads it from a store with a quorum.
     pub async fn of_store(store: &StoreClient, codec: &Codec) -> anyhow::Result<Self> {
         let identity = identity::read(store, codec).await?;
@@ -68,18 +68,18 @@ impl Lasting {
 
     /// Reads it from the store of a backup. A damaged record is left out.
     pub fn of_snapshot(snapshot: &File, codec: &Codec, identity: Identity) -> anyhow::Result<Self> {
-        let mut lasting = Self {
+        let mut record = Self {
             identity,
             revocations: RevocationList::default(),
             tokens: BTreeSet::new(),
             schedule: None,
         };
         inspect::scan(snapshot, &mut |key, value| match key {
-            RevocationList::KEY => lasting.revocations = serde_json::from_slice(value).unwrap_or_default(),
-            Schedule::KEY => lasting.schedule = Schedule::open(codec, value),
-            _ => lasting.tokens.extend(tokens::id_at(key).map(str::to_owned)),
+            RevocationList::KEY => record.revocations = serde_json::from_slice(value).unwrap_or_default(),
+            Schedule::KEY => record.schedule = Schedule::open(codec, value),
+            _ => record.tokens.extend(tokens::id_at(key).map(str::to_owned)),
         })?;
-        Ok(lasting)
+        Ok(record)
     }
 
     /// Adds what is known of the same cluster from another time. What either has revoked stays revoked.
@@ -140,7 +140,7 @@ async fn update(env: &Env, server: &Server, store: &StoreClient) -> anyhow::Resu
     while matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
         sleep(LOCK_RETRY_DELAY).await;
     }
-    let present = Lasting::of_store(store, &server.codec(&env.random)?).await?;
+    let present = ClusterRecord::of_store(store, &server.codec(&env.random)?).await?;
     let file = file(&server.keys.pki);
     if !file.load().is_ok_and(|saved| saved.as_ref() == Some(&present)) {
         file.save(&present)?;
