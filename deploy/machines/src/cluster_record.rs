@@ -35,6 +35,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 #[serde(rename_all = "kebab-case")]
 pub struct ClusterRecord {
     pub identity: Identity,
+    /// The id of its store, which each recovery replaces.
+    pub store: Option<u64>,
     pub revocations: RevocationList,
     /// The ids of the join tokens that nobody has revoked.
     pub tokens: BTreeSet<String>,
@@ -56,6 +58,7 @@ impl ClusterRecord {
         let schedule = store.bytes(Schedule::KEY).await?;
         Ok(Self {
             identity,
+            store: (store.bytes(inspect::STORE).await?).and_then(|entry| inspect::store_id(&entry.content)),
             revocations: revocations.transpose()?.unwrap_or_default(),
             tokens: BTreeSet::from_iter(
                 secrets
@@ -70,6 +73,7 @@ impl ClusterRecord {
     pub fn of_snapshot(snapshot: &File, codec: &Codec, identity: Identity) -> anyhow::Result<Self> {
         let mut record = Self {
             identity,
+            store: None,
             revocations: RevocationList::default(),
             tokens: BTreeSet::new(),
             schedule: None,

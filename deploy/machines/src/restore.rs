@@ -31,7 +31,6 @@ use anyhow::{Context as _, bail, ensure};
 pub(crate) use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
 use plan::{LaterState, Plan, Source};
-use relation::Tie;
 use settings::PreviousConfig;
 pub(crate) use settings::{Settings, default_init};
 use std::fs::File;
@@ -85,36 +84,26 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     // Stage the store before stopping anything, so that an unusable backup leaves the machine running.
     let staging = async { stage(&env, &exchange, server, &plan.contents, snapshot.try_clone()?) };
     steps.step("restoring the store", staging).await?;
-    if options.dry_run {
-        preview(&env, &plan, &former, &snapshot).await;
+    plan.remarks
+        .iter()
+        .for_each(|remark| println!("  {}", printable(remark)));
+    if let Some(server) = former.server.as_ref().filter(|_| options.dry_run) {
+        preview(&env, server, &snapshot).await;
     }
     drop(snapshot);
-    let is_successor = plan.amendment.relation == Relation::Successor;
-    let members = if is_successor {
-        plan.contents.about.members.clone()
-    } else {
-        Vec::new()
-    };
-    let others = original::others(server, former.server.is_some(), members);
-    let mut stops_original = plan.tie == Tie::Member && former.server.is_some();
-    if !others.is_empty() {
-        let may_replace = may_replace || options.dry_run && former.server.is_some();
-        let keys = exchange.keys();
-        let looking = original::refuse_if_quorum(&env, &keys, server, &others, may_replace);
-        stops_original |= steps.step("looking for the former servers", looking).await?;
-    }
-    let given = bucket(options)?;
-    let schedule = plan.amendment.record.schedule.as_mut();
-    if let Some(schedule) = schedule.filter(|schedule| is_successor && schedule.has_bucket()) {
-        let asking = async {
-            plan.remarks
-                .extend(schedule.renew_credentials(given.as_ref()).await);
-            if !stops_original {
-                plan.remarks.extend(original::refuse_if_shipping(schedule).await?);
-            }
-            Ok(())
-        };
-        steps.step("looking at the cluster's bucket", asking).await?;
+    // A dry run on a server stands for a restore with --replace.
+    let may_stop = may_replace || options.dry_run && former.server.is_some();
+    let keys = exchange.keys();
+    let looking = original::check(
+        &env,
+        &keys,
+        &mut plan,
+        former.server.is_some(),
+        may_stop,
+        bucket(options)?,
+    );
+    for remark in steps.step("looking for the former servers", looking).await? {
+        println!("  {remark}");
     }
     if options.dry_run {
         let flag = if may_replace || refuse_used(directories).is_ok() {
@@ -137,15 +126,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     let remarks = steps
         .step("installing data, keys and settings", installing)
         .await?;
-    for remark in plan.remarks.iter().chain(&remarks) {
-        println!("  {remark}");
-    }
-    if !others.is_empty() {
-        println!(
-            "  before another former server joins again, run `trireme leave --force --keep-volumes` on its machine; \
-             add --delete-cluster if this server's address is new"
-        );
-    }
+    remarks.iter().for_each(|remark| println!("  {remark}"));
     init::start(&steps, &plan.settings.init, support::shutdown_signal()?).await
 }
 
@@ -200,19 +181,12 @@ async fn open(
     Ok((source.plan(env, options, machine.clone(), former)?, snapshot))
 }
 
-/// Prints the plan, and what it takes back if this machine's cluster runs.
-async fn preview(env: &Env, plan: &Plan, former: &PreviousConfig, snapshot: &File) {
-    let mut lines = plan.remarks.clone();
-    if let Some(server) = &former.server {
-        match async { difference::lines(snapshot, &StoreClient::new(env, server)?).await }.await {
-            Ok(difference) => lines.extend(difference),
-            Err(error) => lines.push(format!(
-                "the changes since the backup are unknown: {}",
-                explain(&error)
-            )),
-        }
+/// Prints what a restore takes back in the running cluster of `server`.
+async fn preview(env: &Env, server: &Server, snapshot: &File) {
+    match async { difference::lines(snapshot, &StoreClient::new(env, server)?).await }.await {
+        Ok(lines) => lines.iter().for_each(|line| println!("  {}", printable(line))),
+        Err(error) => println!("  the changes since the backup are unknown: {}", explain(&error)),
     }
-    lines.iter().for_each(|line| println!("  {}", printable(line)));
 }
 
 /// Notes the files that the machine has before the restore.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use trireme_config::config_file::cluster::backups::S3;
+use trireme_config::identity::ClusterId;
 use trireme_host::files;
 
 /// The store's keys of the objects that tell of a cluster's backups.
@@ -37,10 +38,6 @@ impl Schedule {
     pub fn later(one: Option<Self>, other: Option<Self>) -> Option<Self> {
         let age = |Self(settings): &Self| (settings.origin != Origin::Default, settings.changed);
         one.into_iter().chain(other).max_by_key(age)
-    }
-
-    pub fn has_bucket(&self) -> bool {
-        self.bucket().is_some()
     }
 
     /// Takes away the places that a copy would share with its original. Returns a notice for each.
@@ -84,10 +81,10 @@ impl Schedule {
         Some(remark)
     }
 
-    /// Whether a cluster is shipping its changes to the bucket.
-    pub async fn is_being_shipped(&self) -> anyhow::Result<bool> {
+    /// Whether the cluster is shipping its changes to the bucket.
+    pub async fn is_being_shipped(&self, cluster: ClusterId) -> anyhow::Result<bool> {
         match self.bucket() {
-            Some((s3, connection)) => super::replay::is_being_written(s3, connection).await,
+            Some((s3, connection)) => super::replay::is_being_written(s3, connection, cluster).await,
             None => Ok(false),
         }
     }

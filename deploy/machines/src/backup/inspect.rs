@@ -13,7 +13,7 @@ use trireme_config::pki::{ENCRYPTION_KEY, SHARED, parse_encryption_keys};
 use trireme_config::saved::server_of;
 
 /// The API servers' record of their store: a format, and then the store's id.
-const STORE: &str = "/registry/trireme/store";
+pub const STORE: &str = "/registry/trireme/store";
 const SUMMARY: [&str; 5] = ["nodes", "namespaces", "pods", "secrets", "persistentvolumes"];
 
 /// What a backup's store holds.
@@ -121,6 +121,7 @@ impl Inventory {
     }
 }
 
-fn store_id(record: &[u8]) -> Option<u64> {
+/// Parses the value at [`STORE`].
+pub fn store_id(record: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(record).ok()?.split_whitespace().nth(1)?, 16).ok()
 }

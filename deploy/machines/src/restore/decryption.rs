@@ -4,14 +4,15 @@ use crate::backup::archive::Contents;
 use crate::backup::inspect::{self, Inventory};
 use crate::named_files::make_parent;
 use apiserver_server::Codec;
+use rustix::fs::Access;
 use std::fs::File;
 use std::path::PathBuf;
 use trireme_config::flags::Server;
 use trireme_config::identity::Relation;
 use trireme_host::files;
 
-/// The name of a copy's own file, in its PKI directory.
-const OF_COPY: &str = "restored-encryption.yaml";
+/// The file's name in the PKI directory, if the machine's own one must stay.
+const SUBSTITUTE: &str = "restored-encryption.yaml";
 
 /// A backup's store with the keys that read most of it.
 pub struct Decrypted {
@@ -61,8 +62,11 @@ impl Decrypted {
         if files::read_if_present(path)?.is_none_or(|present| present == *content) {
             return Ok(None);
         }
-        if relation == Relation::Copy {
-            *path = server.keys.pki.join(OF_COPY);
+        let directory = path.parent().unwrap_or(path);
+        let is_fixed =
+            rustix::fs::access(directory, Access::WRITE_OK).is_err() || disk::is_mount_point(path)?;
+        if relation == Relation::Copy || is_fixed {
+            *path = server.keys.pki.join(SUBSTITUTE);
             server.protection.encryption_provider_config = Some(path.clone());
         }
         Ok(Some(format!(

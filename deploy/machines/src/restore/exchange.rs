@@ -127,7 +127,8 @@ impl Exchange {
         }
         let name = files::read(&self.marker())?;
         // The configuration files are copied instead of moved, because a repeated attempt reads them.
-        let configurations = [Part::Server, Part::Agent].map(|part| self.directories.config(part));
+        let [server, agent] = [Part::Server, Part::Agent].map(|part| self.directories.config(part));
+        let configurations = [server, agent, crate::cluster_record::file(pki).path().to_owned()];
         let keys = set_aside(&pki.join(&name), &self.former_keys(), &configurations);
         let keys = keys.with_context(|| format!("failed to set aside the keys in {}", pki.display()))?;
         let store = self

@@ -44,7 +44,10 @@ const OF_FORMER_CAS: [&str; 5] = [
     "/registry/configmaps/kube-system/extension-apiserver-authentication",
     "/registry/configmaps/kube-public/cluster-info",
 ];
-const OF_THE_ORIGINAL: [&str; 3] = [
+/// With the attachments or the nodes' ids, a CSI driver in a copy would detach the original's disks.
+const OF_THE_ORIGINAL: [&str; 5] = [
+    "/registry/storage.k8s.io/volumeattachments",
+    "/registry/storage.k8s.io/csinodes",
     crate::records::REPORTS,
     "/registry/endpoints/default/kubernetes",
     "/registry/discovery.k8s.io/endpointslices/default/kubernetes",
@@ -195,13 +198,20 @@ fn without_token(secret: Value, _: Timestamp) -> Value {
 }
 
 /// Without a node's address, nobody calls its agent or routes to its pods. CNI plugins note it in annotations.
+/// Without its ids, no driver or autoscaler finds its machine.
 fn without_addresses(mut node: Value, _: Timestamp) -> Value {
     let addresses = Vec::from_iter(addresses(&node).iter().map(ToString::to_string));
     let has_address = |text: &str| addresses.iter().any(|address| text.contains(address));
     if let Some(Value::Object(annotations)) = node.pointer_mut("/metadata/annotations") {
         annotations.retain(|_, value| !value.as_str().is_some_and(has_address));
     }
-    without(node, "/status", &["addresses"])
+    let node = without(
+        node,
+        "/metadata/annotations",
+        &["csi.volume.kubernetes.io/nodeid"],
+    );
+    let node = without(node, "/spec", &["providerID"]);
+    without(node, "/status", &["addresses", "volumesAttached", "volumesInUse"])
 }
 
 /// Removes the pods from Endpoints or from an EndpointSlice.
@@ -276,6 +286,7 @@ mod tests {
                     id: ClusterId(1),
                     ancestors: Vec::new(),
                 },
+                store: None,
                 revocations: RevocationList::default(),
                 tokens: [].into(),
                 schedule: None,

@@ -1,18 +1,81 @@
 //! Refuses to take the place of a cluster that still works, because both would then command its nodes.
 
+use super::plan::Plan;
+use super::relation::Tie;
 use crate::backup::carried::Schedule;
+use crate::discovery::{UnverifiedServer, with_port};
 use crate::quorum;
 use anyhow::{bail, ensure};
+use futures::future::join_all;
 use std::path::Path;
 use support::Env;
+use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::Server;
+use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_host::output::explain;
 
+const REJOIN: &str = "before another former server joins again, run `trireme leave --force --keep-volumes` on its \
+                      machine; add --delete-cluster if this server's address is new";
+
+/// Looks for the original at its store, its API servers and its bucket. Returns notices for the user.
+/// `given` is the bucket on the command line, whose credentials replace outdated ones in the plan.
+pub async fn check(
+    env: &Env,
+    staged_keys: &Path,
+    plan: &mut Plan,
+    was_server: bool,
+    may_replace: bool,
+    given: Option<S3>,
+) -> anyhow::Result<Vec<String>> {
+    let server = &plan.settings.server;
+    let is_successor = plan.amendment.relation == Relation::Successor;
+    let members = if is_successor {
+        plan.contents.about.members.clone()
+    } else {
+        Vec::new()
+    };
+    let others = others(server, was_server, members);
+    let mut remarks = Vec::from_iter((!others.is_empty()).then(|| REJOIN.to_owned()));
+    let stops_original = refuse_if_quorum(env, staged_keys, server, &others, may_replace).await?
+        || was_server && plan.tie == Tie::Member;
+    if !is_successor {
+        return Ok(remarks);
+    }
+    if !stops_original && !plan.servers.contains(&server.address) {
+        refuse_if_serving(plan).await?;
+    }
+    let record = &mut plan.amendment.record;
+    if let Some(schedule) = &mut record.schedule {
+        remarks.extend(schedule.renew_credentials(given.as_ref()).await);
+        if !stops_original {
+            remarks.extend(refuse_if_shipping(schedule, record.identity.id).await?);
+        }
+    }
+    Ok(remarks)
+}
+
+/// Fails if an API server of the original answers. A firewall may hide its store, and a rotation its keys.
+async fn refuse_if_serving(plan: &Plan) -> anyhow::Result<()> {
+    let ca_pem = plan.contents.keys.get("ca.crt").map_or("", String::as_str);
+    let asking = plan.servers.iter().map(|address| async move {
+        UnverifiedServer::at(&with_port(&address.to_string()))
+            .await?
+            .verify(ca_pem)
+    });
+    match join_all(asking).await.into_iter().flatten().next() {
+        Some(address) => bail!(
+            "a server of the former cluster still works at {address}, and would keep running beside the restored \
+             one: stop it first"
+        ),
+        None => Ok(()),
+    }
+}
+
 /// Returns `host:port` of the store members on other machines: those in `known`, and with `was_server` also
 /// those that this machine knows.
-pub fn others(server: &Server, was_server: bool, mut known: Vec<KnownMember>) -> Vec<String> {
+fn others(server: &Server, was_server: bool, mut known: Vec<KnownMember>) -> Vec<String> {
     if was_server {
         match members::known(&server.keys.pki) {
             Ok(saved) => known.extend(saved),
@@ -31,7 +94,7 @@ pub fn others(server: &Server, was_server: bool, mut known: Vec<KnownMember>) ->
 
 /// Fails if the former cluster still has a quorum. The exception is a cluster that this restore will stop, if
 /// `may_replace` is set. Returns whether there is such a cluster.
-pub async fn refuse_if_quorum(
+async fn refuse_if_quorum(
     env: &Env,
     staged_keys: &Path,
     server: &Server,
@@ -70,8 +133,8 @@ pub async fn refuse_if_quorum(
 
 /// Fails if the cluster still writes to its bucket. This finds an original that the machine can't reach or
 /// doesn't trust, as in a rehearsal in an isolated network. Returns a warning if the bucket doesn't tell.
-pub async fn refuse_if_shipping(schedule: &Schedule) -> anyhow::Result<Option<String>> {
-    match schedule.is_being_shipped().await {
+async fn refuse_if_shipping(schedule: &Schedule, cluster: ClusterId) -> anyhow::Result<Option<String>> {
+    match schedule.is_being_shipped(cluster).await {
         Ok(true) => bail!(
             "the original cluster still works: it is writing to its bucket. Stop its servers first, or add --copy \
              to rehearse"

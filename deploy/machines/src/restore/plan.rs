@@ -15,6 +15,7 @@ use crate::cli::operations::Restore;
 use crate::cluster_record::{self, ClusterRecord};
 use anyhow::ensure;
 use std::fs::File;
+use std::net::IpAddr;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -76,6 +77,7 @@ pub struct Source {
     pub contents: Contents,
     pub decrypted: Decrypted,
     pub tie: Tie,
+    servers: Vec<IpAddr>,
     pub relation: Relation,
     reason: &'static str,
     record: ClusterRecord,
@@ -92,6 +94,8 @@ pub struct Plan {
     pub settings: Settings,
     pub amendment: Amendment,
     pub tie: Tie,
+    /// The addresses of the original's servers.
+    pub servers: Vec<IpAddr>,
     /// What to tell the user.
     pub remarks: Vec<String>,
 }
@@ -125,12 +129,18 @@ impl Source {
             // Workers, store machines and servers of earlier releases have no record.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
-        // A rotation since the backup has changed such a machine's CA.
-        let is_listed = own.record.is_none()
-            && !machine.directories.parts().is_empty()
-            && (places.nodes.contains(&address) || places.servers.contains(&address));
+        let is_listed = places.nodes.contains(&address) || places.servers.contains(&address);
+        let is_member = match &own.record {
+            Some(own) => {
+                let is_same_store = own.store.is_some() && own.store == inventory.store;
+                is_proven && (is_listed || is_same_store || !own.identity.ancestors.is_empty())
+            }
+            // A rotation since the backup may have changed such a machine's CA.
+            None => is_listed && !machine.directories.parts().is_empty(),
+        };
         let tie = match options.relation() {
-            _ if is_proven || is_listed => Tie::Member,
+            _ if is_member => Tie::Member,
+            _ if is_proven && !places.servers.contains(&address) => Tie::Keys,
             Some(_) => Tie::None,
             None => places.tie(address, &options.endpoints).await,
         };
@@ -146,6 +156,7 @@ impl Source {
             contents,
             decrypted,
             tie,
+            servers: places.servers,
             relation,
             reason,
             has_later_state: false,
@@ -168,9 +179,14 @@ impl Source {
             return;
         }
         let remark = if trust::is_intact(&state.keys) {
+            let is_unfinished = trust::is_rotating(&state.keys);
             trust::replace(&mut self.contents.keys, &state.keys);
             self.has_new_trust = true;
-            "the CAs and the service account key were rotated after the backup, and stay"
+            if is_unfinished {
+                "WARNING: a rotation was unfinished, so the former CAs are still trusted; run `trireme keys rotate`"
+            } else {
+                "the CAs and the service account key were rotated after the backup, and stay"
+            }
         } else {
             "WARNING: the keys of a later rotation are damaged, so the former ones return; run `trireme keys rotate`"
         };
@@ -230,6 +246,7 @@ impl Source {
                 now,
             },
             tie: self.tie,
+            servers: self.servers,
             remarks,
         })
     }

@@ -19,6 +19,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Tie {
     /// It is one of that cluster's machines.
     Member,
+    /// It has only that cluster's keys, as the copies that earlier releases restored do.
+    Keys,
     /// It has the address of one of its servers.
     Address,
     /// Its endpoint leads here.
@@ -27,17 +29,25 @@ pub enum Tie {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "this machine belongs to the cluster that saved the backup, and a copy here would use its volumes; choose \
-     another machine, or run `trireme leave` first"
-)]
-pub struct CopyOnMember;
+pub enum Refusal {
+    #[error(
+        "this machine belongs to the cluster that saved the backup, and a copy here would use its volumes; choose \
+         another machine, or run `trireme leave` first"
+    )]
+    CopyOnMember,
+    #[error(
+        "this machine has the keys of the cluster that saved the backup, but the backup doesn't know it. Add \
+         --take-over to replace that cluster, or --copy to rehearse"
+    )]
+    Unclear,
+}
 
 /// Returns the relation, and the reason for it.
-pub fn decide(asked: Option<Relation>, tie: Tie) -> Result<(Relation, &'static str), CopyOnMember> {
+pub fn decide(asked: Option<Relation>, tie: Tie) -> Result<(Relation, &'static str), Refusal> {
     use Relation::{Copy, Successor};
     Ok(match (asked, tie) {
-        (Some(Copy), Tie::Member) => return Err(CopyOnMember),
+        (Some(Copy), Tie::Member) => return Err(Refusal::CopyOnMember),
+        (None, Tie::Keys) => return Err(Refusal::Unclear),
         (Some(asked), _) => (asked, "you asked for that"),
         (None, Tie::Member) => (Successor, "this machine belongs to it"),
         (None, Tie::Address) => (Successor, "this machine has the address of one of its servers"),
@@ -140,6 +150,7 @@ mod tests {
             let tie = places.tie(ip(address), &[endpoint.to_owned()]).await;
             assert_eq!(decide(asked, tie).unwrap().0, expected, "{address} {endpoint}");
         }
-        assert_eq!(decide(Some(Copy), Tie::Member), Err(CopyOnMember));
+        assert_eq!(decide(Some(Copy), Tie::Member), Err(Refusal::CopyOnMember));
+        assert_eq!(decide(None, Tie::Keys), Err(Refusal::Unclear));
     }
 }

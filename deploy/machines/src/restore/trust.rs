@@ -56,6 +56,10 @@ pub fn is_later(other: &Keys, keys: &Keys) -> bool {
     progress(other) > progress(keys)
 }
 
+pub fn is_rotating(keys: &Keys) -> bool {
+    authorities(keys).len() > 1
+}
+
 /// Whether a server can start with these keys.
 pub fn is_intact(keys: &Keys) -> bool {
     let text = |name: &str| keys.get(name).map_or("", String::as_str);

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 
 const CREDENTIALS: &str = "[default]\naws_access_key_id = tester\naws_secret_access_key = a-test-secret\n";
 const POLICY: &str = "backups: {s3: {url: 's3://backups/prod', endpoint: 'http://s3.test:9000', credentials-file: /home/user/credentials}}";
-const RESTORE: &str = "sudo trireme restore s3://backups/prod --key-file key --s3-endpoint http://s3.test:9000 --s3-credentials-file credentials";
+const RESTORE: &str = "sudo trireme restore s3://backups/prod --take-over --key-file key --s3-endpoint http://s3.test:9000 --s3-credentials-file credentials";
 const SERVE: &str = "sudo systemd-run --collect --unit minio -E MINIO_ROOT_USER=tester -E MINIO_ROOT_PASSWORD=a-test-secret \
                      -E MINIO_UPDATE=off -E HOME=/root $PWD/minio server /srv";
 /// The name of each fault of the bucket, and the commands that begin and end it.
