@@ -9,16 +9,24 @@
 //! - An edit on one machine stays there and is reported as drift. The cluster adopts what all its servers run
 //!   with. That is also how a cluster of an earlier release gets its first revision.
 
+pub mod addressee;
 pub mod apply;
 mod apply_release;
 pub mod directive;
 mod director;
 mod encryption;
+pub mod export;
+#[cfg(test)]
+mod file_tests;
 mod locations;
 pub mod node;
 mod node_trial;
 pub mod release;
+mod removals;
+pub mod review;
+pub mod revisions;
 pub mod server;
 #[cfg(test)]
 mod tests;
 mod waiting;
+mod wanted;

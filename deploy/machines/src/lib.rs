@@ -11,6 +11,7 @@ pub mod bootstrap;
 mod bundle;
 mod checkup;
 pub mod cli;
+mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;

@@ -119,7 +119,7 @@ fn harmful_settings_reach_no_second_node(server: &Machine, nodes: [&Machine; 2])
     ] {
         let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nnodes: {{{settings}}}");
         write(server.path(FILE), text).expect("written");
-        let said = server.refuses(&format!("apply -f {FILE}"));
+        let said = server.refuses(&format!("apply -f {FILE} --force"));
         let cause = said.split_once("was undone").map(|(_, cause)| cause);
         assert!(cause.is_some_and(|cause| cause.contains(reason)), "{said}");
         let logs = nodes.map(|node| read(node.log())).concat();

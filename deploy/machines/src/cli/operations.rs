@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
+use trireme_config::identity::Relation;
 use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
@@ -31,15 +32,34 @@ pub enum Command {
 }
 
 #[derive(Debug, Args)]
+#[command(
+    group = clap::ArgGroup::new("task").args(["file", "to_revision", "export", "revisions", "schema"]).required(true),
+    group = clap::ArgGroup::new("printing").args(["export", "revisions", "schema"]).conflicts_with_all(["dry_run", "yes", "force"])
+)]
 pub struct Apply {
     /// The cluster file
-    #[arg(short, long, value_name = "FILE", required_unless_present = "schema")]
+    #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Only show the diff
+    /// Return to the settings that servers and nodes had in an earlier revision
+    #[arg(long, value_name = "REVISION")]
+    pub to_revision: Option<u64>,
+    /// Only check the settings and show the diff
     #[arg(long)]
     pub dry_run: bool,
+    /// Remove settings without asking
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Apply values that the check refuses; implies --yes
+    #[arg(long)]
+    pub force: bool,
+    /// Print the cluster's settings as a cluster file
+    #[arg(long)]
+    pub export: bool,
+    /// List the last revisions with their changes
+    #[arg(long)]
+    pub revisions: bool,
     /// Print the JSON schema of cluster files
-    #[arg(long, conflicts_with_all = ["file", "dry_run"])]
+    #[arg(long)]
     pub schema: bool,
     #[command(flatten)]
     pub target: Target,
@@ -212,8 +232,28 @@ pub struct Restore {
     /// Replace the cluster that this machine belongs to. Its data is set aside; pods and volumes stay
     #[arg(long)]
     pub replace: bool,
+    /// Take the place of the lost cluster, with its CAs, nodes and bucket [default: on its machines, and at its
+    /// servers' addresses or endpoint]
+    #[arg(long)]
+    pub take_over: bool,
+    /// Create a copy that can't reach the original's nodes or bucket [default: elsewhere]
+    #[arg(long, conflicts_with = "take_over")]
+    pub copy: bool,
+    /// Only check the backup, and show what a restore would change
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Restore a backup that has values which no key decrypts
+    #[arg(long)]
+    pub allow_partial: bool,
     #[command(flatten)]
     pub machine: Machine,
+}
+
+impl Restore {
+    /// Returns the relation to the original that the flags ask for.
+    pub fn relation(&self) -> Option<Relation> {
+        (self.take_over.then_some(Relation::Successor)).or(self.copy.then_some(Relation::Copy))
+    }
 }
 
 #[derive(Debug, Args)]
