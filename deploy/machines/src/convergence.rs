@@ -12,8 +12,8 @@
 pub mod addressee;
 pub mod apply;
 mod apply_release;
+mod coordinator;
 pub mod directive;
-mod director;
 mod encryption;
 pub mod export;
 #[cfg(test)]

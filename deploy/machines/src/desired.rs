@@ -3,9 +3,9 @@
 //!
 //! [`crate::convergence`] makes the machines follow it.
 
-pub mod course;
 pub mod files;
 pub mod local;
+pub mod node_rollout;
 pub mod order;
 pub mod record;
 pub mod rollout;

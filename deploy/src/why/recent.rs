@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use trireme_machines::convergence::directive::last_changes;
-use trireme_machines::desired::course::Changed;
+use trireme_machines::desired::node_rollout::Changed;
 
 /// Without a quorum, the history has no answer, and the diagnosis is needed most.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

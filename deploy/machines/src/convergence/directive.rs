@@ -1,6 +1,6 @@
 //! What servers tell nodes, which have no access to the store. It is a ConfigMap that only servers can write.
 
-use crate::desired::course::{Changed, Stage};
+use crate::desired::node_rollout::{Changed, Stage};
 use crate::desired::order::Order;
 use crate::desired::state::NodeSettings;
 use crate::permissions::{Data, SYSTEM};

@@ -5,8 +5,8 @@
 
 use super::directive::{Directive, NAME, maps};
 use super::{node_trial, release};
-use crate::desired::course::Stage;
 use crate::desired::local::{Applied, Edit, Local, Memory};
+use crate::desired::node_rollout::Stage;
 use crate::desired::settings::{self, Settings, Values};
 use crate::desired::state::{Failure, REPORT, Report, report_of, reporting_address};
 use crate::namesake::{self, Namesake};
@@ -212,7 +212,7 @@ impl<'a> Follower<'a> {
         match response {
             Ok(Response::Restart) => return Ok(None),
             Ok(Response::Settled) => {}
-            Ok(Response::Wait(reason)) => (report.waiting, report.vetted) = (Some(reason), Some(revision)),
+            Ok(Response::Wait(reason)) => (report.waiting, report.checked) = (Some(reason), Some(revision)),
             Ok(Response::Objection(reason)) => (report.failure, limit) = (failure(reason), RECHECK_INTERVAL),
             Err(error) => (report.waiting, limit) = (Some(explain(&error)), RETRY_DELAY),
         }
@@ -238,7 +238,7 @@ impl<'a> Follower<'a> {
             .map(|change| change.key)
             .filter(|key| prescribed.contains_key(key))
             .collect();
-        report.vetted = Some(report.revision);
+        report.checked = Some(report.revision);
         Ok(report)
     }
 

@@ -1,6 +1,6 @@
 //! Judges a node's new settings: by a forecast before its restart, and by a sandbox afterwards.
 
-use crate::checkup::TRIAL_TIMEOUT;
+use crate::regression::TRIAL_TIMEOUT;
 use crate::setup::as_node;
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;

@@ -1,13 +1,13 @@
 //! Keeps a server at the cluster's desired state.
 
-use super::director::Director;
-use crate::checkup::Patient;
-use crate::desired::course::Course;
+use super::coordinator::Coordinator;
 use crate::desired::files::{self, Contents, digest};
 use crate::desired::local::{Applied, Edit, Local, Memory};
+use crate::desired::node_rollout::NodeRollout;
 use crate::desired::record::{Record, Stored};
 use crate::desired::settings::{self, Settings};
 use crate::desired::state::{Failure, State};
+use crate::regression::Candidate;
 use crate::restart::Restart;
 use crate::upgrade::Turn;
 use crate::{address, named_files};
@@ -32,7 +32,7 @@ struct Follower<'a> {
     local: Local,
     /// The settings and the files with which this process has started.
     running: (Settings, Contents),
-    director: Option<Director<'a>>,
+    coordinator: Option<Coordinator<'a>>,
     /// It is dropped after an error, because the store's members or this server's certificates
     /// may have changed.
     record: Option<Record>,
@@ -52,7 +52,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
         server,
         local,
         running,
-        director: None,
+        coordinator: None,
         record: None,
         has_turn: true,
     };
@@ -75,7 +75,7 @@ impl Follower<'_> {
         while self.local.is_on_trial() {
             let trial = async {
                 let baseline = self.local.load()?.baseline;
-                Patient::Server(self.env, self.server)
+                Candidate::Server(self.env, self.server)
                     .observe(baseline.as_ref(), STABLE_PERIOD)
                     .await
             };
@@ -116,8 +116,8 @@ impl Follower<'_> {
             .as_ref()
             .and_then(|failure| state.undo(failure, now))
         {
-            if let Some((course, _)) = Course::read(&record.store).await? {
-                next.nodes = course.following(state, now).way_back(next.revision);
+            if let Some((progress, _)) = NodeRollout::read(&record.store).await? {
+                next.nodes = progress.following(state, now).way_back(next.revision);
             }
             record.replace(&stored, &next, &Contents::default()).await?;
             return Ok(None);
@@ -148,11 +148,11 @@ impl Follower<'_> {
         {
             record.replace(&stored, &next, contents).await?;
         }
-        let director = match &mut self.director {
-            Some(director) => director,
-            none => none.insert(Director::new(env, server, &record).await?),
+        let coordinator = match &mut self.coordinator {
+            Some(coordinator) => coordinator,
+            none => none.insert(Coordinator::new(env, server, &record).await?),
         };
-        director.direct(&record).await?;
+        coordinator.advance(&record).await?;
         self.record = Some(record);
         Ok(None)
     }
@@ -193,7 +193,7 @@ impl Follower<'_> {
         // Settings that worked before need no comparison.
         memory.baseline = match stored.state.undone {
             Some(_) if stored.state.servers == stored.state.fallback => None,
-            _ => Patient::Server(self.env, server).baseline().await?,
+            _ => Candidate::Server(self.env, server).baseline().await?,
         };
         // The server that had the turn may just have undone this revision.
         let present = record.read().await?;

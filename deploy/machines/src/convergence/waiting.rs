@@ -1,7 +1,7 @@
 //! The part of `trireme apply` that waits for the end of a roll-out.
 
 use crate::access::Access;
-use crate::desired::course::Course;
+use crate::desired::node_rollout::NodeRollout;
 use crate::desired::record::Record;
 use crate::desired::rollout::{self, Part, Progress, Rollout, Standing};
 use crate::desired::state::State;
@@ -62,10 +62,10 @@ pub(super) async fn wait(
     loop {
         // These requests fail while the server that gets them restarts.
         let found = async {
-            let course = Course::read(&record.store).await?;
+            let progress = NodeRollout::read(&record.store).await?;
             let present = record.read().await?.context("the desired state is gone")?.state;
-            let has_ended =
-                course.is_none_or(|(course, _)| course.nodes == present.nodes && course.stage.has_ended());
+            let has_ended = progress
+                .is_none_or(|(progress, _)| progress.nodes == present.nodes && progress.stage.has_ended());
             let nodes = nodes(access).await?;
             let mut rollout = Rollout::of(record, &present, &nodes).await?;
             for machine in &mut rollout.machines {

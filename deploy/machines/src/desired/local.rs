@@ -6,8 +6,8 @@
 use super::files::{digest, settings_of};
 use super::settings::{Settings, Values};
 use super::state::{Failure, Report};
-use crate::checkup::Baseline;
-pub(crate) use crate::checkup::TRIAL_TIMEOUT;
+use crate::regression::Baseline;
+pub(crate) use crate::regression::TRIAL_TIMEOUT;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -106,7 +106,7 @@ pub struct Report {
     pub failure: Option<Failure>,
     /// The last revision that an agent has checked for harm. Those of earlier releases check none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub vetted: Option<u64>,
+    pub checked: Option<u64>,
     /// How a worker has carried out the last order to upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Outcome>,

@@ -2,8 +2,8 @@
 
 use super::READY_TIMEOUT;
 use super::crashes::{self, STABLE_PERIOD};
-use crate::checkup::{Baseline, Patient};
 use crate::processes::{self, Running, STOP_TIMEOUT};
+use crate::regression::{Baseline, Candidate};
 use crate::setup::node_is_ready;
 use crate::{overview, systemd};
 use anyhow::{Context as _, ensure};
@@ -155,22 +155,22 @@ impl Service {
     pub async fn baseline(&self) -> anyhow::Result<Option<Baseline>> {
         match &self.config {
             Config::Server(server) if server.store_only => Ok(None),
-            _ => self.patient().baseline().await,
+            _ => self.candidate().baseline().await,
         }
     }
 
     /// Fails if there is a new problem that doesn't pass.
     pub async fn compare(&self, baseline: Option<&Baseline>) -> anyhow::Result<()> {
         match baseline {
-            Some(_) => self.patient().observe(baseline, Duration::ZERO).await,
+            Some(_) => self.candidate().observe(baseline, Duration::ZERO).await,
             None => Ok(()),
         }
     }
 
-    fn patient(&self) -> Patient<'_> {
+    fn candidate(&self) -> Candidate<'_> {
         match &self.config {
-            Config::Server(server) => Patient::Server(&self.env, server),
-            Config::Agent(agent) => Patient::Worker(&self.env, agent),
+            Config::Server(server) => Candidate::Server(&self.env, server),
+            Config::Agent(agent) => Candidate::Worker(&self.env, agent),
         }
     }
 

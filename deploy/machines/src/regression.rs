@@ -9,7 +9,7 @@ use crate::diagnosis;
 use crate::setup::as_node;
 use anyhow::{Context as _, bail};
 use attempts::Subjects;
-use diagnosis_core::{Problem, Report, Scope, Severity};
+use diagnosis_core::{Report, Scope, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,9 +22,9 @@ use trireme_host::output::explain;
 /// A trial has failed if the machine isn't well this long after its start.
 pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a new problem may last. A restart causes some that pass, such as an election.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// A refusal doesn't pass by itself, and nodes whose heartbeats are refused soon lose their pods.
-const PATIENCE_WITH_REFUSALS: Duration = Duration::from_secs(5);
+const REFUSAL_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The rules about machines. Others follow the health of some pod, such as a webhook's, and those that only
 /// a new release has may find what was there before.
@@ -41,26 +41,26 @@ const READINESS: &str = "readiness";
 
 /// Something that is wrong, or that couldn't be checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Symptom {
+pub struct Problem {
     pub description: String,
-    patience: Duration,
+    grace_period: Duration,
 }
 
-/// Symptoms by a name that stays the same while they last.
-pub type Symptoms = BTreeMap<String, Symptom>;
+/// Problems by a name that stays the same while they last.
+pub type Problems = BTreeMap<String, Problem>;
 
-impl Symptom {
+impl Problem {
     fn new(description: String) -> Self {
         Self {
             description,
-            patience: PATIENCE,
+            grace_period: GRACE_PERIOD,
         }
     }
 
     fn refusal(description: String) -> Self {
         Self {
             description,
-            patience: PATIENCE_WITH_REFUSALS,
+            grace_period: REFUSAL_GRACE_PERIOD,
         }
     }
 }
@@ -75,13 +75,13 @@ pub struct Baseline {
 
 /// The machine on trial.
 #[derive(Clone, Copy)]
-pub enum Patient<'a> {
+pub enum Candidate<'a> {
     Server(&'a Env, &'a Server),
     /// It may only read the diagnosis of its own Node.
     Worker(&'a Env, &'a Agent),
 }
 
-impl Patient<'_> {
+impl Candidate<'_> {
     /// Returns `None` if a restart can't make it worse, because the server isn't ready. Also if its release
     /// has no diagnosis.
     ///
@@ -115,48 +115,48 @@ impl Patient<'_> {
     /// # Errors
     /// Describes what is worse.
     pub async fn observe(self, baseline: Option<&Baseline>, period: Duration) -> anyhow::Result<()> {
-        observe(period, || self.new_symptoms(baseline)).await
+        observe(period, || self.new_problems(baseline)).await
     }
 
-    async fn new_symptoms(self, baseline: Option<&Baseline>) -> Symptoms {
+    async fn new_problems(self, baseline: Option<&Baseline>) -> Problems {
         if let Self::Server(env, server) = self
             && let Err(error) = async { api::ready(&api::of_server(env, server)?).await }.await
         {
             let description = format!("it didn't become ready: {}", explain(&error));
             return [(
                 READINESS.to_owned(),
-                Symptom {
+                Problem {
                     description,
-                    patience: TRIAL_TIMEOUT,
+                    grace_period: TRIAL_TIMEOUT,
                 },
             )]
             .into();
         }
         let Some(baseline) = baseline else {
-            return Symptoms::new();
+            return Problems::new();
         };
         let unknown = |error: anyhow::Error| match error.downcast_ref() {
             // The machine has gone back to a release without a diagnosis.
-            Some(diagnosis::Error::Unsupported) => Symptoms::new(),
-            _ => [("diagnosis".to_owned(), Symptom::new(explain(&error)))].into(),
+            Some(diagnosis::Error::Unsupported) => Problems::new(),
+            _ => [("diagnosis".to_owned(), Problem::new(explain(&error)))].into(),
         };
         let mut found = self.examine(baseline).await.unwrap_or_else(unknown);
         found.retain(|name, _| !baseline.known.contains(name));
         found
     }
 
-    async fn examine(self, baseline: &Baseline) -> anyhow::Result<Symptoms> {
+    async fn examine(self, baseline: &Baseline) -> anyhow::Result<Problems> {
         match self {
             Self::Server(env, server) => {
                 let admin = api::of_server(env, server)?;
                 let mut found = attempts::run(env, server, &admin, &baseline.subjects).await;
-                found.extend(symptoms(&diagnose(&admin, diagnosis::CLUSTER).await?));
+                found.extend(problems(&diagnose(&admin, diagnosis::CLUSTER).await?));
                 Ok(found)
             }
             Self::Worker(env, agent) => {
                 let client = as_node(env, agent)?.context("the node has no certificate")?;
                 let query = format!("group=&resource=nodes&name={}", agent.name);
-                Ok(symptoms(&diagnose(&client, &query).await?))
+                Ok(problems(&diagnose(&client, &query).await?))
             }
         }
     }
@@ -169,8 +169,8 @@ pub async fn diagnose(client: &kube::Client, query: &str) -> anyhow::Result<Repo
 }
 
 /// Returns what a diagnosis says against the machines.
-pub fn symptoms(report: &Report) -> Symptoms {
-    let counts = |problem: &&Problem| {
+pub fn problems(report: &Report) -> Problems {
+    let counts = |problem: &&diagnosis_core::Problem| {
         problem.scope == Scope::Cluster
             && problem.severity != Severity::Warning
             && RULES.contains(&problem.rule.as_str())
@@ -196,11 +196,11 @@ pub fn symptoms(report: &Report) -> Symptoms {
     });
     problems
         .chain(gaps)
-        .map(|(name, description)| (name, Symptom::new(description)))
+        .map(|(name, description)| (name, Problem::new(description)))
         .collect()
 }
 
-async fn observe<F: Future<Output = Symptoms>>(
+async fn observe<F: Future<Output = Problems>>(
     period: Duration,
     examine: impl Fn() -> F,
 ) -> anyhow::Result<()> {
@@ -215,9 +215,10 @@ async fn observe<F: Future<Output = Symptoms>>(
             return Ok(());
         }
         let now = Instant::now();
-        let lasting = Vec::from_iter(found.into_iter().filter_map(|(name, symptom)| {
+        let lasting = Vec::from_iter(found.into_iter().filter_map(|(name, problem)| {
             let since = *seen_since.entry(name).or_insert(now);
-            (now - since >= symptom.patience || now - start >= TRIAL_TIMEOUT).then_some(symptom.description)
+            (now - since >= problem.grace_period || now - start >= TRIAL_TIMEOUT)
+                .then_some(problem.description)
         }));
         if !lasting.is_empty() {
             bail!("{}", lasting[..lasting.len().min(3)].join("; "));
@@ -240,18 +241,18 @@ mod tests {
             {"rule": "store", "severity": "unknown", "scope": "cluster"},
             {"rule": "node", "severity": "failing", "scope": "cluster", "about": {"kind": "Node", "name": "w"}},
         ], "gaps": [{"what": "nodes"}, {"what": "secrets", "forbidden": true}]});
-        let found = symptoms(&serde_json::from_value(report).unwrap());
+        let found = problems(&serde_json::from_value(report).unwrap());
         assert_eq!(
             Vec::from_iter(found.keys()),
             ["Node w: node", "gap: nodes", "store"]
         );
     }
 
-    async fn passes(is_ill: fn(u32) -> bool) -> bool {
+    async fn passes(has_problem: fn(u32) -> bool) -> bool {
         let round = Cell::new(0);
         let examine = || async {
-            let symptom = (String::new(), Symptom::new(String::new()));
-            Symptoms::from_iter(is_ill(round.replace(round.get() + 1)).then_some(symptom))
+            let problem = (String::new(), Problem::new(String::new()));
+            Problems::from_iter(has_problem(round.replace(round.get() + 1)).then_some(problem))
         };
         observe(Duration::from_secs(5), examine).await.is_ok()
     }

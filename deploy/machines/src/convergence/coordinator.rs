@@ -1,15 +1,15 @@
-//! Leads the nodes through the [course](crate::desired::course) of a roll-out.
+//! Leads the nodes through the [stages](crate::desired::node_rollout) of a roll-out.
 //!
 //! All servers do this at the same time. Each write depends on the version that it has read.
 
 use super::directive::{Directive, NAME};
 use super::release;
-use crate::checkup::{self, PATIENCE};
-use crate::desired::course::{self, Course, Health, Participant, Stage, Step};
 use crate::desired::files::Contents;
+use crate::desired::node_rollout::{self, Health, NodeRollout, Participant, Stage, Step};
 use crate::desired::record::{Record, Stored};
 use crate::desired::state::{Failure, Reporter, State, report_of};
 use crate::permissions::{Data, Publisher};
+use crate::regression::{self, GRACE_PERIOD};
 use crate::upgrade::{self, Turn};
 use crate::{diagnosis, records};
 use anyhow::{Context as _, ensure};
@@ -30,18 +30,18 @@ use trireme_host::output::explain;
 /// How often the nodes' ConfigMap and their permission to read it are checked.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) struct Director<'a> {
+pub(super) struct Coordinator<'a> {
     env: &'a Env,
     server: &'a Server,
     publisher: Publisher,
     cluster: ClusterId,
     published: Option<(Data, Instant)>,
-    /// The version of the course, and when this server has first seen it.
+    /// The version of the roll-out, and when this server has first seen it.
     seen: (i64, Instant),
     worse_since: Option<Instant>,
 }
 
-impl<'a> Director<'a> {
+impl<'a> Coordinator<'a> {
     pub async fn new(env: &'a Env, server: &'a Server, record: &Record) -> anyhow::Result<Self> {
         let publisher = Publisher::new(env, server)?;
         Ok(Self {
@@ -56,52 +56,57 @@ impl<'a> Director<'a> {
     }
 
     /// Tells the nodes of the present stage, and takes the steps that are due.
-    pub async fn direct(&mut self, record: &Record) -> anyhow::Result<()> {
+    pub async fn advance(&mut self, record: &Record) -> anyhow::Result<()> {
         loop {
-            // In this order, the state is never older than the course.
-            let (course, version) = Course::read(&record.store).await?.unwrap_or_default();
+            // In this order, the state is never older than the roll-out.
+            let (progress, version) = NodeRollout::read(&record.store).await?.unwrap_or_default();
             let stored = record.read().await?.context("the desired state is gone")?;
             let mut next = match version {
-                0 => Course::first(&stored.state),
-                _ => course.following(&stored.state, self.env.clock.now().as_second()),
+                0 => NodeRollout::first(&stored.state),
+                _ => progress.following(&stored.state, self.env.clock.now().as_second()),
             };
             if version != self.seen.0 {
                 (self.seen, self.worse_since) = ((version, Instant::now()), None);
             }
-            if next == course {
-                self.publish(record, &course).await?;
+            if next == progress {
+                self.publish(record, &progress).await?;
                 match self.decide(record, &stored.state, &mut next).await? {
                     Step::Wait => return Ok(()),
                     Step::Enter(stage) => next.enter(stage),
                     Step::Undo(failure) => {
-                        undo(record, &stored, &course, failure).await?;
+                        undo(record, &stored, &progress, failure).await?;
                         continue;
                     }
                 }
             }
-            record.store.replace(course::KEY, version, &next).await?;
+            record.store.replace(node_rollout::KEY, version, &next).await?;
         }
     }
 
-    /// Before it enters a stage, it notes the cluster's problems in `course`.
-    async fn decide(&mut self, record: &Record, state: &State, course: &mut Course) -> anyhow::Result<Step> {
-        if course.stage.has_ended() || self.are_servers_changing(record, state).await? {
+    /// Before it enters a stage, it notes the cluster's problems in `progress`.
+    async fn decide(
+        &mut self,
+        record: &Record,
+        state: &State,
+        progress: &mut NodeRollout,
+    ) -> anyhow::Result<Step> {
+        if progress.stage.has_ended() || self.are_servers_changing(record, state).await? {
             return Ok(Step::Wait);
         }
         let nodes = participants(&record.admin).await?;
-        let step = course.step(&nodes, self.seen.1.elapsed());
-        let has_begun = course.stage != Stage::Vetting;
+        let step = progress.step(&nodes, self.seen.1.elapsed());
+        let has_begun = progress.stage != Stage::Preflight;
         if !matches!(&step, Step::Enter(stage) if has_begun || !stage.has_ended()) {
             return Ok(step);
         }
-        let reason = match checkup::diagnose(&record.admin, diagnosis::CLUSTER).await {
+        let reason = match regression::diagnose(&record.admin, diagnosis::CLUSTER).await {
             Err(error) => explain(&error),
             Ok(mut report) => {
-                let all = checkup::symptoms(&report).into_keys().collect();
+                let all = regression::problems(&report).into_keys().collect();
                 let is_reached = |name: &str| {
                     nodes
                         .iter()
-                        .any(|node| node.name == name && course.has_reached(node))
+                        .any(|node| node.name == name && progress.has_reached(node))
                 };
                 report.problems.retain(|problem| {
                     problem
@@ -109,17 +114,18 @@ impl<'a> Director<'a> {
                         .as_ref()
                         .is_none_or(|about| about.kind != "Node" || is_reached(&about.name))
                 });
-                let mut found = checkup::symptoms(&report).into_iter();
-                let Some((_, new)) = found.find(|(name, _)| has_begun && !course.known.contains(name)) else {
-                    course.known = all;
+                let mut found = regression::problems(&report).into_iter();
+                let Some((_, new)) = found.find(|(name, _)| has_begun && !progress.known.contains(name))
+                else {
+                    progress.known = all;
                     return Ok(step);
                 };
                 new.description
             }
         };
-        let has_lasted = self.worse_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
+        let has_lasted = self.worse_since.get_or_insert_with(Instant::now).elapsed() >= GRACE_PERIOD;
         Ok(if has_lasted {
-            Step::Undo(course.failure(None, &reason))
+            Step::Undo(progress.failure(None, &reason))
         } else {
             Step::Wait
         })
@@ -155,13 +161,13 @@ impl<'a> Director<'a> {
             || Turn::of_settings(self.env, self.server)?.is_taken().await?)
     }
 
-    async fn publish(&mut self, record: &Record, course: &Course) -> anyhow::Result<()> {
+    async fn publish(&mut self, record: &Record, progress: &NodeRollout) -> anyhow::Result<()> {
         let directive = Directive {
             cluster: self.cluster,
-            settings: course.nodes.clone(),
-            stage: course.stage.clone(),
+            settings: progress.nodes.clone(),
+            stage: progress.stage.clone(),
             order: release::for_nodes(&record.store).await?,
-            changes: course.changes.clone(),
+            changes: progress.changes.clone(),
         };
         // A server of an earlier release overwrites the ConfigMap, and holds no settings back.
         let own = trireme_host::version::get();
@@ -169,8 +175,12 @@ impl<'a> Director<'a> {
         let is_mixed = machines
             .iter()
             .any(|machine| machine.api.is_some() && machine.release != own);
-        let is_open = is_mixed || course.stage == Stage::All;
-        let data = directive.to_data(if is_open { &course.nodes } else { &course.proven })?;
+        let is_open = is_mixed || progress.stage == Stage::All;
+        let data = directive.to_data(if is_open {
+            &progress.nodes
+        } else {
+            &progress.proven
+        })?;
         let recent = self
             .published
             .as_ref()
@@ -180,11 +190,13 @@ impl<'a> Director<'a> {
         }
         let present = self.publisher.read(NAME).await?;
         // A slow server must not replace what a faster one has published.
-        let version = Course::read(&record.store).await?.map(|(_, version)| version);
+        let version = NodeRollout::read(&record.store)
+            .await?
+            .map(|(_, version)| version);
         ensure!(version == Some(self.seen.0), "the roll-out has moved on");
         self.publisher.replace(NAME, present, &data).await?;
         // Such a server also lets users write it, so nodes get to read it only if they must.
-        if is_mixed && course.nodes.revision == 0 && directive.order.is_none() {
+        if is_mixed && progress.nodes.revision == 0 && directive.order.is_none() {
             return Ok(());
         }
         self.publisher.show_to_nodes(NAME).await?;
@@ -196,7 +208,12 @@ impl<'a> Director<'a> {
     }
 }
 
-async fn undo(record: &Record, stored: &Stored, course: &Course, failure: Failure) -> anyhow::Result<()> {
+async fn undo(
+    record: &Record,
+    stored: &Stored,
+    progress: &NodeRollout,
+    failure: Failure,
+) -> anyhow::Result<()> {
     tracing::warn!(
         on = failure.machine,
         reason = failure.reason,
@@ -205,7 +222,7 @@ async fn undo(record: &Record, stored: &Stored, course: &Course, failure: Failur
     let revision = stored.state.revision + 1;
     let next = State {
         revision,
-        nodes: course.way_back(revision),
+        nodes: progress.way_back(revision),
         undone: Some(failure),
         ..stored.state.clone()
     };

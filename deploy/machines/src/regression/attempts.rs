@@ -2,7 +2,7 @@
 //!
 //! All writes are dry runs.
 
-use super::{Symptom, Symptoms};
+use super::{Problem, Problems};
 use anyhow::ensure;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -73,12 +73,12 @@ impl Subjects {
     }
 }
 
-pub(super) async fn run(env: &Env, server: &Server, admin: &kube::Client, subjects: &Subjects) -> Symptoms {
+pub(super) async fn run(env: &Env, server: &Server, admin: &kube::Client, subjects: &Subjects) -> Problems {
     let pki = Pki::new(&server.keys.pki);
     let client = |credentials| api::client(env, &[server.api_address()], &pki.ca()?, credentials);
-    let mut found = Symptoms::new();
+    let mut found = Problems::new();
     let mut note = |what: &str, result: anyhow::Result<()>| {
-        found.extend(result.err().map(|error| (what.to_owned(), symptom(what, &error))));
+        found.extend(result.err().map(|error| (what.to_owned(), problem(what, &error))));
     };
     for (holder, name) in [
         (Holder::Scheduler, "scheduler"),
@@ -121,12 +121,12 @@ pub(super) async fn run(env: &Env, server: &Server, admin: &kube::Client, subjec
     found
 }
 
-fn symptom(what: &str, error: &anyhow::Error) -> Symptom {
+fn problem(what: &str, error: &anyhow::Error) -> Problem {
     let description = format!("{what}: {}", explain(error));
     if is_status(error, 401) || is_status(error, 403) || error.is::<Wrong>() {
-        Symptom::refusal(description)
+        Problem::refusal(description)
     } else {
-        Symptom::new(description)
+        Problem::new(description)
     }
 }
 

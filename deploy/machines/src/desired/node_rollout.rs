@@ -1,4 +1,4 @@
-//! The course of a roll-out to the nodes, and the rules for its next step.
+//! The state of a roll-out to the nodes, and the rules for its next step.
 //!
 //! 1. Every node says whether the settings would harm it.
 //! 2. For each distinct change, one node tries it.
@@ -19,7 +19,7 @@ use trireme_config::store::StoreClient;
 
 pub(crate) const KEY: &str = "/registry/trireme/rollout";
 /// A node that hasn't assessed the settings by then does so before it takes them.
-const VETTING_TIMEOUT: Duration = Duration::from_secs(45);
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(45);
 /// It is longer than a node's own trial, whose failure says more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 const MOST_CHANGES: usize = 3;
@@ -27,7 +27,7 @@ const MOST_CHANGES: usize = 3;
 /// The record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Course {
+pub(crate) struct NodeRollout {
     /// The revision of the state from which `servers` and `nodes` are.
     pub revision: u64,
     servers: Settings,
@@ -46,7 +46,7 @@ pub(crate) struct Course {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Stage {
-    Vetting,
+    Preflight,
     One(String),
     All,
     #[default]
@@ -95,22 +95,22 @@ impl Stage {
     /// Returns why a node may not restart yet.
     pub fn holds_back(&self, node: &str) -> Option<String> {
         match self {
-            Self::Vetting => Some("the nodes' turn hasn't come".to_owned()),
+            Self::Preflight => Some("the nodes' turn hasn't come".to_owned()),
             Self::One(other) if other != node => Some(format!("{other} tries the settings first")),
             _ => None,
         }
     }
 }
 
-impl Course {
+impl NodeRollout {
     /// Returns the record and the store's revision of it.
     pub async fn read(store: &StoreClient) -> anyhow::Result<Option<(Self, i64)>> {
         let Some(entry) = store.bytes(KEY).await? else {
             return Ok(None);
         };
-        let course =
+        let progress =
             serde_json::from_slice(&entry.content).context("the record of the roll-out is damaged")?;
-        Ok(Some((course, entry.revision)))
+        Ok(Some((progress, entry.revision)))
     }
 
     pub fn first(state: &State) -> Self {
@@ -123,7 +123,7 @@ impl Course {
         }
     }
 
-    /// Returns the course for the present state. New settings for nodes start from the beginning.
+    /// Returns the roll-out for the present state. New settings for nodes start from the beginning.
     pub fn following(&self, state: &State, time: i64) -> Self {
         let mut next = self.clone();
         (next.revision, next.servers) = (state.revision, state.servers.clone());
@@ -140,7 +140,7 @@ impl Course {
             next.enter(if is_undone {
                 Stage::Undone(self.nodes.revision)
             } else {
-                Stage::Vetting
+                Stage::Preflight
             });
         }
         if !keys.is_empty() {
@@ -198,9 +198,10 @@ impl Course {
         }
         let behind = Vec::from_iter(nodes.iter().filter(|node| node.report.revision != revision));
         let mut awaited = behind.iter().filter(|node| node.health != Health::Lost);
-        let is_vetting = |node: &&Participant| node.report.vetted.is_some_and(|vetted| vetted != revision);
+        let is_checking =
+            |node: &&Participant| node.report.checked.is_some_and(|checked| checked != revision);
         match &self.stage {
-            Stage::Vetting if lasted < VETTING_TIMEOUT && awaited.any(is_vetting) => Step::Wait,
+            Stage::Preflight if lasted < PREFLIGHT_TIMEOUT && awaited.any(is_checking) => Step::Wait,
             Stage::One(name) if behind.iter().any(|node| node.name == *name) => {
                 if lasted < STEP_TIMEOUT {
                     return Step::Wait;
@@ -208,7 +209,7 @@ impl Course {
                 Step::Undo(self.failure(Some(name), "it hasn't reported the result of its trial"))
             }
             Stage::All if lasted < STEP_TIMEOUT && awaited.next().is_some() => Step::Wait,
-            Stage::Vetting | Stage::One(_) if !behind.is_empty() => {
+            Stage::Preflight | Stage::One(_) if !behind.is_empty() => {
                 Step::Enter(self.next_to_try(nodes).map_or(Stage::All, Stage::One))
             }
             _ => Step::Enter(Stage::Done),
@@ -229,7 +230,7 @@ impl Course {
         let tried = nodes.iter().filter(|node| self.tried.contains(&node.name));
         let tried = Vec::from_iter(tried.map(change).chain([Values::new()]));
         let waits =
-            |node: &&Participant| node.report.revision != revision && node.report.vetted == Some(revision);
+            |node: &&Participant| node.report.revision != revision && node.report.checked == Some(revision);
         let untried = |node: &&Participant| node.health != Health::Lost && !tried.contains(&change(node));
         let order = |node: &&Participant| (node.health, !self.nodes.machines.contains_key(&node.name));
         nodes
@@ -243,7 +244,7 @@ impl Course {
     /// Whether a node may have restarted with the settings, so that its problems may be theirs.
     pub fn has_reached(&self, node: &Participant) -> bool {
         let revision = self.nodes.revision;
-        let was_there = node.report.revision == revision || node.report.vetted == Some(revision);
+        let was_there = node.report.revision == revision || node.report.checked == Some(revision);
         self.tried.contains(&node.name) || (self.stage == Stage::All && was_there)
     }
 
