@@ -37,6 +37,9 @@ const RULES: [&str; 7] = [
     "unreadable",
     "certificate",
 ];
+const MOST_SHOWN: usize = 3;
+const WAY_FORWARD: &str = ". If you mean the change, first adapt what it breaks, such as a workload or the Pod Security label of its \
+    namespace. To skip this check, make the change in server.yaml on every server and restart them";
 const READINESS: &str = "readiness";
 
 /// Something that is wrong, or that couldn't be checked.
@@ -217,11 +220,23 @@ async fn observe<F: Future<Output = Problems>>(
         let now = Instant::now();
         let lasting = Vec::from_iter(found.into_iter().filter_map(|(name, problem)| {
             let since = *seen_since.entry(name).or_insert(now);
-            (now - since >= problem.grace_period || now - start >= TRIAL_TIMEOUT)
-                .then_some(problem.description)
+            (now - since >= problem.grace_period || now - start >= TRIAL_TIMEOUT).then_some(problem)
         }));
         if !lasting.is_empty() {
-            bail!("{}", lasting[..lasting.len().min(3)].join("; "));
+            let is_refusal = lasting
+                .iter()
+                .all(|problem| problem.grace_period == REFUSAL_GRACE_PERIOD);
+            let shown = Vec::from_iter(
+                lasting
+                    .into_iter()
+                    .take(MOST_SHOWN)
+                    .map(|problem| problem.description),
+            );
+            bail!(
+                "{}{}",
+                shown.join("; "),
+                if is_refusal { WAY_FORWARD } else { "" }
+            );
         }
         sleep(POLL_INTERVAL).await;
     }
