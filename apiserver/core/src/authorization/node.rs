@@ -71,7 +71,7 @@ fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(
             _ => not_allowed("can only update or patch the status of this type"),
         },
         ("", "persistentvolumeclaims") => gettable(node, a, is_used(Kind::VolumeClaim)),
-        ("", "persistentvolumes") => gettable(node, a, graph.pods_use_volume(node, a.name)),
+        ("", "persistentvolumes") => gettable(node, a, graph.needs_volume(node, a.name)),
         ("resource.k8s.io", "resourceclaims") => gettable(node, a, is_used(Kind::ResourceClaim)),
         ("storage.k8s.io", "volumeattachments") => gettable(node, a, graph.attached_to(node, a.name)),
         ("", "serviceaccounts") => match (a.verb, a.subresource) {
@@ -205,6 +205,7 @@ mod tests {
             "volumes": [{"secret": {"secretName": "mounted"}}, {"persistentVolumeClaim": {"claimName": "c"}}],
             "containers": [{"env": [{"valueFrom": {"configMapKeyRef": {"name": "settings"}}}]}]}}),
         );
+        graph.upsert_volume(&json!({"metadata": {"name": "v", "annotations": {"trireme.io/node": "n2"}}}));
         graph
     }
 
@@ -236,6 +237,13 @@ mod tests {
         assert!(!allowed("n1", "get", "secrets", "", "other"));
         assert!(!allowed("n1", "delete", "secrets", "", "mounted"));
         assert!(!allowed("n1", "create", "serviceaccounts", "token", "admin"));
+    }
+
+    #[test]
+    fn a_node_reads_the_volumes_whose_directories_it_has() {
+        assert!(allowed("n2", "get", "persistentvolumes", "", "v"));
+        assert!(!allowed("n2", "update", "persistentvolumes", "", "v"));
+        assert!(!allowed("n1", "get", "persistentvolumes", "", "v"));
     }
 
     #[test]

@@ -9,6 +9,8 @@ use kubeview::resource_v1::ResourceSlice;
 use kubeview::storage_v1::VolumeAttachment;
 use std::collections::{BTreeMap, BTreeSet};
 
+const NODE: &str = "trireme.io/node";
+
 /// The objects to which a pod gives its node access. All names are in the pod's namespace.
 #[derive(Debug, Clone, Default)]
 struct PodRefs {
@@ -32,6 +34,8 @@ pub struct NodeGraph {
 #[derive(Debug, Clone, Default)]
 struct Volume {
     claim: (String, String),
+    /// The node that has the directory, for a volume of the built-in provisioner.
+    node: Option<String>,
     /// Secrets that the volume's driver needs, as `(namespace, name)`.
     secrets: BTreeSet<(String, String)>,
 }
@@ -100,7 +104,10 @@ impl NodeGraph {
                 .or_default()
                 .insert(name.to_owned());
         }
-        self.volumes.insert(name.to_owned(), Volume { claim, secrets });
+        let annotations = PersistentVolume::new(volume).metadata().annotations();
+        let node = annotations.get(NODE).map(str::to_owned);
+        let volume = Volume { claim, node, secrets };
+        self.volumes.insert(name.to_owned(), volume);
     }
 
     pub fn remove_volume(&mut self, name: &str) {
@@ -150,6 +157,12 @@ impl NodeGraph {
         let mut volumes = self.volumes_by_secret.get(&wanted).into_iter().flatten();
         self.pods_use(node, Kind::Secret, namespace, name)
             || volumes.any(|volume| self.pods_use_volume(node, volume))
+    }
+
+    /// A node reads a volume to mount it, and before it deletes or brings back its directory.
+    pub fn needs_volume(&self, node: &str, name: &str) -> bool {
+        let holder = self.volumes.get(name).and_then(|volume| volume.node.as_deref());
+        holder == Some(node) || self.pods_use_volume(node, name)
     }
 
     pub fn pods_use_volume(&self, node: &str, name: &str) -> bool {
