@@ -13,7 +13,7 @@ mod traces;
 mod verdict;
 
 use crate::cli::Leave;
-use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place};
+use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place, names};
 use crate::unfinished::LEAVE_MARKER;
 use crate::upgrade::release::previous_of;
 use crate::{processes, records, rotation, servers, systemd};
@@ -75,7 +75,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     } else {
         Ownership::survey(directories, &[])?
     };
-    verdict::of_volumes(options, &ownership.own(Place::Volumes)?)?;
+    let mut volumes = ownership.own(Place::Volumes)?;
+    volumes.retain(|path| !names::is_deleted_volume(path));
+    verdict::of_volumes(options, &volumes)?;
     if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
         agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
     }

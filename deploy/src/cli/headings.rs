@@ -95,7 +95,7 @@ pub(super) const HEADINGS: &[Heading] = &[
     Heading { title: "Node resources", commands: MACHINES, flags: &[
         "max-pods", "node-cpus", "node-memory-mib", "system-reserved", "kube-reserved", "pod-max-pids",
     ] },
-    Heading { title: "Node-pressure eviction", commands: MACHINES, flags: &["eviction-*"] },
+    Heading { title: "Node-pressure eviction", commands: MACHINES, flags: &["eviction-*", "deleted-volume-retention"] },
     Heading { title: "Container runtime", commands: MACHINES, flags: &[
         "container-runtime-endpoint", "cgroup-driver", "runtime-handler", "container-log-*",
     ] },

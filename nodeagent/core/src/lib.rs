@@ -21,6 +21,7 @@ mod image_cleanup;
 mod kernel_events;
 mod keyring;
 mod port_check;
+pub mod provisioned;
 mod registries;
 mod sandbox_failures;
 mod settings;

@@ -372,6 +372,9 @@ impl NodeAgent {
             pod::rotate_logs(context, pods)
         }));
         if context.config.simulated.is_none() {
+            tasks.spawn(supervised("volume retention", running(), |(context, pods)| {
+                pod::provisioned::maintain(context, pods)
+            }));
             tasks.spawn(supervised("port check", running(), move |(context, pods)| {
                 pod::check_ports(context, pods, endpoint_slices.clone())
             }));

@@ -1,4 +1,4 @@
-//! The kubelet's flags for evictions.
+//! The kubelet's flags for evictions, and ours for what gives way before them.
 
 use super::durations::period;
 use super::runtime::{entry, period_text};
@@ -37,6 +37,11 @@ pub struct Evictions {
     #[arg(long, value_name = "DURATION", value_parser = period)]
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "period_text")]
     pub eviction_pressure_transition_period: Option<Duration>,
+    /// How long the node keeps the files of a deleted volume, unless it needs the room; 0 removes them at once
+    /// [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = period)]
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "period_text")]
+    pub deleted_volume_retention: Option<Duration>,
 }
 
 impl Evictions {
@@ -66,6 +71,9 @@ impl Evictions {
         config.eviction_max_pod_grace_seconds = self.eviction_max_pod_grace_period.unwrap_or_default();
         if let Some(period) = self.eviction_pressure_transition_period {
             config.eviction_pressure_transition = period;
+        }
+        if let Some(retention) = self.deleted_volume_retention {
+            config.deleted_volume_retention = retention;
         }
         Ok(())
     }

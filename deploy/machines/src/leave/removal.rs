@@ -196,7 +196,10 @@ mod tests {
         );
         create(
             top.path(),
-            &format!("{POD}/etc-hosts volumes/pvc-1/rows containerd.toml"),
+            &format!(
+                "{POD}/etc-hosts volumes/pvc-1/rows volumes/.deleted-7-pvc-{:032}/rows containerd.toml",
+                2
+            ),
         );
         assert_eq!(leave(top.path()), theirs);
     }

@@ -31,6 +31,12 @@ pub fn find(place: Place, directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Whether one of our paths in [`Place::Volumes`] is what the agent has kept of a deleted volume.
+pub fn is_deleted_volume(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
 /// Lists the store's entries in a server's data directory.
 pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     having_name(directory, |name| kvstore_server::is_store_entry(name.as_ref()))
@@ -58,7 +64,7 @@ fn patterns(place: Place) -> &'static [&'static str] {
             "logs/pods/.+_.+_UID",
             r"pki/kubelet-(client|server)\.(pem|next)",
         ],
-        Place::Volumes => &["pvc-[0-9a-f-]+"],
+        Place::Volumes => &["pvc-[0-9a-f-]+", r"\.(deleted-[0-9]+|removing)-pvc-UID"],
         Place::Runtime => &[
             r"containerd/io\.containerd\..+",
             r"containerd\.(sock|sock\.ttrpc|toml|pid|log|next)|certs\.d|pause",

@@ -35,10 +35,12 @@ pub const DATA_ENTRIES: &[&str] = &[
     "volumes",
     "servers",
     "api-servers.json",
+    "deleted-volumes.json",
     "device-claims.json",
     "device-plugins.json",
     "disabled-parts.json",
     "image-access.json",
+    "known-volumes.json",
     "policy-scopes.json",
     "wireguard-peers.json",
     // An interrupted write of an earlier release leaves one of these.
@@ -145,6 +147,8 @@ pub struct NodeAgentConfig {
     pub eviction_minimum_reclaim: Thresholds,
     /// How long a pressure condition stays after its threshold was last met.
     pub eviction_pressure_transition: Duration,
+    /// How long the directory of a deleted volume is kept while the disk has room.
+    pub deleted_volume_retention: Duration,
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
     /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's
@@ -323,6 +327,7 @@ impl NodeAgentConfig {
             eviction_max_pod_grace_seconds: 0,
             eviction_minimum_reclaim: Thresholds::NONE,
             eviction_pressure_transition: Duration::from_secs(300),
+            deleted_volume_retention: Duration::from_secs(24 * 3600),
             eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
             lease_renewal_adapts: true,

@@ -301,6 +301,9 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn is_mount_point(&self, path: &Path) -> io::Result<bool>;
     /// Unmounts everything at and below `path`.
     async fn unmount(&self, path: &Path) -> io::Result<()>;
+    /// Renames a directory or a link durably. It replaces an empty directory, and fails with `ResourceBusy` for a
+    /// mount point. Mounts inside the directory move with it.
+    async fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a directory or file, unless it has contents. Returns whether it is gone.
     async fn remove_if_empty(&self, path: &Path) -> io::Result<bool>;
     /// Unmounts and removes a tree of the agent's own, in which no persistent volume has its mount point.

@@ -32,8 +32,7 @@ pub use port_check::check_ports;
 pub use sources::pod_network;
 pub use steps::{sandbox_of, without_ids};
 pub use volumes::{
-    RemovalError, driver_of as volume_driver, in_use as volumes_in_use,
-    maintain_drivers as maintain_csi_drivers, plugin_name as volume_plugin, recorded as mounted_volumes,
-    remove_provisioned,
+    driver_of as volume_driver, in_use as volumes_in_use, maintain_drivers as maintain_csi_drivers,
+    plugin_name as volume_plugin, provisioned, recorded as mounted_volumes,
 };
 pub use worker::PodView;

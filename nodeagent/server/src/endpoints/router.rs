@@ -8,7 +8,7 @@ use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Pod;
-use nodeagent_server_pods::pod::{RemovalError, remove_provisioned};
+use nodeagent_server_pods::pod::provisioned::{self, RemovalError, VolumeFiles};
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 use support::tls::PeerIdentity;
@@ -96,6 +96,10 @@ pub(super) async fn handle(
         }
         ["images", "names"] => images::list(&endpoints).await,
         ["volumes", name] if request.method() == Method::DELETE => remove_volume(&endpoints, name).await,
+        ["volumes", name] if request.method() == Method::POST => {
+            volume_files(provisioned::revive(&endpoints.context, name).await)
+        }
+        ["volumes", name] => volume_files(provisioned::files(&endpoints.context, name).await),
         ["stats", "summary"] => statistics::summary(&endpoints).await,
         ["metrics"] => statistics::metrics(&endpoints).await,
         ["metrics", "slis"] => endpoints.health.metrics(),
@@ -106,13 +110,25 @@ pub(super) async fn handle(
     }
 }
 
+/// `trireme undo` reads these words.
+fn volume_files(files: std::io::Result<VolumeFiles>) -> Response {
+    match files {
+        Ok(VolumeFiles::Present) => response::text(StatusCode::OK, "present"),
+        Ok(VolumeFiles::Kept) => response::text(StatusCode::OK, "kept"),
+        Ok(VolumeFiles::Missing) => response::text(StatusCode::OK, "missing"),
+        Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
 async fn remove_volume(endpoints: &Endpoints, name: &str) -> Response {
-    let Err(error) = remove_provisioned(&endpoints.context, &endpoints.pods, name).await else {
+    let Err(error) = provisioned::remove(&endpoints.context, &endpoints.pods, name).await else {
         return response::text(StatusCode::OK, "removed");
     };
     let status = match error {
         RemovalError::Name(_) => StatusCode::BAD_REQUEST,
         RemovalError::InUse { .. }
+        | RemovalError::Wanted(_)
+        | RemovalError::Unconfirmed(_)
         | RemovalError::Foreign(_)
         | RemovalError::Unrecorded(_)
         | RemovalError::Record(_) => StatusCode::CONFLICT,

@@ -1,5 +1,6 @@
 //! Keeps the node from running out of memory, disk space, inodes and process IDs: first removes unused
-//! containers and images, then evicts pods. Follows `pkg/kubelet/eviction/eviction_manager.go` (1.36).
+//! containers, images and deleted volumes, then evicts pods.
+//! Follows `pkg/kubelet/eviction/eviction_manager.go` (1.36).
 
 mod usage;
 
@@ -11,7 +12,7 @@ use nodeagent_core::{
 };
 use nodeagent_server_host::host::HostLoad;
 use nodeagent_server_host::metrics::METRICS;
-use nodeagent_server_pods::pod::{PodManager, PodView, remove_logs};
+use nodeagent_server_pods::pod::{PodManager, PodView, provisioned, remove_logs};
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,6 +98,7 @@ impl Housekeeper {
                     .iter()
                     .any(|short| pressure.is_of_image_disk(short.signal));
                 self.clean_images(is_image_disk_short).await;
+                provisioned::make_room(&self.context, &self.pods).await;
                 pressure = Pressure::measure(&self.context).await;
             }
             if let Some(still) = pressure

@@ -486,6 +486,9 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     );
     world.delete_pod(2).await;
     assert!(data.exists());
+    let released = json!({"metadata": {"annotations": {"trireme.io/node": world.config.node_name}},
+        "spec": {"persistentVolumeReclaimPolicy": "Delete"}, "status": {"phase": "Released"}});
+    world.api.change("persistentvolumes", "", VOLUME, released);
     let removed = streams::delete(node, &format!("/volumes/{VOLUME}")).await;
     assert!(removed.starts_with("HTTP/1.1 200"), "{removed}");
     assert!(!data.exists());

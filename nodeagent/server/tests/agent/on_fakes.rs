@@ -3,6 +3,7 @@
 mod admission;
 mod advisories;
 mod damage;
+mod deleted_volumes;
 mod gate;
 mod guards;
 mod handlers;

@@ -69,6 +69,13 @@ impl State {
     }
 }
 
+fn move_paths<T>(paths: &mut BTreeMap<PathBuf, T>, from: &Path, to: &Path) {
+    for (path, value) in std::mem::take(paths) {
+        let moved = path.strip_prefix(from).map(|rest| to.join(rest));
+        paths.insert(moved.unwrap_or(path), value);
+    }
+}
+
 /// A machine whose files are in memory. Reuse the same `Arc` to keep them across restarts of the agent.
 pub struct FakeHost {
     facts: HostFacts,
@@ -438,6 +445,18 @@ impl NodeHost for FakeHost {
 
     async fn unmount(&self, path: &Path) -> io::Result<()> {
         self.state.lock().files.remove(path);
+        Ok(())
+    }
+
+    async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.write_to_disk().await?;
+        self.status(from).await?.ok_or(io::ErrorKind::NotFound)?;
+        if !self.list_directory(to).await?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        let mut state = self.state.lock();
+        move_paths(&mut state.files, from, to);
+        move_paths(&mut state.filled, from, to);
         Ok(())
     }
 

@@ -554,6 +554,12 @@ impl NodeHost for LinuxHost {
         blocking(move || mounts::unmount(&path)).await
     }
 
+    async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let from = from.to_owned();
+        let to = to.to_owned();
+        blocking(move || disk::rename(&from, &to)).await
+    }
+
     async fn remove_if_empty(&self, path: &Path) -> io::Result<bool> {
         let path = path.to_owned();
         blocking(move || mounts::remove_if_empty(&path)).await

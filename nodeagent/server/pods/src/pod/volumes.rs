@@ -24,13 +24,12 @@ mod files;
 mod freshness;
 mod local;
 mod maintenance;
-mod provisioned;
+pub mod provisioned;
 mod sharing;
 mod tokens;
 
 pub use csi::{driver_of, maintain_drivers};
 pub use csi_records::in_use;
-pub use provisioned::{RemovalError, remove as remove_provisioned};
 
 use super::directory::{self, PodDirectory};
 use super::images::{self, Pulls};

@@ -120,7 +120,7 @@ async fn mount(
             return Ok(mounted_at(Path::new(&source.path), false));
         }
         PersistentSource::Local(source) => {
-            provisioned::make(context, Path::new(&source.path), &bound.metadata).await?;
+            provisioned::make(context, model, Path::new(&source.path), &bound.metadata).await?;
             return local::set_up(context, model, dir, volume, source).await;
         }
         PersistentSource::HostPath { path, .. } if volume.is_block => (path, "BlockDevice"),
@@ -136,7 +136,8 @@ async fn mount(
                 );
                 context.warn(model, None, "UnsupportedMountOption", &text);
             }
-            if provisioned::make(context, Path::new(path), &bound.metadata).await? && !volume.read_only {
+            if provisioned::make(context, model, Path::new(path), &bound.metadata).await? && !volume.read_only
+            {
                 local::apply_fs_group(context, model, volume, Path::new(path)).await?;
             }
             (path, kind.as_str())

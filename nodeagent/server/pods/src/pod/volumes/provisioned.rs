@@ -1,21 +1,59 @@
-//! The directories of locally provisioned volumes, which are created at the first mount and removed when the
+//! The directories of locally provisioned volumes, which are created at the first mount and set aside when the
 //! volume is deleted.
 //!
 //! The provisioner only creates the PersistentVolume, whose path is a subdirectory of the node's volumes
-//! directory, named after the volume. The provisioner asks the agent to remove that subdirectory with
+//! directory, named after the volume. The provisioner asks the agent to delete that subdirectory with
 //! `DELETE /volumes/NAME`.
+//!
+//! Invariants:
+//! - A request deletes nothing by itself. The agent reads the volume in the cluster that it follows.
+//! - A directory without a PersistentVolume stays.
+//! - A pod gets an empty directory for a volume that was in use only if this node has never had it.
+
+mod inventory;
+mod retention;
+
+pub use retention::{maintain, make_room};
 
 use super::{record_in, sharing};
-use crate::pod::{PodManager, directory};
+use crate::pod::PodManager;
 use disk::CheckpointError;
+use inventory::Inventory;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Api;
 use nodeagent_core::folder_volumes::USED;
-use nodeagent_core::used_volumes;
+use nodeagent_core::provisioned::{Entry, Kept, is_to_be_deleted};
+use nodeagent_core::{PodModel, used_volumes};
+use nodeagent_server_host::known_volumes;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::RuntimeError;
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A request to the API server may hold up a mount for so long.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a node has of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeFiles {
+    Present,
+    /// They are set aside, and return with the PersistentVolume.
+    Kept,
+    Missing,
+}
+
+/// What the node's own cluster says about a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Wanted,
+    ToBeDeleted,
+    Absent,
+    Unknown,
+}
 
 /// Why a volume's directory couldn't be removed.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +62,10 @@ pub enum RemovalError {
     Name(String),
     #[error("volume {volume} is in use by pod {pod}")]
     InUse { volume: String, pod: String },
+    #[error("volume {0} isn't to be deleted in the cluster that this node follows")]
+    Wanted(String),
+    #[error("failed to read volume {0} in the cluster that this node follows, so its directory stays")]
+    Unconfirmed(String),
     #[error("{0} isn't named like a provisioned volume; remove it on the node if its data may go")]
     Foreign(PathBuf),
     #[error(
@@ -43,50 +85,171 @@ pub(super) fn is_provisioned(context: &Context, path: &Path) -> bool {
     path.parent() == Some(&context.config.volumes_dir()) && name.is_some_and(is_name)
 }
 
-/// Creates the directory of a provisioned volume that has never been used.
+/// Provides the directory of a provisioned volume, whose lock the caller holds.
 /// Returns whether `path` is a provisioned volume.
-pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) -> io::Result<bool> {
+pub(super) async fn make(
+    context: &Context,
+    model: &PodModel,
+    path: &Path,
+    volume: &ObjectMeta,
+) -> io::Result<bool> {
     if !is_provisioned(context, path) {
         return Ok(false);
     }
-    let name = path.file_name().unwrap_or_default().display();
+    let Context { host, config, .. } = context;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if let Some(kept) = Inventory::read(context).await?.last_kept(&name) {
+        match bring_back(context, kept).await {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists
+                ) =>
+            {
+                let text = format!(
+                    "{} has new files. Those from before its deletion are in {kept} beside it.",
+                    path.display()
+                );
+                context.warn(model, None, "VolumeReplaced", &text);
+            }
+            result => result?,
+        }
+    }
     let was_used = volume.annotations.iter().any(|all| all.contains_key(USED));
     // A simulated node forgets its directories when it stops, and they have no contents to lose.
-    if !was_used || context.config.simulated.is_some() {
-        context.host.create_volume_dir(path).await?;
-    } else if context.host.check_host_path(path, "Directory").await.is_err() {
-        return Err(io::Error::other(format!(
-            "the directory of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
-             to start with an empty volume",
+    if was_used && config.simulated.is_none() && host.status(path).await?.is_none() {
+        if !known_volumes::was_never_here(host.as_ref(), config, &name).await {
+            return Err(io::Error::other(format!(
+                "the directory of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
+                 to start with an empty volume",
+                path.display()
+            )));
+        }
+        let text = format!(
+            "The volume {name} was in use, but this node has never had its files, so it starts empty. They belong in {}.",
             path.display()
-        )));
+        );
+        context.warn(model, None, "EmptyVolume", &text);
     }
+    host.create_volume_dir(path).await?;
+    inventory::remember(context, &[name.into_owned()]).await;
     Ok(true)
 }
 
-/// Deletes the directory with its contents, unless a pod on this node may use it. Succeeds if there is none.
+/// Deletes a volume's directory, if the cluster wants that and no pod on this node may use it.
+/// Succeeds if there is none.
 pub async fn remove(context: &Context, pods: &PodManager, name: &str) -> Result<(), RemovalError> {
     if !is_name(name) {
         return Err(RemovalError::Name(name.to_owned()));
     }
+    // A pod holds this lock from before its mount until it has recorded that, so the check can't miss it.
+    let _guard = sharing::lock(context, name).await;
     let volumes = context.config.volumes_dir();
-    if !context
-        .host
-        .list_directory(&volumes)
-        .await?
-        .iter()
-        .any(|entry| entry == name)
-    {
+    let entries = context.host.list_directory(&volumes).await?;
+    if !entries.iter().any(|entry| entry == name) {
         return Ok(());
     }
     let path = volumes.join(name);
-    if !name.strip_prefix("pvc-").is_some_and(directory::is_uid) {
+    if Entry::parse(name).is_none() {
         return Err(RemovalError::Foreign(path));
     }
-    // A pod holds this lock from before its mount until it has recorded that, so the check can't miss it.
-    let _guard = sharing::lock(context, name).await;
     check_unused(context, pods, name).await?;
-    Ok(context.host.remove_tree(&path).await?)
+    match verdict(context, name).await {
+        Verdict::ToBeDeleted => {}
+        Verdict::Wanted => return Err(RemovalError::Wanted(name.to_owned())),
+        Verdict::Absent | Verdict::Unknown => return Err(RemovalError::Unconfirmed(name.to_owned())),
+    }
+    if context.config.deleted_volume_retention.is_zero() || context.config.simulated.is_some() {
+        destroy(context, &path, name).await?;
+    } else {
+        let kept = Kept::after(&Inventory::of(&entries).kept, name, context.now().as_second());
+        match context.host.rename(&path, &volumes.join(kept.to_string())).await {
+            Ok(()) => tracing::info!(volume = name, directory = %kept, "set a deleted volume aside"),
+            Err(error) if is_immovable(&error) => destroy(context, &path, name).await?,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // The PersistentVolume goes next, and a directory that is still published would look orphaned.
+    Ok(inventory::publish(context).await?)
+}
+
+pub async fn files(context: &Context, name: &str) -> io::Result<VolumeFiles> {
+    let inventory = Inventory::read(context).await?;
+    Ok(if inventory.last_kept(name).is_some() {
+        VolumeFiles::Kept
+    } else if inventory.live.iter().any(|live| live == name) {
+        VolumeFiles::Present
+    } else {
+        VolumeFiles::Missing
+    })
+}
+
+/// Brings a deleted volume's directory back at once, if its PersistentVolume exists again.
+pub async fn revive(context: &Context, name: &str) -> io::Result<VolumeFiles> {
+    if let Some(kept) = Inventory::read(context).await?.last_kept(name) {
+        follow_cluster(context, kept).await?;
+    }
+    files(context, name).await
+}
+
+/// Brings the directory back if the cluster wants its volume.
+async fn follow_cluster(context: &Context, kept: &Kept) -> io::Result<Verdict> {
+    let _guard = sharing::lock(context, &kept.volume).await;
+    let verdict = verdict(context, &kept.volume).await;
+    if verdict != Verdict::Wanted {
+        return Ok(verdict);
+    }
+    // A mount may have been faster.
+    if let Some(last) = Inventory::read(context).await?.last_kept(&kept.volume) {
+        bring_back(context, last).await?;
+    }
+    Ok(verdict)
+}
+
+async fn verdict(context: &Context, name: &str) -> Verdict {
+    let volumes: Api<PersistentVolume> = Api::all(context.client.clone());
+    match timeout(REQUEST_TIMEOUT, volumes.get(name)).await {
+        Ok(Ok(volume)) if is_to_be_deleted(&volume, &context.config.node_name) => Verdict::ToBeDeleted,
+        Ok(Ok(_)) => Verdict::Wanted,
+        // The node authorizer refuses a name that isn't one of this node's volumes.
+        Ok(Err(kube::Error::Api(status))) if matches!(status.code, 403 | 404) => Verdict::Absent,
+        Ok(Err(_)) | Err(_) => Verdict::Unknown,
+    }
+}
+
+async fn bring_back(context: &Context, kept: &Kept) -> io::Result<()> {
+    let volumes = context.config.volumes_dir();
+    let renamed = context
+        .host
+        .rename(&volumes.join(kept.to_string()), &volumes.join(&kept.volume))
+        .await;
+    renamed.map_err(|error| {
+        io::Error::new(
+            error.kind(),
+            format!("failed to rename {kept} in {}: {error}", volumes.display()),
+        )
+    })?;
+    tracing::info!(volume = kept.volume, "brought a deleted volume back");
+    Ok(())
+}
+
+/// Removes a directory of `volume` for good. It is renamed first, so that no pod gets a part of the files.
+/// What is mounted there is unmounted, and keeps its files.
+async fn destroy(context: &Context, path: &Path, volume: &str) -> io::Result<()> {
+    let doomed = path.with_file_name(Entry::Removing(volume.to_owned()).to_string());
+    match context.host.rename(path, &doomed).await {
+        Ok(()) => context.host.remove_tree(&doomed).await,
+        Err(error) if is_immovable(&error) => context.host.remove_tree(path).await,
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether a directory can't be renamed because it is a mount point, or because the disk has no room even for that.
+fn is_immovable(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ResourceBusy | ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 async fn check_unused(context: &Context, pods: &PodManager, name: &str) -> Result<(), RemovalError> {
