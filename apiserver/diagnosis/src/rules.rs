@@ -17,6 +17,7 @@ mod scheduling;
 mod service;
 mod service_names;
 mod storage;
+mod volume_directories;
 mod workload;
 
 pub use replacements::ESSENTIAL_PARTS;
@@ -172,6 +173,9 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
     }
     if checks_references {
         found.extend(service_names::examine(context, object));
+    }
+    if Kind::of(object) == kind::NODE {
+        found.extend(volume_directories::orphans(context, object));
     }
     found
 }

@@ -21,6 +21,14 @@ a failing chained plugin:
 a full disk:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: DiskPressure, status: "True"}]}}
   problems: ["nearly full"]
+a directory without a volume:
+  Node a: {metadata: {annotations: {trireme.io/volumes-folder: /v, trireme.io/volume-directories: "pvc-1,pvc-2"}}}
+  PersistentVolume pvc-1: {metadata: {namespace: ""}}
+  problems: ["Warning orphaned-volume Node a | directory pvc-2 has no | /v/pvc-2"]
+a directory whose volume can't be read:
+  Node a: {metadata: {annotations: {trireme.io/volumes-folder: /v, trireme.io/volume-directories: pvc-1}}}
+  hidden: [PersistentVolume]
+  problems: []
 a firewall:
   failures: [[Node a, "", timed out]]
   problems: ["Failing unreachable"]
