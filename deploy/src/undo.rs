@@ -1,27 +1,36 @@
 //! `trireme undo`: writes earlier states of objects again, as the user of the kubeconfig.
 //!
 //! Invariants:
-//! - It only creates and updates. It deletes nothing.
+//! - It only creates and updates. It deletes nothing, and refuses an update that makes the cluster destroy data.
 //! - It writes only what the preview showed. An object that has changed since then is left alone.
 //! - Every write is an ordinary request, so RBAC, admission and the audit log apply.
 
+mod access;
 mod aim;
+mod cascade;
+mod case;
 mod claims;
+mod hazards;
+mod helm;
+mod managers;
 mod manifest;
 mod plan;
 mod preview;
 mod revert;
+mod stateful_set;
+mod step;
 mod survey;
+mod volumes;
 mod writer;
 
 use crate::history::catalog::Catalog;
 use crate::history::{self, words};
-use crate::subject::{self, Subject};
+use crate::subject::{self, Subject, text};
 use aim::Aim;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
-use plan::Step;
+use plan::Plan;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -36,8 +45,9 @@ const CRD_ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 #[command(
     mut_arg("kubeconfig", |flag| flag.help("Kubeconfig to use [default: that of kubectl, or else this machine's]")),
-    after_help = "Without --to or --change, it undoes the object's last change. It never deletes anything. Exits with 0 \
-                  if everything is restored, 6 if something can't be restored, and 1 if a write failed."
+    after_help = "Without --to or --change, it undoes the object's last change. It never deletes anything. With \
+                  --to, RBAC objects and tokens return only if you name them. Exits with 0 if everything is restored, 6 if \
+                  something is refused or can't be restored, and 1 if a write failed."
 )]
 pub struct Undo {
     /// An object, as for `kubectl get`: `deploy/web`, `namespace/shop`.
@@ -98,7 +108,9 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     let catalog = Catalog::of(&groups);
     let plan = survey::plan(&client, &catalog, &aim).await?;
     preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
-    let mut resources = aim.of_custom_resources().filter(|_| plan.is_complete());
+    let mut resources = aim
+        .of_custom_resources()
+        .filter(|_| plan.is_complete() || !plan.steps.is_empty());
     if resources.is_some() && !survey::was_deleted(&client, &aim).await? {
         resources = None;
     }
@@ -107,10 +119,10 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
         println!("Its custom resources get a preview of their own, once it is served again.");
     }
     if resources.is_none() || !plan.steps.is_empty() {
-        write(&client, &catalog, &Vec::from_iter(&plan.steps), options).await?;
+        is_complete &= write(&client, &catalog, &plan, options).await?;
     }
     if let Some(aim) = resources.filter(|_| !options.dry_run || plan.steps.is_empty()) {
-        is_complete = return_resources(&client, &aim, options).await?;
+        is_complete &= return_resources(&client, &aim, options).await?;
     }
     Ok(ExitCode::from(if is_complete { 0 } else { INCOMPLETE }))
 }
@@ -126,60 +138,87 @@ async fn return_resources(client: &kube::Client, aim: &Aim, options: &Undo) -> a
             .ok_or_else(|| "the CRD isn't served".to_owned()))
     };
     let catalog = api::wait_for(CRD_ESTABLISHED_TIMEOUT, &served).await?;
-    let plans = survey::plans(client, &catalog, aim).await?;
-    for (namespace, plan) in &plans {
-        let lines = preview::lines(plan)?;
-        if !namespace.is_empty() && !lines.is_empty() {
-            println!("In namespace {}:", printable(namespace));
-        }
-        lines.iter().for_each(|line| println!("{line}"));
-    }
-    let steps = Vec::from_iter(plans.iter().flat_map(|(_, plan)| &plan.steps));
-    write(client, &catalog, &steps, options).await?;
-    Ok(plans.iter().all(|(_, plan)| plan.is_complete()))
+    let plan = survey::plan(client, &catalog, aim).await?;
+    preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
+    Ok(write(client, &catalog, &plan, options).await? && plan.is_complete())
 }
 
+/// Returns whether all that the preview has promised is back.
 async fn write(
     client: &kube::Client,
     catalog: &Catalog,
-    steps: &[&Step],
+    plan: &Plan,
     options: &Undo,
-) -> anyhow::Result<()> {
-    if steps.is_empty() {
+) -> anyhow::Result<bool> {
+    if plan.steps.is_empty() {
         println!("There is nothing to write.");
-        return Ok(());
+        return Ok(true);
     }
     if options.dry_run {
         println!("This was a dry run: nothing was written.");
-        return Ok(());
+        return Ok(true);
     }
     if !options.yes {
         confirm()?;
     }
+    let mut missing = write_steps(client, catalog, plan).await?;
+    missing.extend(volumes::await_return(client, plan).await);
+    for what in &missing {
+        eprintln!("{}", printable(&format!("failed to bring back {what}")));
+    }
+    Ok(missing.is_empty())
+}
+
+/// Returns what isn't back although its object was written.
+async fn write_steps(client: &kube::Client, catalog: &Catalog, plan: &Plan) -> anyhow::Result<Vec<String>> {
     let mut failures = 0;
-    for step in steps {
+    let mut fail = |what: &str, error: anyhow::Error| {
+        failures += 1;
+        eprintln!(
+            "{}",
+            printable(&format!("failed to bring back {what}: {}", explain(&error)))
+        );
+    };
+    let mut done = Vec::new();
+    for step in &plan.steps {
         match writer::write(client, catalog, step).await {
-            Ok(done) => println!("{}", printable(&format!("{} {done}", step.label()))),
+            Ok(written) => {
+                println!(
+                    "{}",
+                    printable(&format!("{} {}", step.label, written.remarks.join("; ")))
+                );
+                done.push((step, written));
+            }
             Err(error) => {
-                failures += 1;
-                eprintln!(
+                fail(&step.label, error);
+                ensure!(
+                    !step.is_prerequisite(),
+                    "the rest needs it, and wasn't written; once the cause is gone, the same command goes on"
+                );
+            }
+        }
+    }
+    for (step, written) in &mut done {
+        match writer::adopt(client, catalog, step, written).await {
+            Ok(gone) => gone.iter().for_each(|owner| {
+                let owner = format!("{} {}", text(&owner["kind"]), text(&owner["name"]));
+                println!(
                     "{}",
                     printable(&format!(
-                        "failed to bring back {}: {}",
-                        step.label(),
-                        explain(&error)
+                        "{} is without its owner {owner}, which is gone",
+                        step.label
                     ))
                 );
-                ensure!(step.resource.kind != "Namespace", "nothing else was written");
-            }
+            }),
+            Err(error) => fail(&format!("the owners of {}", step.label), error),
         }
     }
     ensure!(
         failures == 0,
         "{failures} of {} writes failed; once their cause is gone, the same command tries them again",
-        steps.len()
+        plan.steps.len()
     );
-    Ok(())
+    Ok(done.into_iter().flat_map(|(_, written)| written.flaws).collect())
 }
 
 fn confirm() -> anyhow::Result<()> {

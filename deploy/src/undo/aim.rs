@@ -1,5 +1,6 @@
 //! Which objects an undo concerns, and to which point they return.
 
+use super::managers::FOLLOW_UP;
 use crate::history::requests::{self, Query};
 use crate::history::words;
 use crate::subject::Subject;
@@ -168,6 +169,7 @@ fn last_change(changes: &[Entry]) -> Option<&Entry> {
     let mut rest = changes
         .iter()
         .filter(|entry| !entry.derived || !is(entry, ChangeType::Updated))
+        .filter(|entry| !entry.change.managers.contains(FOLLOW_UP))
         .peekable();
     let created = rest.next_if(|entry| is(entry, ChangeType::Created));
     let deleted = std::iter::from_fn(|| rest.next_if(|entry| is(entry, ChangeType::Deleted))).last();

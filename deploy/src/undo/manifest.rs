@@ -26,12 +26,15 @@ const CONTROLLER_ANNOTATIONS: [&str; 7] = [
 ];
 /// The ConfigMaps and Secrets in `kube-system` to which servers copy their settings, authorities
 /// and revocations.
-const OWN_RECORDS: [&str; 5] = [
+const OWN_RECORDS: [&str; 8] = [
     "trireme-authorities",
+    "trireme-images",
     "trireme-nodes",
     "trireme-revocations",
     "trireme-settings",
     "trireme-settings-files",
+    "trireme-upgrade",
+    "trireme-wireguard",
 ];
 /// The labels that hold a Job's UID.
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
@@ -48,19 +51,29 @@ pub fn built_in_kind(object: &Value) -> &str {
     }
 }
 
+pub fn uid(object: &Value) -> &str {
+    text(&object["metadata"]["uid"])
+}
+
+pub fn owners(object: &Value) -> impl Iterator<Item = &Value> {
+    items(&object["metadata"]["ownerReferences"])
+}
+
 pub fn has_controller(object: &Value) -> bool {
-    items(&object["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true)
+    owners(object).any(|owner| owner["controller"] == true)
 }
 
 pub fn is_terminating(object: &Value) -> bool {
     object["metadata"]["deletionTimestamp"].is_string()
 }
 
-/// Whether the cluster makes this object by itself. A claim stands for data, so it never counts.
+/// Whether the cluster makes this object by itself. A new claim would be empty, and a new Secret would have
+/// another password, so they don't count.
 pub fn is_derived(object: &Value) -> bool {
     let metadata = &object["metadata"];
     match built_in_kind(object) {
-        "PersistentVolumeClaim" => items(&metadata["ownerReferences"]).any(|owner| owner["kind"] == "Pod"),
+        "PersistentVolumeClaim" => owners(object).any(|owner| owner["kind"] == "Pod"),
+        "Secret" => false,
         "ConfigMap" if metadata["name"] == "kube-root-ca.crt" => true,
         "Endpoints" if metadata["labels"]["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" => {
             true

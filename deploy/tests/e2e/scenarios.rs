@@ -11,9 +11,10 @@ use std::thread;
 
 type Scenario = (&'static str, fn(&World));
 
-const SCENARIOS: [Scenario; 9] = [
+const SCENARIOS: [Scenario; 10] = [
     ("cron", workloads::a_cron_job_runs),
     ("undo", undo::a_deleted_namespace_serves_again),
+    ("undo-data", undo::a_database_keeps_its_files_through_each_mistake),
     ("autoscaling", workloads::replicas_follow_load),
     ("network", workloads::services_and_policies_take_effect),
     (

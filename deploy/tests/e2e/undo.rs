@@ -1,7 +1,8 @@
-//! `trireme history` and `trireme undo`, in the namespace `undo`.
+//! `trireme history` and `trireme undo`, in the namespaces `undo` and `undo-data`.
 
 use crate::why::says;
-use crate::world::{World, get, wait};
+use crate::world::{World, get, text, wait};
+use serde_json::json;
 
 const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
@@ -74,7 +75,77 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     world.apply(&OAR.replace('4', "5"), &["--server-side"]);
     assert!(trireme("undo namespace/undo --yes").contains("nothing to write"));
 
+    trireme("undo oar/left -n undo --yes");
+    assert_eq!(kubectl("get oar left -o jsonpath={.spec.length}"), "4");
+    world.apply(&OAR.replace('4', "5"), &["--server-side"]);
+
+    kubectl("create secret generic of-oar --from-literal=password=x");
+    let owner = json!({"apiVersion": "undo.example.com/v1", "kind": "Oar", "name": "left", "uid": oar(), "controller": true});
+    kubectl(&format!(
+        "patch secret of-oar -p {}",
+        json!({"metadata": {"ownerReferences": [owner]}})
+    ));
     kubectl("delete crd oars.undo.example.com");
+    world.kubectl_until(&["get", "secrets,configmaps"], |all| !all.contains("of-oar"));
     println!("{}", trireme("undo crd/oars.undo.example.com --yes"));
     assert_eq!(kubectl("get oar left -o jsonpath={.spec.length}"), "5");
+    assert_eq!(
+        kubectl("get secret of-oar -o jsonpath={.metadata.ownerReferences[0].uid}"),
+        oar()
+    );
+}
+
+const DATABASE: &str = "
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete, whenScaled: Delete}
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{name: a, image: 'trireme/hello:1', volumeMounts: [{name: data, mountPath: /data}]}]
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+";
+
+pub fn a_database_keeps_its_files_through_each_mistake(world: &World) {
+    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
+    let undo = |what: &str, code: i32, expected: &str| {
+        let mut command = world.trireme_command(&["undo", what, "-n", "undo-data", "--yes"]);
+        let output = command.output().expect("trireme");
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert!(
+            output.status.code() == Some(code) && said.contains(expected),
+            "{}: {said}",
+            output.status
+        );
+    };
+    let run = |script: &str| {
+        kubectl("rollout status sts/db --timeout=180s");
+        world.kubectl(&["exec", "db-0", "--", "sh", "-c", script])
+    };
+    world.apply(DATABASE, &[]);
+    run("echo precious > /data/note");
+    let volume = format!(
+        "pv/{}",
+        kubectl("get pvc data-db-0 -o jsonpath={.spec.volumeName}")
+    );
+    for mistake in ["delete sts/db", "scale sts/db --replicas=0"] {
+        kubectl(mistake);
+        world.kubectl_until(&["get", "pvc"], |claims| !claims.contains("Bound"));
+        undo("sts/db", 0, "create persistentvolume/");
+        assert_eq!(run("cat /data/note").trim(), "precious", "{mistake}");
+    }
+    undo("sts/db", 6, "whenScaled: Delete");
+
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    kubectl(&format!("patch {volume} -p {retain}"));
+    kubectl("delete namespace undo-data");
+    undo(&volume, 6, "its data would be deleted");
+    undo("namespace/undo-data", 0, "deleted statefulset/db");
+    assert_eq!(run("cat /data/note").trim(), "precious");
 }
