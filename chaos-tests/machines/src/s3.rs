@@ -7,6 +7,7 @@ use crate::machine::Machine;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
@@ -120,7 +121,7 @@ impl Response {
         let body = body.into();
         let headers = [
             ("content-length", body.len().to_string()),
-            ("etag", "\"1\"".to_owned()),
+            ("etag", tag_of(&body)),
         ];
         Self {
             status,
@@ -141,6 +142,13 @@ impl Response {
         self.headers.insert(name, value.to_owned());
         self
     }
+}
+
+fn tag_of(content: &[u8]) -> String {
+    format!(
+        "\"{:x}\"",
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(content)
+    )
 }
 
 fn exchange(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
@@ -221,13 +229,14 @@ impl State {
         let bucket = format!("{}/", request.path);
         let found = self.objects.iter().filter_map(|(path, object)| {
             let key = path.strip_prefix(&bucket)?;
-            (key.starts_with(value("prefix")) && key > after).then_some((key, object.len()))
+            (key.starts_with(value("prefix")) && key > after).then_some((key, object))
         });
         let page = Vec::from_iter(found.take(PAGE));
         let mut text = "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>".to_owned();
-        text.extend(page.iter().map(|(key, size)| {
+        text.extend(page.iter().map(|(key, object)| {
+            let (size, tag) = (object.len(), tag_of(object));
             let time = "<LastModified>2027-01-01T00:00:00.000Z</LastModified>";
-            format!("<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>")
+            format!("<Contents><Key>{key}</Key><Size>{size}</Size><ETag>{tag}</ETag>{time}</Contents>")
         }));
         let last = page.get(PAGE - 1);
         text.extend(last.map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>")));
