@@ -2,7 +2,8 @@
 
 use crate::flags::duration;
 use anyhow::{Context as _, ensure};
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,13 +17,13 @@ const KEEP: usize = 28;
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Policy {
     /// Take no scheduled backups. It isn't called `off`, which YAML 1.1 reads as `false`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "maybe_quoted")]
     pub disabled: bool,
     /// The interval between full backups. The default is `6h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
     /// How many full backups are kept, in the bucket and by each server. The default is 28.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "maybe_quoted")]
     pub keep: Option<usize>,
     /// The absolute path in which each server saves backups.
     /// Without `s3`, the default is `backups` in its data directory.
@@ -49,7 +50,7 @@ pub struct S3 {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// A file like `~/.aws/credentials`. The default is `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` in
-    /// the environment.
+    /// the environment, or a role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
     /// A file with the authorities of the server's certificate. The default is those of the system.
@@ -107,6 +108,16 @@ impl Policy {
     }
 }
 
+/// Reads a number or a boolean that may be in quotes, as in the other sections.
+fn maybe_quoted<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(input: D) -> Result<T, D::Error> {
+    let value = match Value::deserialize(input)? {
+        Value::Null => return Ok(T::default()),
+        Value::String(text) => text.parse().unwrap_or(Value::String(text)),
+        value => value,
+    };
+    T::deserialize(value).map_err(D::Error::custom)
+}
+
 /// Returns the JSON schema of the section.
 pub(super) fn schema() -> Value {
     let text = |description: &str| json!({"type": "string", "description": description});
@@ -130,7 +141,7 @@ pub(super) fn schema() -> Value {
                     "url": {"type": "string", "pattern": "^s3://", "description": "s3://BUCKET/PREFIX"},
                     "endpoint": text("S3 endpoint of the bucket [default: Amazon S3]"),
                     "region": text("Region of the bucket [default: us-east-1]"),
-                    "credentials-file": path("File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"),
+                    "credentials-file": path("File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role]"),
                     "ca-file": path("CA certificates of the S3 endpoint [default: those of the system]"),
                 },
             },
@@ -147,6 +158,14 @@ mod tests {
     fn parse(section: &str) -> anyhow::Result<Option<Policy>> {
         let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nbackups: {section}");
         Ok(ClusterFile::parse(&text)?.expect("a cluster file").backups)
+    }
+
+    #[test]
+    fn numbers_and_booleans_may_be_quoted() {
+        for text in ["{keep: '7', disabled: 'true'}", "{keep: 7, disabled: yes}"] {
+            let policy = parse(text).expect(text).expect("a policy");
+            assert_eq!((policy.keep, policy.disabled), (Some(7), true));
+        }
     }
 
     #[test]
