@@ -29,6 +29,12 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }
+        Command::Backup(Backup::List(options)) => {
+            single_threaded()?.block_on(commands::list_backups(&options, access::open))
+        }
+        Command::Backup(Backup::Verify(options)) => {
+            single_threaded()?.block_on(commands::verify_backup(&options, access::open))
+        }
         Command::Backup(Backup::Schedule(options)) => {
             single_threaded()?.block_on(commands::schedule(&options))
         }

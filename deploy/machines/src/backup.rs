@@ -8,21 +8,29 @@
 
 pub mod archive;
 mod bucket;
+mod catalog;
+mod claim;
 pub mod commands;
 pub(crate) mod declared;
 mod folder;
 pub mod inspect;
 mod key_copy;
 mod layout;
+mod lineage;
+pub(crate) mod list;
+mod places;
 pub(crate) mod progress;
 pub mod released;
-pub(crate) mod replay;
+mod renewal;
+pub mod replay;
 mod request;
 pub mod schedule;
+mod scratch;
 mod sealed;
 mod settings;
 mod shipping;
 mod stored;
+pub(crate) mod verify;
 
 use crate::access::Access;
 use crate::cli::Target;
@@ -34,7 +42,7 @@ use archive::Contents;
 use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kvstore_backup_cli::ConnectOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -160,6 +168,12 @@ pub async fn write(
              or use --allow-stale to save the possibly outdated data"
         ),
     };
+    // Where the identity can't be read, the snapshot still tells it.
+    if !contents.about.stale
+        && let Ok(stored) = stored::Stored::open(access)
+    {
+        contents.about.identity = stored.identity().await.ok();
+    }
     let fetched = fetch(access, keys, &endpoint, &snapshot, &unsealed).await;
     fetched.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
 
@@ -223,7 +237,11 @@ async fn ensure_room(access: &Access, directory: &Path) -> anyhow::Result<()> {
         .flatten()
         .map(|status| status.db_size_in_use.unsigned_abs())
         .max();
-    let needed = 3 * size.context("no member of the store answers")? + MARGIN_BYTES;
+    ensure_free(directory, 3 * size.context("no member of the store answers")?)
+}
+
+fn ensure_free(directory: &Path, bytes: u64) -> anyhow::Result<()> {
+    let needed = bytes + MARGIN_BYTES;
     let disk = rustix::fs::statvfs(directory)?;
     ensure!(
         disk.f_bavail.saturating_mul(disk.f_frsize) >= needed,
@@ -249,6 +267,15 @@ pub(crate) async fn current(access: &Access, keys: &Path) -> anyhow::Result<Opti
         }
         sleep(RETRY_DELAY).await;
     }
+}
+
+/// Returns the id of the cluster's store, which each recovery replaces.
+async fn store_id(access: &Access) -> anyhow::Result<u64> {
+    let keys = access.keys.as_deref().context("run the command on a server")?;
+    let members = access.members()?.context("the cluster's store is external")?;
+    let endpoint = current(access, keys).await?.context("the store has no quorum")?;
+    let header = members.status(&endpoint).await?.header;
+    Ok(header.context("the store's response has no header")?.cluster_id)
 }
 
 /// Returns the endpoint of the reachable member with the highest applied index.
@@ -304,4 +331,16 @@ pub async fn remember(client: &kube::Client, file: &Path, time: Timestamp) -> an
     api::bounded(maps.patch(RECORD, &patch, &Patch::Apply(map)))
         .await
         .map(drop)
+}
+
+/// Removes the record of the last backup, if that is at or below `place`.
+async fn forget(client: &kube::Client, place: &Path) -> anyhow::Result<()> {
+    if last(client)
+        .await?
+        .is_some_and(|record| Path::new(&record.file).starts_with(place))
+    {
+        let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+        api::bounded(maps.delete(RECORD, &DeleteParams::default())).await?;
+    }
+    Ok(())
 }

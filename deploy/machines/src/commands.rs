@@ -3,7 +3,7 @@
 
 use crate::access::Access;
 use crate::cli::Target;
-use crate::cli::operations::{Export, Import, Key, Restore, Save, Schedule};
+use crate::cli::operations::{Export, Import, Key, ListBackups, Restore, Save, Schedule, Verify};
 use crate::doctor::Doctor;
 use crate::upgrade::release::Release;
 use futures::future::LocalBoxFuture;
@@ -32,6 +32,16 @@ pub fn execute_order<'a>(pki: &'a Path, order: &'a str) -> Running<'a> {
 /// Runs `trireme backup schedule`.
 pub fn schedule(options: &Schedule) -> Running<'_> {
     Box::pin(crate::backup::commands::schedule(options))
+}
+
+/// Runs `trireme backup list`.
+pub fn list_backups(options: &ListBackups, open: Open) -> Running<'_> {
+    Box::pin(crate::backup::list::list(options, open))
+}
+
+/// Runs `trireme backup verify`.
+pub fn verify_backup(options: &Verify, open: Open) -> Running<'_> {
+    Box::pin(crate::backup::verify::verify(options, open))
 }
 
 /// Runs `trireme backup key`.

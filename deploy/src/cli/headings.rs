@@ -49,7 +49,7 @@ pub(super) const HEADINGS: &[Heading] = &[
     Heading { title: "Cluster selection", commands: &["why", "history", "undo", "chaos operator"], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },
-    Heading { title: "S3", commands: &["backup schedule", "restore"], flags: &["s3*"] },
+    Heading { title: "S3", commands: &["backup schedule", "backup list", "backup verify", "restore"], flags: &["s3*"] },
     Heading { title: "Join tokens", commands: &["init"], flags: &["token", "token-hours", "no-tokens"] },
     Heading { title: "Networking", commands: MACHINES, flags: &[
         "endpoint", "virtual-ip", "cni", "pod-cidr", "service-cidr", "service-node-port-range",

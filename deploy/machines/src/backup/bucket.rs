@@ -1,46 +1,49 @@
-//! An S3 client for the objects below one prefix. Errors never contain a signed URL.
+//! The objects below one prefix of an S3 bucket. Errors never contain a signature or a token.
+//!
+//! Providers differ in the style of their URLs, and in whether they demand or refuse checksums.
+//! Their responses decide both, so neither is a setting.
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+mod address;
+mod credentials;
+mod refusal;
+#[cfg(test)]
+pub(super) mod tests;
+mod transport;
+
+pub use address::Address;
+pub use credentials::Credentials;
+
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use http::Method;
-use http_body_util::{BodyExt as _, Full};
-use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
-use rusty_s3::{S3Action as _, UrlStyle};
+use futures::TryStreamExt as _;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt as _, RetryConfig};
+use refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Seek as _, Write};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-use support::Env;
 use support::tls::{ClientTls, Trust};
-use tokio::time::{sleep, timeout};
+use support::{Env, Network};
+use tokio::time::timeout;
+use transport::{Transport, cause};
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_host::files;
 
-/// How long a signature is valid.
-const SIGNATURE_VALIDITY: Duration = Duration::from_secs(3600);
-/// How long a server may be silent.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// An upload gets this many bytes per second before it counts as silent.
-const SLOWEST: usize = 16 << 10;
 const PART: u64 = 8 << 20;
 const MOST_PARTS: u64 = 10_000;
-const ATTEMPTS: u32 = 3;
-/// The limit for XML. A page of 1,000 objects has less than half of it.
-const LARGEST_DOCUMENT: usize = 2 << 20;
+const RETRIES: usize = 2;
+/// Outside of a cloud, nothing answers at the address of the metadata service.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE: &str = "trireme-probe";
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Credentials {
-    id: String,
-    secret: String,
-    token: Option<String>,
-}
-
-/// The contents of the files that an [`S3`] names.
+/// The contents of the files that an [`S3`] names, or what the environment has in their place.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Connection {
@@ -48,471 +51,345 @@ pub struct Connection {
     pub ca_pem: Option<String>,
 }
 
+/// It changes when an object is overwritten.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Version {
+    size: u64,
+    tag: Option<String>,
+}
+
+pub struct Bucket {
+    client: AmazonS3,
+    with_checksums: AmazonS3,
+    takes_checksums: AtomicBool,
+    prefix: String,
+    /// `s3://BUCKET/PREFIX`
+    pub url: String,
+}
+
 impl Connection {
+    /// Whether this process has none of the credentials that `s3` refers to.
+    pub fn is_absent(s3: &S3) -> bool {
+        match &s3.credentials_file {
+            Some(file) => matches!(file.try_exists(), Ok(false)),
+            None => Credentials::named(&credentials::environment, true).is_ok_and(|found| {
+                found == Credentials::Role(credentials::Role::Instance { endpoint: None })
+            }),
+        }
+    }
+
     pub fn read(s3: &S3) -> anyhow::Result<Self> {
         Ok(Self {
-            credentials: Credentials::read(s3.credentials_file.as_deref())?,
+            credentials: match &s3.credentials_file {
+                Some(file) => Credentials::read(file)?,
+                None => Credentials::named(&credentials::environment, Address::of(s3)?.is_amazon)?,
+            },
             ca_pem: s3.ca_file.as_deref().map(files::read).transpose()?,
         })
     }
 }
 
-impl Credentials {
-    fn read(file: Option<&Path>) -> anyhow::Result<Self> {
-        match file {
-            Some(file) => Self::parse(&files::read(file)?).with_context(|| {
-                format!(
-                    "{} lacks aws_access_key_id or aws_secret_access_key in [default]",
-                    file.display()
-                )
-            }),
-            None => Self::of(|name| std::env::var(name).ok()).context(
-                "the bucket needs a credentials file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-            ),
+impl From<&ObjectMeta> for Version {
+    fn from(object: &ObjectMeta) -> Self {
+        Self {
+            size: object.size,
+            tag: object.e_tag.clone(),
         }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut values = BTreeMap::new();
-        let mut is_default = true;
-        for line in text.lines().map(str::trim) {
-            if line.starts_with('[') {
-                is_default = line == "[default]";
-            } else if is_default && let Some((name, value)) = line.split_once('=') {
-                values.insert(name.trim().to_uppercase(), value.trim().to_owned());
-            }
-        }
-        Self::of(|name| values.get(name).cloned())
-    }
-
-    fn of(value: impl Fn(&str) -> Option<String>) -> Option<Self> {
-        Some(Self {
-            id: value("AWS_ACCESS_KEY_ID")?,
-            secret: value("AWS_SECRET_ACCESS_KEY")?,
-            token: value("AWS_SESSION_TOKEN"),
-        })
-    }
-}
-
-/// A checked place in a bucket.
-pub struct Address {
-    bucket: rusty_s3::Bucket,
-    /// It is empty or ends in a slash.
-    prefix: String,
-}
-
-impl Address {
-    pub fn of(s3: &S3) -> anyhow::Result<Self> {
-        let is_plain = |part: &str| {
-            !matches!(part, "" | "." | "..")
-                && part
-                    .chars()
-                    .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        };
-        let path = s3
-            .url
-            .strip_prefix("s3://")
-            .map(|path| path.trim_end_matches('/'));
-        let path = path.filter(|path| path.split('/').all(is_plain));
-        let path =
-            path.context("a bucket is named as s3://BUCKET/PREFIX, with letters, digits, `-`, `_` and `.`")?;
-        let (name, prefix) = match path.split_once('/') {
-            Some((name, prefix)) => (name, format!("{prefix}/")),
-            None => (path, String::new()),
-        };
-        let region = s3.region.as_deref().unwrap_or("us-east-1");
-        ensure!(
-            is_plain(region),
-            "the bucket's region isn't a name such as us-east-1"
-        );
-        let (endpoint, style) = match &s3.endpoint {
-            Some(endpoint) => (format!("{}/", endpoint.trim_end_matches('/')), UrlStyle::Path),
-            // Amazon's certificates don't cover names with dots.
-            None if name.contains('.') => (format!("https://s3.{region}.amazonaws.com"), UrlStyle::Path),
-            None => (
-                format!("https://s3.{region}.amazonaws.com"),
-                UrlStyle::VirtualHost,
-            ),
-        };
-        let url = endpoint
-            .parse()
-            .ok()
-            .filter(|_| !endpoint.contains(['@', '?', '#']));
-        let bucket =
-            url.and_then(|url| rusty_s3::Bucket::new(url, style, name.to_owned(), region.to_owned()).ok());
-        let bucket = bucket.context("the bucket's endpoint isn't a URL such as https://s3.example.com")?;
-        Ok(Self { bucket, prefix })
-    }
-}
-
-/// A request that would be refused again.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Refused(String);
-
-pub struct Bucket {
-    env: Env,
-    address: Address,
-    credentials: rusty_s3::Credentials,
-    tls: Option<ClientTls>,
-    /// `s3://BUCKET/PREFIX`
-    pub url: String,
-}
-
-/// A writer that refuses more than its limit.
-struct Limited(Vec<u8>, usize);
-
-impl Write for Limited {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.0.len() + bytes.len() > self.1 {
-            return Err(std::io::Error::other("the response is too large"));
-        }
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
     }
 }
 
 impl Bucket {
-    pub fn new(s3: &S3, connection: &Connection) -> anyhow::Result<Self> {
+    /// Checks that the prefix can be listed. It writes nothing.
+    pub async fn open(s3: &S3, connection: &Connection) -> anyhow::Result<Self> {
+        let connection = Connection {
+            credentials: connection.credentials.for_this_process()?,
+            ..connection.clone()
+        };
+        Self::open_over(Env::production().net, s3, &connection).await
+    }
+
+    async fn open_over(net: Arc<dyn Network>, s3: &S3, connection: &Connection) -> anyhow::Result<Self> {
         let address = Address::of(s3)?;
-        let mut tls = None;
-        if address.bucket.base_url().scheme() == "https" {
-            let ca_pem = match &connection.ca_pem {
-                Some(pem) => pem.clone(),
-                None => Trust::System.read()?.unwrap_or_default(),
-            };
-            tls = Some(ClientTls::with_alpn(&ca_pem, None, &[b"http/1.1"])?);
-        }
-        let Credentials { id, secret, token } = connection.credentials.clone();
-        Ok(Self {
-            env: Env::production(),
-            address,
-            credentials: match token {
-                Some(token) => rusty_s3::Credentials::new_with_token(id, secret, token),
-                None => rusty_s3::Credentials::new(id, secret),
-            },
-            tls,
-            url: s3.url.trim_end_matches('/').to_owned(),
-        })
+        let builder = builder(net, &address, connection).await?;
+        let at = |base: &str| {
+            let builder = builder.clone().with_endpoint(base);
+            anyhow::Ok(Self {
+                client: builder.clone().build()?,
+                with_checksums: builder.with_checksum_algorithm(Checksum::SHA256).build()?,
+                takes_checksums: AtomicBool::new(true),
+                prefix: address.prefix.clone(),
+                url: s3.url.trim_end_matches('/').to_owned(),
+            })
+        };
+        let error = match at(&address.base)?.reached().await {
+            Err(error)
+                if error
+                    .downcast_ref()
+                    .is_some_and(|refusal: &Refusal| !refusal.is_temporary()) =>
+            {
+                error
+            }
+            reached => return reached,
+        };
+        let Some(alternative) = &address.alternative else {
+            return Err(error);
+        };
+        at(alternative)?
+            .reached()
+            .await
+            .map_err(|other| match other.downcast_ref::<Refusal>() {
+                Some(refusal) => anyhow::anyhow!("{error:#}; at {alternative}: {refusal}"),
+                None => error,
+            })
     }
 
-    fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.address.prefix)
+    async fn reached(self) -> anyhow::Result<Self> {
+        let options = PaginatedListOptions {
+            max_keys: Some(1),
+            ..PaginatedListOptions::default()
+        };
+        let listed = self.client.list_paginated(Some(&self.prefix), options).await;
+        listed.map_err(cause).with_context(|| self.failed("list", ""))?;
+        Ok(self)
     }
 
-    /// Checks that objects can be written, read back and listed.
+    fn path(&self, name: &str) -> Path {
+        format!("{}{name}", self.prefix).into()
+    }
+
+    fn failed(&self, verb: &str, name: &str) -> String {
+        format!("failed to {verb} {}/{name}", self.url)
+    }
+
+    /// Checks that objects can be written and read back.
     pub async fn probe(&self) -> anyhow::Result<()> {
-        self.put(PROBE, Bytes::from_static(PROBE.as_bytes())).await?;
-        self.page("", "", None).await.map(drop)
+        self.put(PROBE, Bytes::from_static(PROBE.as_bytes()))
+            .await
+            .map(drop)
     }
 
     /// Writes a small object and reads it back.
-    pub async fn put(&self, name: &str, content: Bytes) -> anyhow::Result<()> {
-        self.put_whole(name, content.clone()).await?;
-        let found = self.get(name, content.len()).await?;
+    pub async fn put(&self, name: &str, content: Bytes) -> anyhow::Result<Version> {
+        let (path, content) = (&self.path(name), &content);
+        self.write(name, |client| async move {
+            client
+                .put(path, content.clone().into())
+                .await
+                .map(drop)
+                .map_err(cause)
+        })
+        .await?;
+        let (found, version) = self.read(name, content.len() as u64, || Ok(Vec::new())).await?;
         ensure!(
-            found == content,
+            found == *content,
             "{}/{name} differs from what was written",
             self.url
         );
-        Ok(())
-    }
-
-    async fn put_whole(&self, name: &str, content: Bytes) -> anyhow::Result<()> {
-        let url = self
-            .address
-            .bucket
-            .put_object(Some(&self.credentials), &self.key(name))
-            .sign(SIGNATURE_VALIDITY);
-        let written = self
-            .send_with_retries(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
-            .await;
-        written
-            .map(drop)
-            .with_context(|| format!("failed to write {}/{name}", self.url))
-    }
-
-    fn url_to_get(&self, name: &str) -> String {
-        self.address
-            .bucket
-            .get_object(Some(&self.credentials), &self.key(name))
-            .sign(SIGNATURE_VALIDITY)
-            .into()
-    }
-
-    pub async fn get(&self, name: &str, limit: usize) -> anyhow::Result<Vec<u8>> {
-        let found = self
-            .send_with_retries(Method::GET, &self.url_to_get(name), Bytes::new(), limit)
-            .await;
-        Ok(found
-            .with_context(|| format!("failed to read {}/{name}", self.url))?
-            .1)
-    }
-
-    pub async fn download(&self, name: &str, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-        let read = self
-            .send(Method::GET, &self.url_to_get(name), Bytes::new(), out)
-            .await;
-        read.map(drop)
-            .with_context(|| format!("failed to read {}/{name}", self.url))
-    }
-
-    pub async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let url = self
-            .address
-            .bucket
-            .delete_object(Some(&self.credentials), &self.key(name))
-            .sign(SIGNATURE_VALIDITY);
-        let deleted = self
-            .send_with_retries(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
-            .await;
-        deleted
-            .map(drop)
-            .with_context(|| format!("failed to delete {}/{name}", self.url))
+        Ok(version)
     }
 
     /// Writes a file, in parts if it is large.
     pub async fn upload(&self, name: &str, file: &File) -> anyhow::Result<()> {
-        let length = file.metadata()?.len();
-        let size = PART.max(length.div_ceil(MOST_PARTS));
-        let part = |start: u64| {
-            let mut part = vec![0; usize::try_from(size.min(length - start))?];
-            file.read_exact_at(&mut part, start)?;
-            anyhow::Ok(Bytes::from(part))
-        };
-        if length <= size {
-            return self.put_whole(name, part(0)?).await;
-        }
-        let bucket = &self.address.bucket;
-        let credentials = Some(&self.credentials);
-        let key = self.key(name);
-        let context = || format!("failed to write {}/{name}", self.url);
-        let url = bucket
-            .create_multipart_upload(credentials, &key)
-            .sign(SIGNATURE_VALIDITY);
-        let created = self
-            .send_with_retries(Method::POST, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
-            .await;
-        let (_, created) = created.with_context(context)?;
-        let created =
-            CreateMultipartUpload::parse_response(str::from_utf8(&created)?).with_context(context)?;
-        let id = created.upload_id();
-        let sending = async {
-            let mut tags = Vec::new();
-            for index in 0..length.div_ceil(size) {
-                let url = bucket
-                    .upload_part(credentials, &key, u16::try_from(index + 1)?, id)
-                    .sign(SIGNATURE_VALIDITY);
-                let content = part(index * size)?;
-                tags.push(
-                    self.send_with_retries(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
-                        .await?
-                        .0,
-                );
-            }
-            let (url, body) = {
-                let complete =
-                    bucket.complete_multipart_upload(credentials, &key, id, tags.iter().map(String::as_str));
-                (complete.sign(SIGNATURE_VALIDITY), complete.body())
-            };
-            let (_, answer) = self
-                .send_with_retries(Method::POST, url.as_str(), body.into(), LARGEST_DOCUMENT)
-                .await?;
-            // This request can fail after its status was sent.
-            error_code(&answer).map_or(Ok(()), |code| Err(anyhow!(code)))
-        };
-        let sent = sending.await;
-        if sent.is_err() {
-            let url = bucket
-                .abort_multipart_upload(credentials, &key, id)
-                .sign(SIGNATURE_VALIDITY);
-            // The first error says more.
-            let _left = self
-                .send_with_retries(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
-                .await;
-        }
-        sent.with_context(context)
+        self.write(name, |client| upload(client, self.path(name), file))
+            .await
     }
 
-    /// Lists the names in `directory` that follow `after`, in order. `directory` ends in a slash.
-    pub async fn list(&self, directory: &str, after: &str) -> anyhow::Result<Vec<String>> {
-        let mut names = Vec::new();
-        let mut token = None;
-        loop {
-            let (page, next) = self.page(directory, after, token.clone()).await?;
-            names.extend(page);
-            if next.is_none() {
-                names.sort();
-                return Ok(names);
-            }
-            ensure!(next != token, "the listing of {} doesn't end", self.url);
-            token = next;
-        }
-    }
-
-    async fn page(
-        &self,
-        directory: &str,
-        after: &str,
-        token: Option<String>,
-    ) -> anyhow::Result<(Vec<String>, Option<String>)> {
-        let prefix = self.key(directory);
-        let mut list = self.address.bucket.list_objects_v2(Some(&self.credentials));
-        // Our names need no encoding, and servers differ in theirs.
-        list.query_mut().remove("encoding-type");
-        list.with_prefix(prefix.clone());
-        match token {
-            Some(token) => list.with_continuation_token(token),
-            None if !after.is_empty() => list.with_start_after(format!("{prefix}{after}")),
-            None => {}
-        }
-        let url = list.sign(SIGNATURE_VALIDITY);
-        let listed = self
-            .send_with_retries(Method::GET, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
-            .await;
-        let context = || format!("failed to list {}", self.url);
-        let (_, listed) = listed.with_context(context)?;
-        let page = ListObjectsV2::parse_response(str::from_utf8(&listed)?).with_context(context)?;
-        let names = page
-            .contents
-            .iter()
-            .filter_map(|object| object.key.strip_prefix(&prefix));
-        let names = names.map(str::to_owned).collect();
-        Ok((
-            names,
-            page.next_continuation_token.filter(|token| !token.is_empty()),
-        ))
-    }
-
-    /// Sends a request, and repeats it unless it is refused. Returns the entity tag and the body.
-    async fn send_with_retries(
-        &self,
-        method: Method,
-        url: &str,
-        body: Bytes,
-        limit: usize,
-    ) -> anyhow::Result<(String, Vec<u8>)> {
-        let mut attempt = 1;
-        loop {
-            let mut answer = Limited(Vec::new(), limit);
-            let sent = self.send(method.clone(), url, body.clone(), &mut answer).await;
-            match sent {
-                Err(error) if attempt < ATTEMPTS && !error.is::<Refused>() => {}
-                sent => return Ok((sent?, answer.0)),
-            }
-            sleep(Duration::from_millis(300) * attempt).await;
-            attempt += 1;
-        }
-    }
-
-    async fn send(
-        &self,
-        method: Method,
-        url: &str,
-        body: Bytes,
-        out: &mut (dyn Write + Send),
-    ) -> anyhow::Result<String> {
-        let uri: http::Uri = url.parse()?;
-        let host = uri.authority().context("the endpoint has no host")?;
-        let port = host
-            .port_u16()
-            .unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let address = format!("{}:{port}", host.host());
-        let time_limit = IDLE_TIMEOUT + Duration::from_secs((body.len() / SLOWEST) as u64);
-        let request = http::Request::builder()
-            .method(method)
-            .uri(uri.path_and_query().map_or("/", |target| target.as_str()))
-            .header(http::header::HOST, host.as_str())
-            .header(http::header::CONTENT_LENGTH, body.len())
-            .body(Full::new(body))?;
-        let asking = async {
-            let stream = match &self.tls {
-                Some(tls) => {
-                    tls.connect(&address, http_client::dial_https(&*self.env.net, &address).await?)
-                        .await?
-                }
-                None => self.env.net.connect(&address).await?,
-            };
-            let mut sender = http_client::open::<Full<Bytes>>(stream).await?;
-            anyhow::Ok(sender.send_request(request).await?)
-        };
-        let silent = || format!("{address} doesn't respond");
-        let response = timeout(time_limit, asking).await.with_context(silent)?;
-        let (head, mut body) = response
-            .with_context(|| format!("failed to reach {address}"))?
-            .into_parts();
-        let mut refusal = Limited(Vec::new(), LARGEST_DOCUMENT);
-        while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.with_context(silent)? {
-            let data = frame?.into_data().unwrap_or_default();
-            if head.status.is_success() {
-                out.write_all(&data)?;
+    /// Runs `send`. If the server rejects the request's form, it tries the other choice about checksums.
+    async fn write<F>(&self, name: &str, send: impl Fn(AmazonS3) -> F) -> anyhow::Result<()>
+    where
+        F: Future<Output = anyhow::Result<()>>,
+    {
+        let client = |checksums| {
+            if checksums {
+                &self.with_checksums
             } else {
-                refusal.write_all(&data)?;
+                &self.client
             }
-        }
-        if !head.status.is_success() {
-            let reason = format!("{} {}", head.status, error_code(&refusal.0).unwrap_or_default());
-            if head.status.is_server_error() || head.status == http::StatusCode::TOO_MANY_REQUESTS {
-                bail!(reason);
-            }
-            bail!(Refused(reason));
-        }
-        let tag = head
-            .headers
-            .get(http::header::ETAG)
-            .and_then(|tag| tag.to_str().ok());
-        Ok(tag.unwrap_or_default().to_owned())
-    }
-}
-
-/// Returns the code of an S3 error. The rest may repeat the signed request.
-fn error_code(document: &[u8]) -> Option<String> {
-    let text = String::from_utf8_lossy(document);
-    let code = text.split_once("<Code>")?.1.chars();
-    Some(code.take_while(char::is_ascii_alphanumeric).take(80).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Address, Credentials, S3};
-
-    #[test]
-    fn a_place_is_checked_and_amazon_is_the_default() {
-        let base = |url: &str, endpoint: Option<&str>| {
-            let s3 = S3 {
-                url: url.to_owned(),
-                endpoint: endpoint.map(str::to_owned),
-                ..S3::default()
-            };
-            let address = Address::of(&s3).ok()?;
-            Some(format!("{}{}", address.bucket.base_url(), address.prefix))
         };
-        for (url, endpoint, expected) in [
-            ("s3://b/p/", None, Some("https://b.s3.us-east-1.amazonaws.com/p/")),
-            ("s3://b.c", None, Some("https://s3.us-east-1.amazonaws.com/b.c/")),
-            (
-                "s3://b/p/q",
-                Some("http://host:9000"),
-                Some("http://host:9000/b/p/q/"),
-            ),
-            ("b", None, None),
-            ("s3://b/../p", None, None),
-            ("s3://b", Some("ftp://host"), None),
-            ("s3://b", Some("https://user:secret@host"), None),
-        ] {
-            assert_eq!(base(url, endpoint).as_deref(), expected, "{url}");
+        let checksums = self.takes_checksums.load(Relaxed);
+        let Err(error) = send(client(checksums).clone()).await else {
+            return Ok(());
+        };
+        let status = error
+            .downcast_ref()
+            .map(|refusal: &Refusal| refusal.status.as_u16());
+        if matches!(status, Some(400 | 501)) && send(client(!checksums).clone()).await.is_ok() {
+            self.takes_checksums.store(!checksums, Relaxed);
+            return Ok(());
+        }
+        Err(error.context(self.failed("write", name)))
+    }
+
+    /// Reads an object of at most `limit` bytes.
+    pub async fn get(&self, name: &str, limit: u64) -> anyhow::Result<Vec<u8>> {
+        Ok(self.read(name, limit, || Ok(Vec::new())).await?.0)
+    }
+
+    /// Replaces the content of `file` with an object, and rewinds it.
+    pub async fn download(&self, name: &str, file: &File) -> anyhow::Result<Version> {
+        let emptied = || {
+            let mut file = file;
+            file.set_len(0)?;
+            file.rewind().map(|()| file)
+        };
+        let (mut file, version) = self.read(name, u64::MAX, emptied).await?;
+        file.rewind()?;
+        Ok(version)
+    }
+
+    /// The library resumes a download that breaks off, but only during its first minutes, and only if the
+    /// server has ranges. Otherwise, this starts again with another writer from `begin`.
+    async fn read<W: Write>(
+        &self,
+        name: &str,
+        limit: u64,
+        begin: impl Fn() -> io::Result<W>,
+    ) -> anyhow::Result<(W, Version)> {
+        let failed = || self.failed("read", name);
+        let mut retries = 0..RETRIES;
+        loop {
+            let object = self
+                .client
+                .get(&self.path(name))
+                .await
+                .map_err(cause)
+                .with_context(failed)?;
+            let version = Version::from(&object.meta);
+            ensure!(version.size <= limit, "{}: it is too large", failed());
+            let mut out = begin()?;
+            let mut chunks = object.into_stream();
+            loop {
+                match chunks.try_next().await {
+                    Ok(Some(chunk)) => out.write_all(&chunk).with_context(|| self.failed("save", name))?,
+                    Ok(None) => return Ok((out, version)),
+                    Err(_) if retries.next().is_some() => break,
+                    Err(error) => return Err(cause(error).context(failed())),
+                }
+            }
         }
     }
 
-    #[test]
-    fn only_the_default_profile_is_read() {
-        let text =
-            "[default]\naws_access_key_id = a\naws_secret_access_key = b=\n[other]\naws_access_key_id = c";
-        let found = Credentials::parse(text).expect("credentials");
-        assert_eq!((&*found.id, &*found.secret, found.token), ("a", "b=", None));
-        assert!(Credentials::parse(&text.replace("default", "mine")).is_none());
+    pub async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        match self.client.delete(&self.path(name)).await.map_err(cause) {
+            // Google reports an object that is gone already.
+            Err(error)
+                if error
+                    .downcast_ref()
+                    .is_some_and(|refusal: &Refusal| refusal.status == 404) =>
+            {
+                Ok(())
+            }
+            deleted => deleted.with_context(|| self.failed("delete", name)),
+        }
     }
+
+    /// Lists the names in `directory` that follow `after`. `directory` ends in a slash.
+    pub async fn list(&self, directory: &str, after: &str) -> anyhow::Result<BTreeMap<String, Version>> {
+        let prefix = format!("{}{directory}", self.prefix);
+        let mut objects = BTreeMap::new();
+        let mut options = PaginatedListOptions {
+            offset: (!after.is_empty()).then(|| format!("{prefix}{after}")),
+            ..PaginatedListOptions::default()
+        };
+        loop {
+            let page = self.client.list_paginated(Some(&prefix), options.clone()).await;
+            let page = page
+                .map_err(cause)
+                .with_context(|| self.failed("list", directory))?;
+            objects.extend(page.result.objects.iter().filter_map(|object| {
+                Some((
+                    object.location.as_ref().strip_prefix(&prefix)?.to_owned(),
+                    object.into(),
+                ))
+            }));
+            let next = page.page_token.filter(|token| !token.is_empty());
+            if next.is_none() {
+                return Ok(objects);
+            }
+            ensure!(
+                next != options.page_token,
+                "the listing of {} doesn't end",
+                self.url
+            );
+            (options.offset, options.page_token) = (None, next);
+        }
+    }
+}
+
+/// Returns the client's configuration, with a source of keys that has answered.
+async fn builder(
+    net: Arc<dyn Network>,
+    address: &Address,
+    connection: &Connection,
+) -> anyhow::Result<AmazonS3Builder> {
+    let trusting = |pem: Option<String>| {
+        let tls = pem
+            .map(|pem| ClientTls::with_alpn(&pem, None, &[b"http/1.1"]))
+            .transpose()?;
+        anyhow::Ok(Transport {
+            net: net.clone(),
+            tls,
+        })
+    };
+    let system = || Trust::System.read().ok().flatten();
+    let builder = AmazonS3Builder::new()
+        .with_bucket_name(&address.name)
+        .with_region(&address.region)
+        // With this, the library takes the endpoint for the bucket's URL, in either style.
+        .with_virtual_hosted_style_request(true)
+        .with_endpoint(&address.base)
+        // Google lacks it.
+        .with_disable_bulk_delete(true)
+        .with_retry(RetryConfig {
+            max_retries: RETRIES,
+            ..RetryConfig::default()
+        });
+    let mut builder = connection.credentials.configure(builder);
+    if matches!(connection.credentials, Credentials::Role(_)) {
+        // The token service may be a public one, or the bucket's own server.
+        let both = system()
+            .into_iter()
+            .chain(connection.ca_pem.clone())
+            .reduce(|all, pem| all + "\n" + &pem);
+        let role = builder
+            .clone()
+            .with_http_connector(trusting(both)?)
+            .build()?
+            .credentials()
+            .clone();
+        let key = timeout(ROLE_TIMEOUT, role.get_credential()).await;
+        let key = key
+            .context("its service doesn't respond")
+            .and_then(|key| key.map_err(cause));
+        key.context("failed to assume a role")
+            .context(credentials::NEEDED)?;
+        builder = builder.with_credentials(role);
+    }
+    Ok(builder.with_http_connector(trusting(connection.ca_pem.clone().or_else(system))?))
+}
+
+async fn upload(client: AmazonS3, path: Path, file: &File) -> anyhow::Result<()> {
+    let length = file.metadata()?.len();
+    let size = PART.max(length.div_ceil(MOST_PARTS));
+    let part = |start: u64| {
+        let mut part = vec![0; usize::try_from(size.min(length - start))?];
+        file.read_exact_at(&mut part, start)?;
+        anyhow::Ok(part.into())
+    };
+    if length <= size {
+        return client.put(&path, part(0)?).await.map(drop).map_err(cause);
+    }
+    let mut upload = client.put_multipart(&path).await.map_err(cause)?;
+    let sending = async {
+        for index in 0..length.div_ceil(size) {
+            upload.put_part(part(index * size)?).await.map_err(cause)?;
+        }
+        upload.complete().await.map(drop).map_err(cause)
+    };
+    let sent = sending.await;
+    if sent.is_err() {
+        // The first error says more.
+        let _left = upload.abort().await;
+    }
+    sent
 }

@@ -5,7 +5,7 @@ use super::request::{Request, WAITING};
 use super::schedule::{adopted, settle};
 use super::settings::interval_text;
 use super::stored::{Damaged, Stored};
-use super::{folder, key_copy, released};
+use super::{catalog, folder, key_copy, released};
 use crate::access::Access;
 use crate::cli::operations::{Key, Schedule};
 use anyhow::{Context as _, ensure};
@@ -69,7 +69,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     ensure!(is_server(pki), NO_SERVER);
     let policy = policy_of(options)?;
     let request = Request::new(&policy)?;
-    request.probe().await?;
+    check_bucket(&request, pki).await?;
     policy.folder.as_deref().map(folder::create).transpose()?;
     files::remove(&pki.join(WAITING))?;
     let submitting = async {
@@ -97,6 +97,26 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
         println!("keep their passphrase away from the cluster: `trireme backup key` prints it");
     }
     Ok(())
+}
+
+/// Checks that the bucket works, and that its prefix isn't another cluster's.
+async fn check_bucket(request: &Request, pki: &Path) -> anyhow::Result<()> {
+    let Some(bucket) = request.bucket().await? else {
+        return Ok(());
+    };
+    match async { request.claimant(&open(pki)?).await }.await {
+        Ok(mut claimant) => claimant.check(&bucket).await?,
+        Err(_) if catalog::read(&bucket).await?.is_empty() => {}
+        Err(error) => {
+            eprintln!(
+                "warning: failed to check whose backups {} has ({error:#}). If they are another cluster's, this one \
+                 writes none there, and `trireme status` says so",
+                bucket.url
+            );
+            return Ok(());
+        }
+    }
+    bucket.probe().await
 }
 
 /// Prints the passphrase of scheduled backups.

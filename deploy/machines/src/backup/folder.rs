@@ -1,6 +1,7 @@
 //! Scheduled backups in a folder. Each server saves its own, so they go on while any server has a quorum.
 //!
 //! The newest file determines the time of the last backup, so a restart neither skips nor repeats one.
+//! If that file is lost or damaged, the next backup is due at once.
 //! Without a quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it
 //! is ignored and kept. A server deletes only its own backups, because servers and clusters may share a
 //! folder. It records those that it writes, and knows those of earlier releases by their contents.
@@ -14,9 +15,11 @@ use anyhow::{Context as _, bail};
 use disk::Checkpoint;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
+use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;
 
@@ -25,6 +28,64 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// The longest pause after failures. Each attempt may cost the store a snapshot.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 const NAME: &str = "trireme-%Y%m%dT%H%M%SZ";
+
+/// What this server knows about files. It avoids opening them again, because deriving a key is slow.
+#[derive(Default)]
+struct Examined {
+    foreign: BTreeSet<PathBuf>,
+    damaged: BTreeSet<PathBuf>,
+    /// The last backup that was read, with its size and modification time.
+    sound: Option<(PathBuf, u64, SystemTime)>,
+}
+
+impl Examined {
+    fn stamp(file: &Path) -> anyhow::Result<Option<(PathBuf, u64, SystemTime)>> {
+        let metadata = file
+            .metadata()
+            .with_context(|| format!("failed to read {}", file.display()))?;
+        Ok(Some((file.to_owned(), metadata.len(), metadata.modified()?)))
+    }
+
+    async fn is_sound(&mut self, file: &Path, passphrase: &[u8]) -> anyhow::Result<bool> {
+        let stamp = Self::stamp(file)?;
+        if stamp != self.sound && !self.damaged.contains(file) {
+            let (path, passphrase) = (file.to_owned(), passphrase.to_vec());
+            let reading = move || Contents::read(File::open(path)?, &passphrase, &mut std::io::sink());
+            match tokio::task::spawn_blocking(reading).await? {
+                Ok(_) => self.sound = stamp,
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    tracing::warn!(file = %file.display(), error, "failed to read the newest backup");
+                    self.damaged.insert(file.to_owned());
+                }
+            }
+        }
+        Ok(!self.damaged.contains(file))
+    }
+
+    /// Returns this server's last backup, if that is gone or damaged.
+    async fn lost(&self, client: &kube::Client, server: &Server) -> Option<PathBuf> {
+        let file = match &self.sound {
+            Some((file, ..)) => file.clone(),
+            None => last(client).await.ok()??.file.into(),
+        };
+        (is_named_after(&file, server) && (self.damaged.contains(&file) || !file.exists())).then_some(file)
+    }
+}
+
+/// Returns the folder in which `server` saves its backups.
+pub fn of(policy: &Policy, server: &Server) -> PathBuf {
+    policy
+        .folder
+        .clone()
+        .unwrap_or_else(|| server.data.join("backups"))
+}
+
+/// Whether the name of `file` may be that of a scheduled backup of `server`.
+pub fn is_named_after(file: &Path, server: &Server) -> bool {
+    let name = file.to_string_lossy();
+    name.ends_with("Z.backup") || name.ends_with(&format!("Z-{}.backup", server.name))
+}
 
 /// Creates a folder for backups. An existing one keeps its mode, because it may have other uses.
 pub fn create(folder: &Path) -> anyhow::Result<()> {
@@ -37,7 +98,7 @@ pub fn create(folder: &Path) -> anyhow::Result<()> {
 /// Saves backups according to `settings`, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings) {
     let usual = MAX_POLL_INTERVAL.min(settings.policy.interval().unwrap_or(MAX_POLL_INTERVAL));
-    let mut examined = BTreeSet::new();
+    let mut examined = Examined::default();
     let mut recorded = None;
     let mut pause = usual;
     loop {
@@ -54,6 +115,10 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
                 }
             }
             Err(error) => {
+                if let Some(file) = examined.lost(client, server).await {
+                    progress::withdraw(client, &[Work::Folder], &file).await;
+                    recorded = None;
+                }
                 progress::failed(client, Work::Folder, &server.name, &error).await;
                 pause = MAX_BACKOFF.min(pause * 2);
             }
@@ -77,11 +142,10 @@ async fn report(client: &kube::Client, time: Timestamp, file: &Path) -> anyhow::
 }
 
 /// Saves a backup if one is due, and returns the newest.
-/// The files in `examined` aren't opened again, because deriving a key is slow.
 async fn save_if_due(
     server: &Server,
     settings: &Settings,
-    examined: &mut BTreeSet<PathBuf>,
+    examined: &mut Examined,
 ) -> anyhow::Result<Option<(Timestamp, PathBuf)>> {
     let keys = &server.keys.pki;
     let policy = &settings.policy;
@@ -98,20 +162,16 @@ async fn save_if_due(
             None
         })
         .unwrap_or_default();
-    let folder = policy
-        .folder
-        .clone()
-        .unwrap_or_else(|| server.data.join("backups"));
+    let folder = of(policy, server);
     // A chosen folder that has disappeared may be on a disk that isn't mounted.
     if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(folder.as_path())) {
         create(&folder)?;
     }
     let found = dated(&folder, now)?;
     let newest = found.iter().rfind(|(_, path)| own.contains(path)).cloned();
-    if now
-        < settings
-            .timetable()
-            .due(newest.as_ref().map(|(time, _)| *time), now)
+    if let Some((time, file)) = &newest
+        && now < settings.timetable().due(Some(*time), now)
+        && examined.is_sound(file, &settings.key).await?
     {
         return Ok(newest);
     }
@@ -134,23 +194,23 @@ async fn save_if_due(
     let passphrase = settings.key.clone();
     let Written { bytes, contents } = write(&access, &path, &passphrase, Staleness::Refused).await?;
     tracing::info!(file = %path.display(), bytes, "saved a backup of the cluster");
+    examined.sound = Examined::stamp(&path)?;
     let mut unknown = earlier.clone();
-    let suffix = format!("Z-{}.backup", server.name);
-    let may_be_ours = |name: &str| name.ends_with("Z.backup") || name.ends_with(&suffix);
     unknown.retain(|path| {
-        !own.contains(path) && !examined.contains(path) && may_be_ours(&path.to_string_lossy())
+        !own.contains(path) && !examined.foreign.contains(path) && is_named_after(path, server)
     });
     let recognized = tokio::task::spawn_blocking(move || recognize(unknown, &passphrase, &contents)).await?;
     if !recognized.is_empty() {
         own.extend(recognized);
         record.save(&own)?;
     }
-    *examined = earlier
+    examined.foreign = earlier
         .iter()
         .filter(|path| !own.contains(path))
         .cloned()
         .collect();
-    earlier.retain(|path| own.contains(path));
+    // A damaged backup must not displace a good one.
+    earlier.retain(|path| own.contains(path) && !examined.damaged.contains(path));
     for old in earlier.iter().rev().skip(policy.kept() - 1) {
         std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
     }
@@ -188,7 +248,7 @@ fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, Pat
     Ok(found)
 }
 
-fn time_of(name: &str) -> anyhow::Result<Timestamp> {
+pub fn time_of(name: &str) -> anyhow::Result<Timestamp> {
     // Earlier releases didn't add the server's name.
     let stem = name.strip_suffix(".backup").context("not a backup")?;
     let time = stem

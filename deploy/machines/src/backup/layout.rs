@@ -2,6 +2,7 @@
 //! there is no index.
 //!
 //! ```text
+//! clusters/CLUSTER.json                      the identity and ancestry of the store's cluster, unencrypted
 //! full/CLUSTER-REVISION-TIME-KEYS.backup     a backup, as `trireme backup save` writes it
 //! changes/CLUSTER-KEYS/TO-FROM-TIME.changes  the revisions after FROM up to TO, the first of them seen at TIME
 //! ```
@@ -14,6 +15,7 @@ use jiff::civil::DateTime;
 use proto::mvccpb::Event;
 
 pub const FULL: &str = "full/";
+pub const CLUSTERS: &str = "clusters/";
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +61,15 @@ fn time_of(text: &str) -> Option<Timestamp> {
 /// Returns the first whole second that isn't before this millisecond.
 pub fn second_of(millisecond: i64) -> Timestamp {
     Timestamp::from_second(millisecond.saturating_add(999) / 1000).unwrap_or(Timestamp::MAX)
+}
+
+pub fn record_of(store: u64) -> String {
+    format!("{CLUSTERS}{store:016x}.json")
+}
+
+pub fn parse_record(name: &str) -> Option<u64> {
+    let store = u64::from_str_radix(name.strip_suffix(".json")?, 16).ok()?;
+    (record_of(store).strip_prefix(CLUSTERS) == Some(name)).then_some(store)
 }
 
 pub fn changes_of(cluster: u64, keys: u64) -> String {
@@ -136,6 +147,25 @@ pub fn chain(mut revision: i64, segments: &[Segment]) -> Vec<Segment> {
     sorted
 }
 
+/// Returns the first and last time of each stretch without a gap. `backups` are in order, and fit `segments`.
+pub fn restorable(backups: &[Backup], segments: &[Segment]) -> Vec<(Timestamp, Timestamp)> {
+    let mut stretches: Vec<(Timestamp, Timestamp)> = Vec::new();
+    let mut reached = 0;
+    for backup in backups {
+        if let Some((_, to)) = stretches.last_mut().filter(|_| backup.revision <= reached) {
+            *to = backup.time.max(*to);
+            continue;
+        }
+        let last = chain(backup.revision, segments).pop();
+        reached = last.map_or(backup.revision, |last| last.to);
+        stretches.push((
+            backup.time,
+            last.map_or(backup.time, |last| last.time.max(backup.time)),
+        ));
+    }
+    stretches
+}
+
 /// Returns the backups of `cluster` beyond the newest `keep`, each with the revision up to which no kept
 /// backup needs its changes.
 pub fn expired(all: &[Backup], cluster: u64, keep: usize) -> Vec<(Backup, i64)> {
@@ -152,7 +182,7 @@ pub fn expired(all: &[Backup], cluster: u64, keep: usize) -> Vec<(Backup, i64)> 
 
 #[cfg(test)]
 mod tests {
-    use super::{Backup, FULL, Segment, Timestamp, after, chain, expired};
+    use super::{Backup, FULL, Segment, Timestamp, after, chain, expired, restorable};
 
     const TIME: Timestamp = Timestamp::UNIX_EPOCH;
 
@@ -163,6 +193,23 @@ mod tests {
         assert_eq!(chain(5, &segments), [segments[1], segments[3]]);
         assert_eq!(Segment::parse(&segments[1].name()), Some(segments[1]));
         assert!(segments[0].name() < after(4) && after(4) < segments[2].name());
+    }
+
+    #[test]
+    fn the_times_between_a_gap_and_the_next_backup_are_not_restorable() {
+        let at = |second| Timestamp::from_second(second).expect("a time");
+        let backups = [1, 2, 7].map(|revision| Backup {
+            cluster: 1,
+            revision,
+            time: at(revision),
+            keys: 0,
+        });
+        let segments = [2, 3, 5, 6, 7, 8].map(|to| Segment {
+            from: to - 1,
+            to,
+            time: at(to),
+        });
+        assert_eq!(restorable(&backups, &segments), [(at(1), at(3)), (at(7), at(8))]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::path::Path;
 use support::prometheus::{self, declare, sample};
 use trireme_config::api;
 use trireme_config::config_file::cluster::backups::Policy;
@@ -79,6 +80,12 @@ impl Progress {
         (time <= now + MAX_CLOCK_SKEW).then_some(time)
     }
 
+    pub fn bucket_fails(&self) -> bool {
+        [Work::Bucket, Work::Changes]
+            .iter()
+            .any(|work| self.0.contains_key(work.annotations()[1]))
+    }
+
     pub fn timetable(&self) -> anyhow::Result<Option<Timetable>> {
         let timetable = self.0.get(TIMETABLE).map(|text| serde_json::from_str(text));
         timetable
@@ -108,7 +115,10 @@ impl Progress {
                 ),
             };
             let late = now.duration_since(due);
-            let newest = last.map_or_else(|| "never".to_owned(), |last| format!("{last:.0}"));
+            let newest = last.map_or_else(
+                || "none that can be restored".to_owned(),
+                |last| format!("{last:.0}"),
+            );
             let evidence = [format!("last success: {newest}")]
                 .into_iter()
                 .chain(reason.cloned());
@@ -169,6 +179,24 @@ pub fn metrics() -> String {
 pub async fn succeeded(client: &kube::Client, work: Work, time: Timestamp) -> anyhow::Result<()> {
     let [success, failure] = work.annotations();
     annotate(client, json!({success: time.to_string(), failure: null})).await
+}
+
+/// Withdraws the successes of `works`, because what they have written to `place` can't be restored.
+pub async fn withdraw(client: &kube::Client, works: &[Work], place: &Path) {
+    let withdrawing = async {
+        annotate(
+            client,
+            works.iter().map(|work| (work.annotations()[0], ())).collect(),
+        )
+        .await?;
+        super::forget(client, place).await
+    };
+    if let Err(error) = withdrawing.await {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "failed to record the loss of a backup"
+        );
+    }
 }
 
 /// Logs a failure of `server`, and records it for `trireme status`.

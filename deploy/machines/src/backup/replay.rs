@@ -2,23 +2,28 @@
 
 use super::archive::Contents;
 use super::bucket::{Bucket, Connection};
+use super::catalog;
 use super::layout::{self, Backup, Changes, Segment};
+use super::lineage::{self, Period};
 use super::sealed::Keyring;
-use super::shipping::{backups, segments};
+use super::settings::MAX_CLOCK_SKEW;
 use anyhow::{Context as _, bail, ensure};
 use flate2::read::GzDecoder;
 use futures::StreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use prost::Message as _;
 use proto::mvccpb::Event;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use trireme_config::config_file::cluster::backups::S3;
+use trireme_config::identity::ClusterId;
 use trireme_host::files;
 
-const LARGEST_SEGMENT: usize = 256 << 20;
+pub(super) const LARGEST_SEGMENT: u64 = 256 << 20;
 const DOWNLOADS: usize = 8;
 /// The time to live of leases that were granted after the full backup. Events have the longest, an hour.
 const LEASE_SECONDS: i64 = 3600;
@@ -29,77 +34,66 @@ const MAX_CHANGE_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 #[derive(Clone, Copy)]
 pub struct Wanted {
     pub at: Option<Timestamp>,
+    /// The id of a cluster, or of one of its stores.
     pub cluster: Option<u64>,
 }
 
-/// What one cluster has in the bucket, up to the wanted time.
-struct Candidate {
-    first: Timestamp,
-    backup: Backup,
-    segments: Vec<Segment>,
-}
-
-impl Candidate {
-    fn last(&self) -> Timestamp {
-        self.segments
-            .iter()
-            .map(|segment| segment.time)
-            .fold(self.backup.time, Ord::max)
+/// Returns the wanted store's last backup, and the segments after it, up to the wanted time.
+async fn find(bucket: &Bucket, wanted: Wanted, passphrase: &[u8]) -> anyhow::Result<(Backup, Vec<Segment>)> {
+    let mut catalog = catalog::read(bucket).await?;
+    catalog.retain(|_, writer| !writer.backups.is_empty());
+    if let Some(store) = wanted.cluster.filter(|id| catalog.contains_key(id)) {
+        catalog.retain(|other, _| *other == store);
+    } else if wanted.cluster.is_some() || catalog.len() > 1 {
+        catalog::identify(bucket, &mut catalog, passphrase).await;
+        catalog.retain(|_, writer| {
+            wanted.cluster.is_none()
+                || wanted.cluster == writer.identity.as_ref().map(|identity| identity.id.0)
+        });
     }
-}
-
-/// Returns the cluster that wrote last. If another one wrote during its life, one is a copy, and only the
-/// user knows which.
-fn choose(mut candidates: Vec<Candidate>) -> anyhow::Result<Candidate> {
-    candidates.sort_by_key(Candidate::last);
-    let lines = candidates.iter().map(|candidate| {
-        format!(
-            "\n  {:016x}: {} to {}",
-            candidate.backup.cluster,
-            candidate.first,
-            candidate.last()
-        )
-    });
-    let lines: String = lines.collect();
-    let chosen = candidates.pop().context("there is no backup")?;
-    ensure!(
-        candidates.iter().all(|other| other.last() < chosen.first),
-        "several clusters wrote there at the same time; choose one with --cluster-id:{lines}"
-    );
-    Ok(chosen)
-}
-
-async fn find(bucket: &Bucket, wanted: Wanted) -> anyhow::Result<Candidate> {
-    let mut all = backups(bucket).await?;
-    all.retain(|backup| wanted.cluster.is_none_or(|cluster| cluster == backup.cluster));
-    let oldest = all.iter().map(|backup| backup.time).min();
-    let oldest = oldest.with_context(|| format!("{} has no such backup", bucket.url))?;
     let at = wanted.at.unwrap_or(Timestamp::MAX);
+    let mut periods = Vec::new();
+    let mut states = BTreeMap::new();
+    for (store, writer) in catalog {
+        let times = || writer.backups.iter().map(|backup| backup.time);
+        let (Some(from), Some(mut to)) = (times().min(), times().max()) else {
+            continue;
+        };
+        if let Some(backup) = writer.backups.iter().rfind(|backup| backup.time <= at) {
+            let mut segments = catalog::segments(bucket, backup, backup.revision).await?;
+            segments.retain(|segment| segment.time <= at);
+            to = segments
+                .iter()
+                .map(|segment| segment.time)
+                .fold(backup.time, Ord::max);
+            states.insert(store, (*backup, segments));
+        }
+        periods.push(Period {
+            cluster: writer.identity,
+            store,
+            from,
+            to,
+        });
+    }
+    let missing = || {
+        format!(
+            "{} has no such backup; `trireme backup list` shows what it has",
+            bucket.url
+        )
+    };
+    let oldest = periods
+        .iter()
+        .map(|period| period.from)
+        .min()
+        .with_context(missing)?;
     ensure!(
         oldest <= at,
         "the oldest backup in {} is from {oldest}",
         bucket.url
     );
-    all.retain(|backup| backup.time <= at);
-    let mut candidates = Vec::new();
-    for cluster in BTreeSet::from_iter(all.iter().map(|backup| backup.cluster)) {
-        let own = || {
-            all.iter()
-                .copied()
-                .filter(move |backup| backup.cluster == cluster)
-        };
-        let (Some(first), Some(backup)) = (own().min(), own().max()) else {
-            continue;
-        };
-        let mut segments = segments(bucket, &backup, backup.revision).await?;
-        segments.retain(|segment| segment.time <= at);
-        candidates.push(Candidate {
-            first: first.time,
-            backup,
-            segments,
-        });
-    }
-    choose(candidates)
+    states
+        .remove(&lineage::choose(&periods, at)?)
+        .with_context(missing)
 }
 
 /// Returns the time of the cluster's first backup after `backup` that has another passphrase,
@@ -114,6 +108,44 @@ fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
         .min()
 }
 
+/// Whether `cluster`, or a store without a record, is shipping its changes to the prefix.
+/// It watches for a few seconds, and writes nothing.
+pub async fn is_being_written(s3: &S3, connection: &Connection, cluster: ClusterId) -> anyhow::Result<bool> {
+    let bucket = Bucket::open(s3, connection).await?;
+    let before = ends(&bucket, cluster).await?;
+    if before
+        .iter()
+        .all(|(_, time)| *time < Timestamp::now() - MAX_CLOCK_SKEW)
+    {
+        return Ok(false);
+    }
+    let deadline = Instant::now() + MAX_CHANGE_INTERVAL.unsigned_abs();
+    while Instant::now() < deadline {
+        sleep(Duration::from_secs(2)).await;
+        if ends(&bucket, cluster).await? != before {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the last revision of each store that may be of `cluster`, and its time.
+async fn ends(bucket: &Bucket, cluster: ClusterId) -> anyhow::Result<Vec<(i64, Timestamp)>> {
+    let mut catalog = catalog::read(bucket).await?;
+    catalog.retain(|_, writer| {
+        writer
+            .identity
+            .as_ref()
+            .is_none_or(|identity| identity.id == cluster)
+    });
+    let mut ends = Vec::new();
+    for backup in catalog.values().filter_map(|writer| writer.backups.last()) {
+        let last = catalog::segments(bucket, backup, backup.revision).await?.pop();
+        ends.push(last.map_or((backup.revision, backup.time), |last| (last.to, last.time)));
+    }
+    Ok(ends)
+}
+
 /// Downloads the wanted state, and writes its store to `snapshot`.
 /// `spool` is a free name for temporary files.
 ///
@@ -126,18 +158,28 @@ pub async fn fetch(
     snapshot: &File,
     spool: &Path,
 ) -> anyhow::Result<Contents> {
+    let bucket = Bucket::open(s3, &Connection::read(s3)?).await?;
+    rebuild(&bucket, wanted, passphrase, snapshot, spool).await
+}
+
+/// Like [`fetch`], for an open bucket.
+pub(super) async fn rebuild(
+    bucket: &Bucket,
+    wanted: Wanted,
+    passphrase: &[u8],
+    snapshot: &File,
+    spool: &Path,
+) -> anyhow::Result<Contents> {
     ensure!(
         wanted.at.is_none_or(|at| at <= Timestamp::now()),
         "--at is in the future"
     );
-    let bucket = Bucket::new(s3, &Connection::read(s3)?)?;
-    let Candidate { backup, segments, .. } = find(&bucket, wanted).await?;
-    let mut sealed = files::nameless(spool)?;
+    let (backup, segments) = find(bucket, wanted, passphrase).await?;
+    let sealed = files::nameless(spool)?;
     let base = files::nameless(spool)?;
-    bucket.download(&backup.name(), &mut sealed).await?;
-    sealed.rewind()?;
+    bucket.download(&backup.name(), &sealed).await?;
     let unpacked = Contents::read(sealed, passphrase, &mut &base);
-    let rekeyed = rekeyed(&backups(&bucket).await?, &backup);
+    let rekeyed = rekeyed(&catalog::backups(bucket).await?, &backup);
     let mut contents = unpacked.with_context(|| {
         let hint = rekeyed.map(|time| format!(", which may need the passphrase from before {time}"));
         format!(
@@ -149,13 +191,11 @@ pub async fn fetch(
     })?;
     if let Some(time) = rekeyed {
         eprintln!(
-            "WARNING: the passphrase, the cluster's keys or the servers' settings were changed at {time}. The restored cluster \
-             has the former ones, also for its backups"
+            "WARNING: the passphrase, the cluster's keys or the servers' settings were changed at {time}, after this state"
         );
     }
 
     let chain = layout::chain(backup.revision, &segments);
-    let bucket = &bucket;
     let names = chain.iter().map(|segment| backup.changes() + &segment.name());
     let downloads = futures::stream::iter(names)
         .map(|name| async move { (bucket.get(&name, LARGEST_SEGMENT).await, name) });
@@ -209,7 +249,7 @@ pub async fn fetch(
     Ok(contents)
 }
 
-fn open(keyring: &mut Keyring, sealed: &[u8], name: &str) -> anyhow::Result<Changes> {
+pub(super) fn open(keyring: &mut Keyring, sealed: &[u8], name: &str) -> anyhow::Result<Changes> {
     let mut plain = Vec::new();
     GzDecoder::new(keyring.opener(sealed)?).read_to_end(&mut plain)?;
     let changes = Changes::decode(&plain[..])?;
@@ -230,7 +270,42 @@ fn next_event(events: &mut BufReader<File>) -> std::io::Result<Option<Event>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backup, Candidate, Timestamp, choose, rekeyed};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_prefix_is_being_written_if_objects_appear() {
+        let mock = test_machines::s3::S3::on_loopback();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, test_machines::s3::S3::CREDENTIALS).unwrap();
+        let s3 = S3 {
+            url: "s3://b".to_owned(),
+            endpoint: Some(mock.endpoint.clone()),
+            credentials_file: Some(file.path().to_owned()),
+            ..S3::default()
+        };
+        let connection = Connection::read(&s3).unwrap();
+        let add = |revision, time| {
+            let backup = Backup {
+                cluster: 1,
+                revision,
+                time,
+                keys: 0,
+            };
+            mock.objects().insert(format!("b/{}", backup.name()), Vec::new());
+        };
+        add(1, Timestamp::UNIX_EPOCH);
+        assert!(!is_being_written(&s3, &connection, ClusterId(7)).await.unwrap());
+        let shipping = async {
+            for revision in 2..i64::MAX {
+                add(revision, Timestamp::now());
+                sleep(Duration::from_millis(500)).await;
+            }
+        };
+        tokio::select! {
+            () = shipping => unreachable!(),
+            found = is_being_written(&s3, &connection, ClusterId(7)) => assert!(found.unwrap()),
+        }
+    }
 
     #[test]
     fn only_a_later_change_of_this_clusters_keys_counts() {
@@ -245,23 +320,5 @@ mod tests {
             (rekeyed(&all, &all[1]), rekeyed(&all, &all[4])),
             (Some(all[4].time), None)
         );
-    }
-
-    #[test]
-    fn a_successor_is_chosen_but_a_copy_is_not() {
-        let at = |second| Timestamp::from_second(second).expect("a time");
-        let life = |cluster, first, last| Candidate {
-            first: at(first),
-            backup: Backup {
-                cluster,
-                revision: 1,
-                time: at(last),
-                keys: 0,
-            },
-            segments: Vec::new(),
-        };
-        let chosen = |lives: [Candidate; 2]| choose(lives.into()).ok().map(|chosen| chosen.backup.cluster);
-        assert_eq!(chosen([life(1, 60, 90), life(2, 0, 50)]), Some(1));
-        assert_eq!(chosen([life(1, 40, 90), life(2, 0, 50)]), None);
     }
 }

@@ -3,8 +3,10 @@
 //! If the store doesn't answer, the request waits in the server's PKI directory.
 
 use super::bucket::{Address, Bucket, Connection};
+use super::claim::Claimant;
 use super::settings::{Origin, Settings};
-use super::stored::{IfDamaged, Stored};
+use super::stored::{Damaged, IfDamaged, Stored};
+use crate::access::Access;
 use crate::passphrase::Passphrase;
 use anyhow::Context as _;
 use jiff::Timestamp;
@@ -40,12 +42,49 @@ impl Request {
         })
     }
 
-    /// Checks that the bucket works, if there is one.
-    pub async fn probe(&self) -> anyhow::Result<()> {
-        match self.policy.bucket().zip(self.connection.as_ref()) {
-            Some((s3, connection)) => Bucket::new(s3, connection)?.probe().await,
-            None => Ok(()),
+    /// Like [`Request::new`]. Where `present` names the same sources, its secrets stand in for those that
+    /// this server lacks, because they may have been read on another.
+    pub fn repeating(policy: &Policy, present: Option<&Settings>) -> anyhow::Result<Self> {
+        let Some(present) = present else {
+            return Self::new(policy);
+        };
+        let mut readable = policy.clone();
+        readable.key_file.take_if(|file| {
+            !present.policy.disabled
+                && present.policy.key_file == policy.key_file
+                && matches!(file.try_exists(), Ok(false))
+        });
+        let absent = readable.s3.take_if(|s3| {
+            !policy.disabled && present.policy.bucket() == Some(s3) && Connection::is_absent(s3)
+        });
+        if readable != *policy {
+            eprintln!("note: the cluster keeps those secrets of its backups that aren't on this server");
         }
+        let request = Self::new(&readable)?;
+        Ok(Self {
+            policy: policy.clone(),
+            connection: absent.and(present.connection.clone()).or(request.connection),
+            ..request
+        })
+    }
+
+    /// Opens the bucket, if there is one.
+    pub async fn bucket(&self) -> anyhow::Result<Option<Bucket>> {
+        match self.policy.bucket().zip(self.connection.as_ref()) {
+            Some((s3, connection)) => Bucket::open(s3, connection).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Asks the cluster who it is. Its backups may have its present passphrase, or the requested one.
+    pub async fn claimant(&self, access: &Access) -> anyhow::Result<Claimant> {
+        let present = match Stored::open(access)?.read().await {
+            Err(error) if error.is::<Damaged>() => None,
+            present => present?.map(|present| present.key),
+        };
+        let mut passphrases = Vec::from_iter(present.into_iter().chain(self.key.clone()));
+        passphrases.dedup();
+        Claimant::of(access, passphrases).await
     }
 
     /// Returns the settings that follow `present`, unless they stay.

@@ -6,7 +6,7 @@ use super::released::{FILE, Plan};
 use super::request::Request;
 use super::settings::{Origin, Settings};
 use super::stored::{IfDamaged, Stored};
-use super::{folder, key_copy, shipping};
+use super::{folder, key_copy, renewal, shipping};
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::local::Local;
 use jiff::Timestamp;
@@ -59,7 +59,11 @@ pub async fn follow(client: &kube::Client, server: &Server) {
                             folder::follow(client, server, settings).await;
                         }
                     };
-                    tokio::join!(in_folder, shipping::follow(client, server, settings));
+                    tokio::join!(
+                        in_folder,
+                        shipping::follow(client, server, settings),
+                        renewal::follow(client, server, settings)
+                    );
                 }
                 std::future::pending::<()>().await;
             };

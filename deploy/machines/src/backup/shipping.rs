@@ -3,19 +3,25 @@
 //!
 //! It has a thread of its own, and reads the store like any client. So no request waits for the bucket.
 
+mod audit;
 mod changes;
+mod repairs;
 mod turn;
 
 use super::archive::Contents;
 use super::bucket::Bucket;
-use super::layout::{self, Backup, FULL, Segment};
+use super::catalog::{backups, segments};
+use super::claim::{Claimant, Foreign};
+use super::layout::{self, Backup};
 use super::progress::{self, Work};
 use super::settings::Settings;
-use super::{current, ensure_room, fetch, path_of, remember};
+use super::{current, ensure_room, fetch, path_of, remember, store_id};
 use crate::access::Access;
 use crate::desired::files::settings_of;
 use anyhow::{Context as _, bail, ensure};
+use audit::{Audit, Broken};
 use jiff::Timestamp;
+use repairs::Repairs;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::Seek as _;
@@ -23,15 +29,21 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 use support::Env;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use trireme_config::api;
 use trireme_config::flags::Server;
+use trireme_config::identity::Identity;
 use trireme_host::files;
 use trireme_roles::threads;
 
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest pause after failed uploads. Each attempt costs the store a snapshot.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
+/// The pause between two checks of the bucket grows from this, as the chain gets longer to list.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(120);
+/// How often a cluster looks whether another one still has the prefix.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What full backups and changes share while it is this server's turn.
 struct Shipper<'a> {
@@ -39,6 +51,8 @@ struct Shipper<'a> {
     server: &'a Server,
     settings: &'a Settings,
     bucket: Bucket,
+    identity: Identity,
+    /// The id of the store.
     cluster: u64,
     /// The passphrase, and the settings with which this server runs.
     secrets: Vec<u8>,
@@ -47,6 +61,11 @@ struct Shipper<'a> {
     snapshot: AtomicI64,
     /// Whether the changes have a gap, or nothing to continue.
     needs_full: AtomicBool,
+    /// The last revision that this server has uploaded, or 0.
+    shipped: AtomicI64,
+    /// Whether uploaded changes continue a full backup in the bucket.
+    is_restorable: AtomicBool,
+    audit: Audit,
 }
 
 /// Takes part in shipping until dropped. Returns at once if there is no bucket.
@@ -80,18 +99,6 @@ fn fingerprint(contents: &Contents, secrets: &[u8]) -> u64 {
         .fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
-/// Returns the cluster's id, or that of its successor after a recovery.
-async fn cluster_id(access: &Access, keys: &Path) -> anyhow::Result<u64> {
-    let endpoint = current(access, keys).await?.context("the store has no quorum")?;
-    let members = access.members()?.context("the cluster's store is external")?;
-    Ok(members
-        .status(&endpoint)
-        .await?
-        .header
-        .context("the store's response has no header")?
-        .cluster_id)
-}
-
 async fn ship(client: &kube::Client, server: &Server, settings: &Settings) -> anyhow::Result<()> {
     let (Some(s3), Some(connection)) = (settings.policy.bucket(), &settings.connection) else {
         bail!("the bucket has no credentials");
@@ -99,17 +106,33 @@ async fn ship(client: &kube::Client, server: &Server, settings: &Settings) -> an
     let pki = &server.keys.pki;
     let access = Access::by_kubeconfig(&pki.join("admin.conf"))?;
     let secrets = [settings.key.clone(), serde_json::to_vec(&settings_of(server)?.0)?].concat();
+    let mut claimant = Claimant::of(&access, vec![settings.key.clone()]).await?;
     let shipper = Shipper {
         client,
         server,
         settings,
-        bucket: Bucket::new(s3, connection)?,
-        cluster: cluster_id(&access, pki).await?,
+        bucket: Bucket::open(s3, connection).await?,
+        identity: claimant.identity.clone(),
+        cluster: claimant.store,
         keys: fingerprint(&Contents::of(pki)?, &secrets),
         secrets,
         snapshot: AtomicI64::new(0),
         needs_full: AtomicBool::new(false),
+        shipped: AtomicI64::new(0),
+        is_restorable: AtomicBool::new(false),
+        audit: Audit::new(&settings.key),
     };
+    // An empty prefix has no backups, even if it can't be claimed.
+    if backups(&shipper.bucket).await?.is_empty() {
+        shipper.withdraw().await;
+    }
+    while let Err(error) = claimant.claim(&shipper.bucket).await {
+        if !error.is::<Foreign>() {
+            return Err(error);
+        }
+        shipper.report(&error).await;
+        sleep(CLAIM_INTERVAL).await;
+    }
     let all = backups(&shipper.bucket).await?;
     let newest = all
         .into_iter()
@@ -122,70 +145,104 @@ async fn ship(client: &kube::Client, server: &Server, settings: &Settings) -> an
             backup.revision,
             &segments(&shipper.bucket, &backup, backup.revision).await?,
         );
+        shipper.is_restorable.store(true, SeqCst);
         shipped = Some(chain.last().map_or(backup.revision, |segment| segment.to));
     }
     tokio::select! {
         ended = changes::ship(&shipper, shipped) => ended,
-        () = shipper.keep_full(newest) => Ok(()),
+        () = shipper.keep_full(newest, claimant) => Ok(()),
     }
 }
 
-pub(super) async fn backups(bucket: &Bucket) -> anyhow::Result<Vec<Backup>> {
-    Ok(bucket
-        .list(FULL, "")
-        .await?
-        .iter()
-        .filter_map(|name| Backup::parse(name))
-        .collect())
-}
-
-/// Lists the segments that fit `backup` and end after `revision`.
-pub(super) async fn segments(
-    bucket: &Bucket,
-    backup: &Backup,
-    revision: i64,
-) -> anyhow::Result<Vec<Segment>> {
-    let names = bucket.list(&backup.changes(), &layout::after(revision)).await?;
-    Ok(names.iter().filter_map(|name| Segment::parse(name)).collect())
-}
-
 impl Shipper<'_> {
-    /// Uploads full backups when they are due, and removes old ones.
-    async fn keep_full(&self, mut newest: Option<Backup>) {
+    /// Uploads full backups when they are due or the chain is broken, and removes old ones.
+    /// Returns if another cluster has taken the prefix.
+    async fn keep_full(&self, mut newest: Option<Backup>, mut claimant: Claimant) {
         let mut pause = RETRY_DELAY;
+        let mut next_check = Instant::now();
         let mut finished = None;
+        let mut repairs = Repairs::new(&self.settings.policy);
+        let mut shipped = 0;
         loop {
             let now = Timestamp::now();
             let last = newest
                 .map(|backup| backup.time)
                 .filter(|time| *time <= now + RETRY_DELAY);
-            let mut result = Ok(());
-            if self.needs_full.load(SeqCst) || now >= self.settings.timetable().due(last, now) {
-                // A bucket that takes nothing isn't worth a snapshot.
-                result = self.bucket.probe().await;
-                if result.is_ok() {
-                    result = self.save().await.map(|backup| newest = Some(backup));
-                    pause = if result.is_ok() {
-                        RETRY_DELAY
-                    } else {
-                        MAX_BACKOFF.min(pause * 2)
-                    };
-                    self.needs_full.fetch_or(result.is_err(), SeqCst);
+            let is_due = self.needs_full.load(SeqCst) || now >= self.settings.timetable().due(last, now);
+            if !is_due && Instant::now() < next_check {
+                sleep(Duration::from_secs(1)).await;
+                continue;
+            }
+            let round = async {
+                // Neither a prefix that can't be written nor a failed upload may hide a loss.
+                let claimed = claimant.claim(&self.bucket).await;
+                let saved = match claimed {
+                    Err(error) if error.is::<Foreign>() => return Err(error),
+                    Ok(()) if is_due => self.replace(&mut newest, &mut pause).await,
+                    claimed => claimed,
+                };
+                let Some(backup) = newest else {
+                    return saved;
+                };
+                // Listings may lag, so only what was written before the last round must be in them.
+                let listed = std::mem::replace(&mut shipped, self.shipped.load(SeqCst));
+                if !is_due || saved.is_err() {
+                    self.audit.check(&self.bucket, &backup, listed).await?;
                 }
+                saved?;
+                pause = RETRY_DELAY;
+                self.is_restorable.store(true, SeqCst);
+                if finished != newest {
+                    self.finish(&backup, repairs.keep(Instant::now())).await?;
+                }
+                Ok(())
+            };
+            let Err(error) = round.await else {
+                finished = newest;
+                let age = newest.map(|backup| now.duration_since(backup.time).unsigned_abs());
+                let interval = (age.unwrap_or_default() / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+                next_check = Instant::now() + interval;
+                continue;
+            };
+            self.report(&error).await;
+            if error.is::<Foreign>() {
+                return;
             }
-            if let Some(backup) = newest.filter(|_| result.is_ok() && newest != finished) {
-                result = self.finish(&backup).await.map(|()| finished = newest);
+            if error.is::<Broken>() {
+                (newest, pause) = (None, repairs.add(Instant::now()));
             }
-            if let Err(error) = &result {
-                progress::failed(self.client, Work::Bucket, &self.server.name, error).await;
-            }
-            sleep(if result.is_ok() {
-                Duration::from_secs(1)
-            } else {
-                pause
-            })
-            .await;
+            (finished, next_check) = (None, Instant::now());
+            sleep(pause).await;
         }
+    }
+
+    /// Saves another `newest` backup. The `pause` after failures grows with each snapshot, until one is good.
+    async fn replace(&self, newest: &mut Option<Backup>, pause: &mut Duration) -> anyhow::Result<()> {
+        // A bucket that takes nothing isn't worth a snapshot.
+        self.bucket.probe().await?;
+        *pause = MAX_BACKOFF.min(*pause * 2);
+        let saved = self.save().await;
+        self.needs_full.fetch_or(saved.is_err(), SeqCst);
+        *newest = Some(saved?);
+        Ok(())
+    }
+
+    async fn report(&self, error: &anyhow::Error) {
+        if error.is::<Broken>() || error.is::<Foreign>() {
+            self.withdraw().await;
+        }
+        progress::failed(self.client, Work::Bucket, &self.server.name, error).await;
+    }
+
+    /// Keeps `status` and the metrics from showing backups that can't be restored.
+    async fn withdraw(&self) {
+        self.is_restorable.store(false, SeqCst);
+        progress::withdraw(
+            self.client,
+            &[Work::Bucket, Work::Changes],
+            Path::new(&self.bucket.url),
+        )
+        .await;
     }
 
     async fn save(&self) -> anyhow::Result<Backup> {
@@ -194,10 +251,11 @@ impl Shipper<'_> {
         let access = Access::by_kubeconfig(&pki.join("admin.conf"))?;
         super::folder::create(data)?;
         ensure_room(&access, data).await?;
-        let contents = Contents::of(pki)?;
+        let mut contents = Contents::of(pki)?;
+        contents.about.identity = Some(self.identity.clone());
         let is_same = fingerprint(&contents, &self.secrets) == self.keys;
         ensure!(
-            is_same && cluster_id(&access, pki).await? == self.cluster,
+            is_same && store_id(&access).await? == self.cluster,
             "the keys or the store have changed"
         );
         let spool = data.join(".trireme-backup");
@@ -227,24 +285,25 @@ impl Shipper<'_> {
             keys: self.keys,
         };
         let name = backup.name();
-        let mut found = Sha256::new();
         self.bucket.upload(&name, &sealed).await?;
-        self.bucket.download(&name, &mut found).await?;
-        if found.finalize().to_vec() != digest {
+        let version = self.bucket.download(&name, &sealed).await?;
+        if tokio::task::spawn_blocking(move || digest_of(&sealed)).await?? != digest {
             self.bucket.delete(&name).await?;
             bail!("{}/{name} differed from what was written", self.bucket.url);
         }
         tracing::info!(bucket = self.bucket.url, name, "saved a backup of the cluster");
+        self.audit.reset();
+        self.audit.trust(name, version);
         Ok(backup)
     }
 
     /// Records a backup in the cluster, and removes those that it makes superfluous.
-    async fn finish(&self, newest: &Backup) -> anyhow::Result<()> {
+    async fn finish(&self, newest: &Backup, keep: usize) -> anyhow::Result<()> {
         let place = format!("{}/{}", self.bucket.url, newest.name());
         remember(self.client, Path::new(&place), newest.time).await?;
         progress::succeeded(self.client, Work::Bucket, newest.time).await?;
         let all = backups(&self.bucket).await?;
-        for (old, unneeded) in layout::expired(&all, self.cluster, self.settings.policy.kept()) {
+        for (old, unneeded) in layout::expired(&all, self.cluster, keep) {
             // The backup goes last, so that an interrupted removal is repeated.
             for segment in segments(&self.bucket, &old, 0).await? {
                 if segment.to <= unneeded {

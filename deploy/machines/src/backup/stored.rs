@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use support::{Env, Random};
 use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
+use trireme_config::identity::{self, Identity};
 use trireme_config::store::StoreClient;
 
 const KEY: &str = "/registry/trireme/keys/backups";
@@ -83,6 +84,10 @@ impl Stored {
         let settings = plain.and_then(|plain| serde_json::from_slice::<Settings>(&plain).ok());
         let settings = settings.filter(|settings| settings.policy.check().is_ok());
         Ok((settings.map(Some).ok_or(Damaged), note.revision))
+    }
+
+    pub async fn identity(&self) -> anyhow::Result<Identity> {
+        identity::read(&self.store, &self.codec()?).await
     }
 
     pub async fn read(&self) -> anyhow::Result<Option<Settings>> {

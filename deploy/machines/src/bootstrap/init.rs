@@ -91,7 +91,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         server.timers.check()?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
-            crate::backup::declared::for_bootstrap(&file)?;
+            crate::backup::declared::check_founding(&server, &file).await?;
         }
         virtual_ip::check(server.virtual_ip)?;
         check_agent(&agent)?;

@@ -106,6 +106,10 @@ pub enum Backup {
     Save(Save),
     /// Set when and where the cluster is backed up; omitted flags return to their defaults
     Schedule(Box<Schedule>),
+    /// List backups, with their clusters and the times that they restore
+    List(Box<ListBackups>),
+    /// Check that a backup restores: rebuild its store and decrypt every value, without changing anything
+    Verify(Box<Verify>),
     /// Reveal the passphrase of scheduled backups
     Key(Key),
 }
@@ -157,6 +161,41 @@ pub struct Key {
     pub pki: PathBuf,
 }
 
+#[derive(Debug, Args)]
+pub struct Backups {
+    /// A backup, a folder of backups, or s3://BUCKET/PREFIX [default: those of the cluster's schedule]
+    #[arg(value_name = "FILE-OR-BUCKET")]
+    pub place: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
+    /// File that contains the passphrase [default: the schedule's, for its own backups]
+    #[arg(long, value_name = "FILE", env = "TRIREME_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct ListBackups {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Format of the output
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Verify {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Point in time to verify, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<jiff::Timestamp>,
+    /// Cluster or store to verify, if the bucket has several
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    pub cluster_id: Option<u64>,
+}
+
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct BucketFlags {
     /// S3 endpoint of the bucket [default: Amazon S3]
@@ -165,7 +204,7 @@ pub struct BucketFlags {
     /// Region of the bucket [default: us-east-1]
     #[arg(long, value_name = "NAME")]
     pub s3_region: Option<String>,
-    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role]
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
     /// CA certificates that verify the S3 endpoint [default: those of the system]
@@ -199,7 +238,7 @@ pub struct Restore {
     /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
     #[arg(long, value_name = "TIME")]
     pub at: Option<jiff::Timestamp>,
-    /// Cluster to restore, if several wrote to the bucket at the same time
+    /// Cluster or store to restore, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     pub cluster_id: Option<u64>,
     #[command(flatten)]

@@ -194,15 +194,23 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
                 batches,
             },
         )?;
-        while let Err(error) = shipper.bucket.put(&name, sealed.clone()).await {
+        let version = loop {
+            let error = match shipper.bucket.put(&name, sealed.clone()).await {
+                Ok(version) => break version,
+                Err(error) => error,
+            };
             if taken_at.elapsed() > FAILURE_TIMEOUT {
                 return Err(error);
             }
             progress::failed(shipper.client, Work::Changes, &shipper.server.name, &error).await;
             recorded = None;
             sleep(UPLOAD_INTERVAL).await;
-        }
-        if recorded.is_none_or(|recorded| recorded.elapsed() > RECORD_INTERVAL) {
+        };
+        shipper.audit.trust(name, version);
+        shipper.shipped.store(to, SeqCst);
+        if !shipper.is_restorable.load(SeqCst) {
+            recorded = None;
+        } else if recorded.is_none_or(|recorded| recorded.elapsed() > RECORD_INTERVAL) {
             // If this fails, the next upload tries again.
             let recording = timeout(
                 UPLOAD_INTERVAL,
