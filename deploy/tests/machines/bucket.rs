@@ -130,7 +130,7 @@ fn replacement(lan: &Lan, number: u8, key: &str) -> (Machine, String) {
     let machine = lan.machine(number);
     put(&machine, "/var/log/credentials", CREDENTIALS);
     put(&machine, "/var/log/key", key);
-    let line = format!("restore s3://bucket/prod --no-node --key-file /var/log/key {FLAGS}");
+    let line = format!("restore s3://bucket/prod --take-over --no-node --key-file /var/log/key {FLAGS}");
     (machine, line)
 }
 

@@ -20,5 +20,6 @@ mod network;
 mod no_anonymous;
 mod pages;
 mod revocation;
+mod shipping;
 mod stacked;
 mod systemd;
