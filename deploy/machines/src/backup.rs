@@ -8,6 +8,7 @@
 
 pub mod archive;
 mod bucket;
+pub(crate) mod carried;
 mod catalog;
 mod claim;
 pub mod commands;
@@ -22,7 +23,7 @@ mod places;
 pub(crate) mod progress;
 pub mod released;
 mod renewal;
-pub mod replay;
+pub(crate) mod replay;
 mod request;
 pub mod schedule;
 mod scratch;

@@ -10,6 +10,7 @@ pub mod backup;
 pub mod bootstrap;
 mod bundle;
 pub mod cli;
+mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;

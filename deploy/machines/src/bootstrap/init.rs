@@ -5,7 +5,7 @@
 //! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again
 //!   applies changed flags ([`reconfigure`]) and starts the server.
 
-use crate::bootstrap::{admission, reconfigure};
+use crate::bootstrap::{admission, existing, reconfigure};
 use crate::cli::{Init, Machine};
 use crate::convergence;
 use crate::desired::record::Record;
@@ -13,7 +13,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{integrity, permissions, unfinished, upgrade};
+use crate::{cluster_record, integrity, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -24,15 +24,16 @@ use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::api::is_full;
-use trireme_config::configuration::{check_agent, store_tls};
+use trireme_config::configuration::store_tls;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved;
+use trireme_config::settings::check;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::{Nodes, bootstrap_store};
+use trireme_roles::member::bootstrap_store;
 use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
@@ -42,12 +43,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
-    options.api.check()?;
-    for endpoint in &options.endpoints {
-        if let Err(reason) = trireme_config::flags::endpoint_host(endpoint) {
-            eprintln!("warning: no client can use --endpoint {endpoint}: {reason}");
-        }
-    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),
@@ -88,13 +83,15 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             println!("note: {note}");
         }
         let agent = agent(machine, &server);
-        server.timers.check()?;
+        existing::refuse_second_cluster(machine, &server).await?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
+            convergence::review::of_new_cluster(&file, &directories.pki)?;
             crate::backup::declared::check_founding(&server, &file).await?;
         }
+        check::own_server(None, &server)?;
+        check::own_agent(None, &agent)?;
         virtual_ip::check(server.virtual_ip)?;
-        check_agent(&agent)?;
         doctor::require(&Subject::planned(
             Some(&server),
             (!machine.no_node).then_some(&agent),
@@ -241,7 +238,7 @@ async fn bootstrap(env: &Env, steps: &Steps, options: &Init, server: &Server) ->
         steps
             .step(
                 "bootstrapping the store",
-                bootstrap_store(&server, Nodes::Current),
+                bootstrap_store(&server, Box::pin(async { Ok(()) })),
             )
             .await?;
     } else {
@@ -381,6 +378,7 @@ async fn get_ready(
         }
         how => how?,
     };
+    cluster_record::refresh(&directories.pki).await;
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
