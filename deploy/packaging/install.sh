@@ -48,13 +48,15 @@ tar --extract --gzip --file "$folder/$file" --directory "$prefix" --strip-compon
     fail "extracting $file to $prefix failed"
 "$prefix/bin/trireme" --version || fail "$prefix/bin/trireme doesn't start; it needs glibc 2.34 or later and libstdc++"
 
+# Only what is missing is named: Debian's containerd would replace Docker's, and remove Docker with it.
 missing=
-for program in containerd runc nft iptables ip sysctl kubectl; do
-    command -v "$program" > /dev/null || missing="$missing $program"
+for pair in containerd:containerd runc:runc nft:nftables iptables:iptables ip:iproute2 sysctl:procps host-local:containernetworking-plugins; do
+    (PATH=$PATH:/usr/sbin:/sbin:/usr/lib/cni:/usr/libexec/cni:/opt/cni/bin && command -v "${pair%:*}" > /dev/null) ||
+        missing="$missing ${pair#*:}"
 done
 if [ -n "$missing" ]; then
-    echo "Nodes also need:$missing. On Debian:"
-    echo "  apt-get install --no-install-recommends containerd runc nftables iptables iproute2 procps containernetworking-plugins kubernetes-client"
-    echo "Run \`apt-get update\` first. Some commands of the manual need a newer kubectl than that of Debian 12."
+    echo "Nodes need more packages. On Debian and Ubuntu:"
+    echo "  apt-get update && apt-get install --no-remove --no-install-recommends$missing"
 fi
+command -v kubectl > /dev/null || echo "To use a cluster, you need kubectl 1.32 or later: https://kubernetes.io/docs/tasks/tools/"
 echo "\`trireme up\` starts a cluster on this machine, \`trireme init\` one for several machines"

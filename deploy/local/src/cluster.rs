@@ -457,6 +457,10 @@ fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Resul
         Some(Network::None) => (Cni::None, None),
         Some(Network::Plugin(manifest)) => (Cni::None, Some(manifest.clone())),
     };
+    ensure!(
+        manifest.is_none() || trireme_machines::doctor::is_installed("kubectl"),
+        "--cni MANIFEST needs kubectl on the PATH; or use --cni=none, and apply the manifest afterwards"
+    );
     if profile.cni != cni {
         ensure!(
             profile.machines().next().is_none(),

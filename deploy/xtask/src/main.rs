@@ -19,6 +19,7 @@ mod notices;
 mod package;
 mod paths;
 mod platform;
+mod privilege;
 mod python;
 mod release;
 mod rocksdb;

@@ -22,8 +22,7 @@ const DESCRIPTION: &str = "highly available Kubernetes in one program
  `trireme join` make one of several machines.";
 /// The packages that nodes and clusters without root need.
 /// Machines that only run a store member don't need them.
-const RECOMMENDS: &str =
-    "containerd, runc, containernetworking-plugins, iptables, kubernetes-client, uidmap, slirp4netns";
+const RECOMMENDS: &str = "containerd, runc, containernetworking-plugins, iptables, kubectl | kubernetes-client, uidmap, slirp4netns";
 const DEPENDS: &str = "iproute2, mount, nftables, procps, util-linux";
 /// The maintainer scripts of the Debian package. They are in the directory `PACKAGING`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
@@ -565,6 +564,28 @@ mod tests {
         assert!(output.status.success(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stdout).contains("trireme 1"));
         assert!(installer.prefix().join("bin/trireme").exists());
+    }
+
+    #[test]
+    fn the_installer_advises_no_package_whose_program_is_there() {
+        let installer = Installer::new(std::env::consts::ARCH);
+        let tools = installer.0.path().join("tools");
+        std::fs::create_dir(&tools).expect("made");
+        let real = "dirname uname gzip mktemp tar sha256sum mkdir cp rm"
+            .split(' ')
+            .map(|tool| (tool, tool));
+        for (name, tool) in real.chain([("containerd", "true"), ("runc", "true")]) {
+            std::os::unix::fs::symlink(crate::shell::find(tool).expect(tool), tools.join(name))
+                .expect("linked");
+        }
+        let output = installer.run(|script| {
+            script.env("PATH", &tools);
+        });
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains("kubectl 1.32"), "{output:?}");
+        for package in ["containerd", "runc", "kubernetes-client"] {
+            assert!(!said.contains(package), "{said}");
+        }
     }
 
     #[test]

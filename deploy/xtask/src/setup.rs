@@ -1,13 +1,15 @@
 //! Installs Debian packages that building, running and testing need.
 //!
-//! - Installed packages are left alone; a second run changes nothing.
+//! - No package is removed, and a second run changes nothing.
 //! - Some packages contain services (a container runtime, a store, a registry). These are kept
 //!   from starting, now and at the next boot, because clusters start private instances. A service
 //!   that was already running keeps running.
 
+mod apt;
+mod kubectl;
+
 use crate::shell;
-use anyhow::{Context as _, bail};
-use std::path::{Path, PathBuf};
+use anyhow::{Context as _, ensure};
 use std::process::Command;
 
 /// A package and its purpose.
@@ -56,6 +58,8 @@ const FOR_TESTS: &[Package] = &[
     ("postgresql", "tests run it as users do, in a StatefulSet"),
     ("wireguard-tools", "tests encrypt the pod network"),
     ("wireguard-go", "the same where the kernel has no WireGuard"),
+    ("npm", "checks the console"),
+    ("qemu-user-static", "a test runs the store on an old CPU"),
     ("uidmap", "a test runs a cluster without root"),
     ("slirp4netns", "connects that cluster"),
     ("systemd", "tests run the units that `trireme init` installs"),
@@ -72,36 +76,47 @@ const FOR_VIRTUAL_MACHINES: &[Package] = &[
     ("openssl", "creates certificates for etcd"),
     ("etcd-server", "serves as an external store"),
 ];
-/// Debian's kubectl; installed only if there is no other.
-const KUBECTL_PACKAGE: &str = "kubernetes-client";
-/// The packages that would start a service, each with the name of its systemd unit.
-const SERVICES: &[Package] = &[
+/// Files that do a package's job, wherever they come from: a program on the PATH, or a shell pattern. Docker's
+/// `containerd.io`, for example, has containerd and runc, and conflicts with their packages.
+/// Of the other packages, the tests need Debian's own build or paths.
+const PROVIDED_BY: &[(&str, &str)] = &[
+    ("g++", "g++"),
+    (
+        "libclang-dev",
+        "/usr/lib*/libclang.so /usr/lib/llvm*/lib/libclang.so",
+    ),
     ("containerd", "containerd"),
-    ("docker-registry", "docker-registry"),
-    ("etcd-server", "etcd"),
-    ("postgresql", "postgresql"),
+    ("runc", "runc"),
+    (
+        "containernetworking-plugins",
+        "/usr/lib*/cni/host-local /opt/cni/bin/host-local",
+    ),
+    ("nftables", "nft"),
+    ("iptables", "iptables"),
+    ("iproute2", "ip"),
+    ("conntrack", "conntrack"),
+    ("procps", "sysctl"),
+    ("openssl", "openssl"),
+    ("curl", "curl"),
+    ("npm", "npm"),
+    ("qemu-user-static", "qemu-x86_64-static"),
 ];
+
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    Present,
+    Missing,
+    Unknown,
+}
 
 /// Installs the missing packages. With `with_tests`, also installs those that the tests need.
 ///
 /// # Errors
 /// When packages are missing and this isn't Debian, the user has no permission to install them, or apt fails.
 pub fn run(with_tests: bool) -> anyhow::Result<()> {
-    let for_tests = FOR_TESTS.iter().filter(|_| with_tests);
-    let mut missing: Vec<Package> = NEEDED
-        .iter()
-        .chain(for_tests)
-        .copied()
-        .filter(|(package, _)| !is_installed(package))
-        .collect();
-    match shell::find("kubectl") {
-        Some(kubectl) => println!("kubectl: {}", kubectl.display()),
-        None => missing.push((KUBECTL_PACKAGE, "kubectl")),
-    }
-    if with_tests && shell::find("npm").is_none() {
-        missing.push(("npm", "checks the console"));
-    }
-    install_missing(&missing)
+    apt::warn_of_unmarked_policy();
+    install_missing(NEEDED.iter().chain(FOR_TESTS.iter().filter(|_| with_tests)))?;
+    kubectl::ensure()
 }
 
 /// Installs what building and the virtual machines need.
@@ -110,150 +125,74 @@ pub fn run(with_tests: bool) -> anyhow::Result<()> {
 /// As for [`run`].
 pub fn virtual_machines(with_qemu: bool) -> anyhow::Result<()> {
     run(false)?;
-    let missing = || {
-        let mut missing = FOR_VIRTUAL_MACHINES.to_vec();
-        missing.retain(|(package, _)| (with_qemu || !package.starts_with("qemu-")) && !is_installed(package));
-        missing
-    };
-    install_missing(&missing())?;
-    // To install QEMU, apt removes a `qemu-utils` from backports.
-    install_missing(&missing())
+    let all = FOR_VIRTUAL_MACHINES.iter();
+    install_missing(all.filter(|(package, _)| with_qemu || !package.starts_with("qemu-")))
 }
 
-fn install_missing(missing: &[Package]) -> anyhow::Result<()> {
-    if missing.is_empty() {
-        println!("all packages are installed");
-        return Ok(());
-    }
-    println!("missing packages:");
-    for (package, purpose) in missing {
-        println!("  {package}: {purpose}");
-    }
-    let names: Vec<&str> = missing.iter().map(|(package, _)| *package).collect();
-    if shell::find("apt-get").is_none() {
-        bail!(
-            "no apt-get here; install these (or your distribution's equals): {}",
-            names.join(" ")
-        );
-    }
-    let privilege = Privilege::find().with_context(|| {
-        format!(
-            "not root and no sudo; run as root: apt-get install --no-install-recommends {}",
-            names.join(" ")
-        )
-    })?;
-    let quiet = QuietInstall::begin(privilege)?;
-    // The first attempt fails if the package lists are outdated or missing.
-    if install(privilege, &names).is_err() {
-        println!("trying again with fresh package lists");
-        shell::run(privilege.command("apt-get").arg("update"))?;
-        install(privilege, &names)?;
-    }
-    for (package, service) in SERVICES {
-        if names.contains(package) && shell::find("systemctl").is_some() {
-            shell::run(
-                privilege
-                    .command("systemctl")
-                    .args(["disable", "--quiet", service]),
-            )?;
-        }
-    }
-    drop(quiet);
-    println!("installed: {}", names.join(" "));
-    Ok(())
-}
-
-fn is_installed(package: &str) -> bool {
-    Command::new("dpkg-query")
-        .args(["-W", "-f=${db:Status-Status}", package])
-        .output()
-        .is_ok_and(|output| output.stdout == b"installed")
-}
-
-fn install(privilege: Privilege, names: &[&str]) -> anyhow::Result<()> {
-    shell::run(
-        privilege
-            .command("env")
-            .args([
-                "DEBIAN_FRONTEND=noninteractive",
-                "apt-get",
-                "install",
-                "-y",
-                "--no-install-recommends",
-            ])
-            .args(names),
-    )
-}
-
-/// How commands get root privileges.
-#[derive(Clone, Copy)]
-enum Privilege {
-    Root,
-    Sudo,
-}
-
-impl Privilege {
-    fn find() -> Option<Self> {
-        let is_root = Command::new("id")
-            .arg("-u")
-            .output()
-            .is_ok_and(|output| output.stdout == b"0\n");
-        if is_root {
-            Some(Self::Root)
-        } else {
-            shell::find("sudo").map(|_| Self::Sudo)
-        }
-    }
-
-    fn command(self, program: &str) -> Command {
-        match self {
-            Self::Root => Command::new(program),
-            Self::Sudo => {
-                let mut command = Command::new("sudo");
-                command.arg(program);
-                command
+fn install_missing(wanted: impl Iterator<Item = &'static Package>) -> anyhow::Result<()> {
+    let mut missing = Vec::new();
+    for (package, purpose) in wanted {
+        match state(package, status(package).as_deref(), exists) {
+            State::Present => {}
+            State::Unknown => println!("not checked without dpkg: {package} ({purpose})"),
+            State::Missing => {
+                println!("missing: {package} ({purpose})");
+                missing.push(*package);
             }
         }
     }
+    if missing.is_empty() {
+        println!("no package to install");
+        return Ok(());
+    }
+    let names = missing.join(" ");
+    ensure!(
+        shell::find("apt-get").is_some(),
+        "install the packages that Debian calls {names}"
+    );
+    apt::install(&missing).with_context(|| format!("failed to install {names}"))
 }
 
-/// A guard that keeps newly installed packages from starting their services (`policy-rc.d`, see
-/// `invoke-rc.d`). An administrator's existing policy is left in place.
-struct QuietInstall {
-    privilege: Privilege,
-    policy: Option<PathBuf>,
-}
-
-impl QuietInstall {
-    fn begin(privilege: Privilege) -> anyhow::Result<Self> {
-        let policy = Path::new("/usr/sbin/policy-rc.d");
-        if policy.exists() {
-            return Ok(Self {
-                privilege,
-                policy: None,
-            });
-        }
-        let script = format!(
-            "printf '#!/bin/sh\\nexit 101\\n' > {0} && chmod 755 {0}",
-            policy.display()
-        );
-        shell::run(privilege.command("sh").args(["-c", &script]))?;
-        Ok(Self {
-            privilege,
-            policy: Some(policy.to_owned()),
-        })
+fn state(package: &str, status: Option<&str>, exists: impl Fn(&str) -> bool) -> State {
+    let files = PROVIDED_BY.iter().find(|(name, _)| *name == package);
+    match (status, files) {
+        (Some("installed"), _) => State::Present,
+        // An interrupted installation leaves the files.
+        (Some("unpacked" | "half-installed" | "half-configured"), _) => State::Missing,
+        (_, Some((_, files))) if files.split(' ').any(exists) => State::Present,
+        (None, None) => State::Unknown,
+        _ => State::Missing,
     }
 }
 
-impl Drop for QuietInstall {
-    fn drop(&mut self) {
-        if let Some(policy) = &self.policy
-            && let Err(error) = shell::run(self.privilege.command("rm").arg("-f").arg(policy))
-        {
-            eprintln!(
-                "{} is left behind and keeps services from starting: {error:#}",
-                policy.display()
-            );
+/// Returns dpkg's word for a package, or `None` if there is no dpkg.
+fn status(package: &str) -> Option<String> {
+    let query = ["-W", "-f=${db:Status-Status}", package];
+    String::from_utf8(Command::new("dpkg-query").args(query).output().ok()?.stdout).ok()
+}
+
+fn exists(file: &str) -> bool {
+    if file.starts_with('/') {
+        shell::quiet_output(Command::new("sh").args(["-c", "ls $0", file])).is_ok()
+    } else {
+        shell::find(file).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NEEDED, State, state};
+
+    #[test]
+    fn a_program_counts_whichever_package_has_brought_it() {
+        for (package, _) in NEEDED {
+            for status in [Some("not-installed"), Some(""), None] {
+                assert_eq!(state(package, status, |_| true), State::Present, "{package}");
+                assert_eq!(state(package, status, |_| false), State::Missing, "{package}");
+            }
         }
+        assert_eq!(state("runc", Some("unpacked"), |_| true), State::Missing);
+        assert_eq!(state("python3-yaml", Some(""), |_| true), State::Missing);
+        assert_eq!(state("python3-yaml", None, |_| true), State::Unknown);
     }
 }

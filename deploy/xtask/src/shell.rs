@@ -83,6 +83,13 @@ pub fn cargo(root: &Path) -> Command {
 pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root);
+    if let Some(own) = own_programs().ok().filter(|directory| directory.is_dir()) {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        command.env(
+            "PATH",
+            [own.into_os_string(), path].join(std::ffi::OsStr::new(":")),
+        );
+    }
     for (name, _) in std::env::vars_os() {
         let told = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
         if name.to_str().is_some_and(told) {
@@ -102,6 +109,14 @@ pub fn cache() -> anyhow::Result<PathBuf> {
     }
     let home = std::env::var_os("HOME").context("neither TRIREME_CACHE nor HOME is set")?;
     Ok(PathBuf::from(home).join(".cache/trireme"))
+}
+
+/// Returns the directory of programs that tests use in place of the machine's outdated ones.
+///
+/// # Errors
+/// As for [`cache`].
+pub fn own_programs() -> anyhow::Result<PathBuf> {
+    Ok(cache()?.join("newer-programs"))
 }
 
 /// Runs one named step and prints how long it took.

@@ -81,7 +81,7 @@ async fn runtime(node: &Node) -> Finding {
 pub fn kubectl() -> Finding {
     let check = Check("kubectl");
     if find("kubectl").is_none() {
-        return check.warning("kubectl isn't installed", GET_KUBECTL);
+        return check.warning("kubectl isn't on the PATH", GET_KUBECTL);
     }
     // Google's kubectl asks the current context's server for its version even with `--client`, and waits for
     // seconds if that cluster is stopped. A context that doesn't exist has no server.
@@ -119,7 +119,10 @@ fn repair(missing: &[&Program], has_apt: bool) -> String {
     packages.sort_unstable();
     packages.dedup();
     if has_apt {
-        return format!("apt-get install --no-install-recommends {}", packages.join(" "));
+        return format!(
+            "apt-get install --no-remove --no-install-recommends {}",
+            packages.join(" ")
+        );
     }
     format!("install the packages that Debian calls {}", packages.join(", "))
 }
@@ -201,7 +204,7 @@ mod tests {
             (finding.verdict, &*finding.message),
             (Verdict::Error, "missing: containerd, runc")
         );
-        assert!(repair(&missing, true).ends_with("recommends containerd runc"));
+        assert!(repair(&missing, true).ends_with("--no-remove --no-install-recommends containerd runc"));
         assert!(!repair(&missing, false).contains("apt-get"));
     }
 

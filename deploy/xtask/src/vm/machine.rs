@@ -96,8 +96,8 @@ impl<'a> Machine<'a> {
             "-machine",
             &format!("accel={}", accelerators.as_deref().unwrap_or("kvm:tcg")),
         ]);
-        // Emulating the vector instructions of later processors is slow.
-        qemu.args(["-cpu", "Westmere", "-nodefaults", "-display", "none"]);
+        // Baseline x86-64, on which the package must run. It is also quick to emulate.
+        qemu.args(["-cpu", "kvm64", "-nodefaults", "-display", "none"]);
         // A machine with several cores may run several local clusters.
         qemu.args(["-m", if self.cores > 1 { "4096" } else { "2560" }]);
         qemu.args(["-smp", &self.cores.to_string()]);

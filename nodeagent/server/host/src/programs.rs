@@ -36,7 +36,7 @@ pub const PROGRAMS: &[Program] = &[
     program(LocalCluster, "unshare", "util-linux"),
     program(LocalCluster, "setsid", "util-linux"),
     program(LocalCluster, "sysctl", "procps"),
-    program(LocalCluster, "kubectl", "kubernetes-client"),
+    program(Optional, "kubectl", "kubernetes-client"),
     program(Optional, "modprobe", "kmod"),
     program(Optional, "wireguard-go", "wireguard-go"),
     program(Optional, "podman", "podman"),
