@@ -9,6 +9,7 @@ use crate::roles::{Running, trireme};
 use crate::world::{World, get, succeed, wait};
 use base64::Engine as _;
 use serde_json::json;
+use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 use test_ports::free_port;
@@ -45,6 +46,36 @@ fn a_cluster_of_0_3_0_starts_and_keeps_everything() {
     });
 }
 
+#[test]
+fn a_cluster_of_3baec309_starts_and_keeps_everything() {
+    isolated(Some("3baec309.tar.xz"), || {
+        the_volume_is_kept(&start("3baec309", "all,configmaps,secrets,roles,boats"));
+    });
+}
+
+/// A local cluster would discard the sample's history for its age, so this starts only a server.
+#[test]
+fn the_history_of_3baec309_is_read() {
+    isolated(Some("3baec309.tar.xz"), || {
+        let directory = Path::new("/var/lib/trireme/trireme");
+        let command = |line: &str| {
+            let mut command = trireme();
+            command
+                .current_dir(directory)
+                .args(line.split(' '))
+                .args(["--pki", "pki"]);
+            command
+        };
+        succeed(command("keys --address 127.0.0.1"));
+        let server = command("server --data store --address 127.0.0.1 --history-retention 876000h");
+        let _server = Running::start(server, directory, "server");
+        let mut history = command("history configmap/released -n default --since 2027-01-01T00:00:00Z");
+        assert!(wait(|| history.output().expect("trireme").status.success()));
+        let changes = succeed(history);
+        assert!(changes.contains("created"), "{changes}");
+    });
+}
+
 fn the_volume_is_kept(world: &World) {
     let claim = world.kubectl(&["get", "pvc", "-o=jsonpath={.items[0].metadata.name}"]);
     let reader = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {
@@ -68,6 +99,11 @@ fn a_backup_of_a032b507_is_restored() {
 #[test]
 fn a_backup_of_0_3_0_is_restored() {
     restore("0.3.0", "pvc/data");
+}
+
+#[test]
+fn a_backup_of_3baec309_is_restored() {
+    restore("3baec309", "service/hw");
 }
 
 /// `object` is checked besides those that all backups have.
@@ -111,27 +147,41 @@ fn released_stores_keep_their_keys_and_become_private() {
         ("6da0040", 0o755),
         ("a032b507", 0o700),
         ("0.3.0", 0o700),
+        ("3baec309", 0o700),
     ] {
         let data = unpack(&format!("{version}.store.tar.xz"));
-        let logs = tempfile::tempdir().expect("a folder");
         assert_eq!(mode(data.path()), before);
-        let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
-        let mut store = trireme();
-        store.args(["kvstore", "--data-dir"]).arg(data.path());
-        store.args([
-            "--listen-client-urls",
-            &client,
-            "--advertise-client-urls",
-            &client,
-        ]);
-        store.args(["--listen-peer-urls", &peer]);
-        let _store = Running::start(store, logs.path(), version);
-        let mut all = Command::new("etcdctl");
-        all.args(["--endpoints", &client, "get", "", "--prefix"]);
-        assert!(wait(|| all.output().expect("etcdctl").status.success()));
-        assert_eq!(succeed(all), read(&format!("{version}.store.keys")));
+        serves_its_keys(trireme(), data.path(), version);
         assert_eq!([mode(data.path()), mode(&data.path().join("raft"))], [0o700; 2]);
     }
+}
+
+/// Only a store that has data reaches the code that checksums large blocks.
+#[cfg(target_arch = "x86_64")]
+#[test]
+fn a_store_opens_on_a_baseline_cpu() {
+    let mut emulated = Command::new("qemu-x86_64-static");
+    emulated.args(["-cpu", "kvm64", env!("CARGO_BIN_EXE_trireme")]);
+    serves_its_keys(emulated, unpack("3baec309.store.tar.xz").path(), "3baec309");
+}
+
+/// `store` runs the binary.
+fn serves_its_keys(mut store: Command, data: &Path, version: &str) {
+    let logs = tempfile::tempdir().expect("a folder");
+    let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
+    store.args(["kvstore", "--data-dir"]).arg(data);
+    store.args([
+        "--listen-client-urls",
+        &client,
+        "--advertise-client-urls",
+        &client,
+    ]);
+    store.args(["--listen-peer-urls", &peer]);
+    let _store = Running::start(store, logs.path(), version);
+    let mut all = Command::new("etcdctl");
+    all.args(["--endpoints", &client, "get", "", "--prefix"]);
+    assert!(wait(|| all.output().expect("etcdctl").status.success()));
+    assert_eq!(succeed(all), read(&format!("{version}.store.keys")));
 }
 
 #[test]
