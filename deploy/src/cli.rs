@@ -7,6 +7,7 @@ mod listings;
 mod paths;
 #[cfg(test)]
 mod reference;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod tips;
@@ -27,8 +28,9 @@ use trireme_machines::given_flags::GivenFlags;
 #[command(
     name = "trireme",
     version = version::VERSION,
-    mut_subcommand("server", listings::of_servers),
-    mut_subcommand("token", listings::of_tokens),
+    mut_subcommand("server", listings::add),
+    mut_subcommand("token", listings::add),
+    mut_subcommands(selection::add),
     propagate_version = true,
     max_term_width = 100,
     after_help = "`trireme up` starts a cluster on this machine; `trireme help COMMAND` explains a command.\n\

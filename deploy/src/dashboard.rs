@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use trireme_config::{api, kubeconfig};
 use trireme_machines::access::Access;
-use trireme_machines::cli::Target;
+use trireme_machines::cli::{Cluster, Target};
 
 /// How long to wait for the browser's request. A browser that has to start first needs a few seconds.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,10 +41,17 @@ pub struct Dashboard {
 /// # Errors
 /// When the API server doesn't respond, or has no console.
 pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
-    let kubeconfig::Selection { access, context, .. } =
-        trireme_local::access::as_user(&options.target, None)?;
+    let kubeconfig::Selection { access, context, .. } = trireme_local::access::as_user(&options.target)?;
     let token = token(&access).await?;
-    let page = page(&access.server, Some(&context));
+    let mut page = page(&access.server, Some(&context));
+    // The console's advice must not take the context for one of the user's own kubeconfig.
+    if matches!(options.target.cluster(), Cluster::Any(source) if source.file.is_some()) {
+        page += if page.contains('?') {
+            "&kubeconfig"
+        } else {
+            "?kubeconfig"
+        };
+    }
     let url = format!("{page}#token={token}");
     if options.url {
         println!("{url}");

@@ -54,9 +54,6 @@ pub struct History {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..i64::MAX),
           conflicts_with_all = ["kind", "since", "until", "user"])]
     change: Option<i64>,
-    /// Context of the kubeconfig [default: the current one]
-    #[arg(long)]
-    context: Option<String>,
     /// Format of the list
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -65,8 +62,8 @@ pub struct History {
 }
 
 /// Returns a client with the user's own rights, and the namespace of the context.
-pub fn connect(target: &Target, context: Option<&str>) -> anyhow::Result<(kube::Client, String)> {
-    let selection = access::as_user(target, context)?;
+pub fn connect(target: &Target) -> anyhow::Result<(kube::Client, String)> {
+    let selection = access::as_user(target)?;
     // This fails at once for a stopped local cluster, whose address would lead to some other network.
     access::with_keys(&selection, target)?;
     let client = Access::remote(&selection.access)?.client;
@@ -81,7 +78,7 @@ pub async fn run(options: &History) -> anyhow::Result<()> {
     if let Some((since, until)) = options.since.zip(options.until) {
         anyhow::ensure!(since <= until, "--since must be earlier than --until");
     }
-    let (client, _) = connect(&options.target, options.context.as_deref())?;
+    let (client, _) = connect(&options.target)?;
     if let Some(revision) = options.change {
         return show(&client, revision, options.output).await;
     }

@@ -22,9 +22,9 @@ use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
-use trireme_local::{commands, enclosure, minikube};
+use trireme_local::{choice, commands, enclosure, minikube};
 use trireme_machines::commands::doctor;
-use trireme_machines::{bootstrap, daemon, foreground};
+use trireme_machines::{advice, bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
 
 /// When the binary is invoked under this name, for example through a link, it runs a store member as a
@@ -54,7 +54,11 @@ fn main() -> ExitCode {
     match done {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("trireme: {}{}", output::explain(&error), sudo::hint(&error));
+            eprintln!(
+                "trireme: {}{}",
+                advice::text(&output::explain(&error)),
+                sudo::hint(&error)
+            );
             ExitCode::FAILURE
         }
     }
@@ -70,7 +74,8 @@ fn run(
     if !matches!(command, Command::Role(_) | Command::SimulatedNodes(_)) {
         output::end_with_reader();
     }
-    if let Some(code) = enclosure::divert(&invocation)? {
+    let local = choice::make(&invocation)?;
+    if let Some(code) = enclosure::divert(&invocation, local.as_deref())? {
         return Ok(code);
     }
     match command {
@@ -95,7 +100,7 @@ fn run(
         Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
         Command::Role(flags::Command::Server(ServerRole::Manage(ServerAction::List { directories }))) => {
             output::end_with_reader();
-            operations::list_servers(&directories, listing).map(|()| ExitCode::SUCCESS)
+            operations::list_servers(&directories, listing.output).map(|()| ExitCode::SUCCESS)
         }
         Command::Role(command) => daemon::run(command),
         Command::SimulatedNodes(options) => simulated_nodes::run(&options).map(|()| ExitCode::SUCCESS),

@@ -1,13 +1,11 @@
 //! Commands that maintain a cluster.
 
-use crate::cli::Listing;
-use std::path::Path;
 use trireme_config::machine::Directories;
 use trireme_host::runtime::{self, single_threaded};
 use trireme_local::cluster::Cluster;
-use trireme_local::profile::Profile;
 use trireme_local::{access, apply, upgrade};
-use trireme_machines::cli::DEFAULT_PROFILE;
+use trireme_machines::chosen::{self, Cluster as Which};
+use trireme_machines::cli::Output;
 use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::{commands, keys, server_data, servers};
 
@@ -20,9 +18,7 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
     }
     match command {
         Command::Apply(options) => single_threaded()?.block_on(apply::run(&options)),
-        Command::Keys(options) => keys::run(&options, |profile, pki| {
-            Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))
-        }),
+        Command::Keys(options) => keys::run(&options, |name| Ok(Cluster::open(name)?.profile.pki())),
         Command::Remove(options) => {
             single_threaded()?.block_on(trireme_machines::revocation::remove(&options))
         }
@@ -43,25 +39,11 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
 }
 
 /// Runs `trireme server list`.
-pub fn list_servers(directories: &Directories, listing: Listing) -> anyhow::Result<()> {
+pub fn list_servers(directories: &Directories, output: Output) -> anyhow::Result<()> {
     runtime::multi_threaded()?.block_on(async {
-        match local_cluster(listing.profile.as_deref(), &directories.pki)? {
-            Some(cluster) => servers::list_of(&cluster.access()?, listing.output).await,
-            None => servers::list(directories, listing.output).await,
+        match chosen::get() {
+            Which::Local(name) => servers::list_of(&Cluster::open(name)?.access()?, output).await,
+            Which::Any(_) => servers::list(directories, output).await,
         }
     })
-}
-
-/// Opens the named local cluster. Without a name, opens the default one if this machine has no
-/// keys of its own.
-fn local_cluster(profile: Option<&str>, pki: &Path) -> anyhow::Result<Option<Cluster>> {
-    let has_no_keys =
-        pki == Path::new(keys::DIRECTORY) && pki.read_dir().is_ok_and(|mut files| files.next().is_none());
-    match profile {
-        Some(name) => Cluster::open(name).map(Some),
-        None if has_no_keys && Profile::load(DEFAULT_PROFILE)?.is_some() => {
-            Cluster::open(DEFAULT_PROFILE).map(Some)
-        }
-        None => Ok(None),
-    }
 }

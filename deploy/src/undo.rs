@@ -62,9 +62,6 @@ pub struct Undo {
     /// Don't ask for a confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Context of the kubeconfig [default: the current one]
-    #[arg(long)]
-    context: Option<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -79,7 +76,7 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
         options.to.is_none_or(|time| time <= Timestamp::now()),
         "--to is in the future"
     );
-    let (client, default_namespace) = history::connect(&options.target, options.context.as_deref())?;
+    let (client, default_namespace) = history::connect(&options.target)?;
     let groups = subject::groups(&client).await?;
     let aim = if let Some(revision) = options.change {
         Aim::of_change(history::requests::change(&client, revision).await?)?

@@ -25,7 +25,6 @@ const MOST_LOGS: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("kubeconfig", |flag| flag.help("Kubeconfig to use [default: that of kubectl, or else this machine's]")),
     after_help = "Exits with 0 if no problem is found, 4 if something fails, 5 if the object doesn't exist, and 6 if \
                   there are only warnings or a check had no result. A check that RBAC forbids affects the \
                   exit code only if it needs pods."
@@ -43,9 +42,6 @@ pub struct Why {
     /// Check all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Context of the kubeconfig [default: the current one]
-    #[arg(long)]
-    context: Option<String>,
     /// Format of the report
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -59,7 +55,7 @@ pub struct Why {
 /// When the arguments select nothing, or the API server refuses the user.
 pub async fn run(options: &Why) -> anyhow::Result<ExitCode> {
     let mut subject = Subject::parse(options.kind.as_deref(), options.name.as_deref())?;
-    let selection = access::as_user(&options.target, options.context.as_deref())?;
+    let selection = access::as_user(&options.target)?;
     if !options.all_namespaces {
         let given = options.namespace.as_deref().filter(|name| !name.is_empty());
         subject.namespace = given

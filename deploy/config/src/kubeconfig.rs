@@ -10,7 +10,7 @@ mod plugin;
 mod selection;
 
 pub use namesake::{is_of_another, rename_namesake};
-pub use selection::{Selection, select};
+pub use selection::{Destination, Selection, Source};
 
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
@@ -89,13 +89,13 @@ fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
         .with_context(|| format!("in {}", path.display()))
 }
 
-/// Whether the kubeconfig exists and has a current context.
-/// Also true for a malformed file, so that the caller reads it and reports the error.
-pub fn has_context(path: &Path) -> bool {
-    let Ok(bytes) = std::fs::read(path) else {
-        return false;
-    };
-    !Kubeconfig::parse(&bytes).is_ok_and(|config| config.current_context.is_empty())
+/// Returns `host:port` of an HTTPS URL.
+fn address(url: &str) -> Option<String> {
+    let server = url.strip_prefix("https://")?.trim_end_matches('/');
+    let has_port = server
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    Some(format!("{server}{}", if has_port { "" } else { ":443" }))
 }
 
 /// Whether a user's `exec` is run. Only commands do that, because nothing renews the credentials.
@@ -116,13 +116,7 @@ fn access(config: Kubeconfig, directory: &Path, plugins: Plugins) -> anyhow::Res
     if url.is_empty() {
         bail!("the cluster has no server URL in the kubeconfig");
     }
-    let server = url
-        .strip_prefix("https://")
-        .with_context(|| format!("the server URL {url} isn't https"))?
-        .trim_end_matches('/');
-    let has_port = server
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let server = address(url).with_context(|| format!("the server URL {url} isn't https"))?;
     let without_ca = if cluster.insecure_skip_tls_verify {
         "trireme always verifies servers: replace insecure-skip-tls-verify by certificate-authority, with a copy of \
          /etc/trireme/ca.crt"
@@ -145,11 +139,7 @@ fn access(config: Kubeconfig, directory: &Path, plugins: Plugins) -> anyhow::Res
         },
     };
     Ok(Access {
-        server: if has_port {
-            server.to_owned()
-        } else {
-            format!("{server}:443")
-        },
+        server,
         ca_pem,
         credentials,
     })
@@ -269,7 +259,7 @@ fn mapping<const N: usize>(entries: [(&str, Value); N]) -> Mapping {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, add, has_context, remove};
+    use super::{Entry, Source, add, remove};
     use serde_json::Value;
     use support::tls::Identity;
 
@@ -315,9 +305,9 @@ mod tests {
         );
         assert_eq!(config["preferences"]["colors"], true);
 
-        assert!(has_context(&path));
+        assert!(Source::of_file(&path).destination().is_ok());
         remove(&path, "trireme").expect("removed");
-        assert!(!has_context(&path));
+        assert!(Source::of_file(&path).destination().is_err());
         let config = load(&path);
         assert_eq!(config["clusters"].as_array().expect("a list").len(), 1);
         assert_eq!(config["current-context"], "");
@@ -361,7 +351,7 @@ clusters:
 ---
 ";
         let check = || {
-            assert!(has_context(&path));
+            assert!(Source::of_file(&path).destination().is_ok());
             let access = super::read(&path).expect("readable");
             assert_eq!((access.server.as_str(), access.ca_pem.as_str()), ("c:443", "ca"));
             assert!(matches!(access.credentials, super::Credentials::Token(token) if token == "0123"));

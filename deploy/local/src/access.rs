@@ -3,11 +3,10 @@
 use crate::cluster::Cluster;
 use crate::visitor::UserAccess;
 use crate::{enclosure, simulated};
-use anyhow::Context as _;
 use kubeclient::Credentials;
 use trireme_config::kubeconfig::{self, Selection};
 use trireme_config::pki::{Holder, Pki};
-use trireme_machines::access::Access;
+use trireme_machines::access::{Access, is_of_machine};
 use trireme_machines::cli::{Cluster as Which, Target};
 
 /// # Errors
@@ -21,26 +20,17 @@ pub fn open(target: &Target) -> anyhow::Result<Access> {
             Some(visitor) => visitor.access(),
             None => Cluster::open(&profile)?.access(),
         },
-        Which::Any(file) => Access::by_kubeconfig(&file),
+        Which::Any(source) => Access::of(&source),
     }
 }
 
-/// Selects the cluster that the flags name. Falls back to kubectl's current context, and then to this
-/// machine's cluster.
+/// Returns the chosen cluster's context, with the user's own credentials.
 ///
 /// # Errors
 /// When there is no such cluster or context, or a selected local cluster isn't running.
-pub fn as_user(target: &Target, context: Option<&str>) -> anyhow::Result<Selection> {
-    if target.profile.is_none() || target.kubeconfig.is_some() || context.is_some() {
-        let selected = kubeconfig::select(target.kubeconfig.as_deref(), context);
-        if let Some(selection) = selected
-            .context("failed to use the kubeconfig (--profile or --kubeconfig selects another cluster)")?
-        {
-            return Ok(selection);
-        }
-    }
+pub fn as_user(target: &Target) -> anyhow::Result<Selection> {
     let profile = match target.cluster() {
-        Which::Any(file) => return Selection::of_file(&file),
+        Which::Any(source) => return source.select(),
         Which::Local(profile) => profile,
     };
     let access = if let Some(cluster) = simulated::Cluster::find(&profile)? {
@@ -73,7 +63,9 @@ pub fn as_user(target: &Target, context: Option<&str>) -> anyhow::Result<Selecti
 pub fn with_keys(selection: &Selection, target: &Target) -> anyhow::Result<Access> {
     let entry = &selection.access;
     let own = target.pki.join("admin.conf");
-    if kubeconfig::read(&own).is_ok_and(|own| own.ca_pem == entry.ca_pem) {
+    if kubeconfig::read(&own).is_ok_and(|own| own.ca_pem == entry.ca_pem)
+        && is_of_machine(&selection.destination(), &target.pki)
+    {
         return Access::by_kubeconfig(&own);
     }
     if let Some(name) = crate::profile::of_context(&selection.context)

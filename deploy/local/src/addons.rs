@@ -15,7 +15,7 @@ mod tests;
 pub use catalog::Wanted;
 
 use crate::cluster::Cluster;
-use crate::{access, profile};
+use crate::{access, choice};
 use anyhow::{Context as _, bail};
 use catalog::{ADDONS, Addon, BUILT_IN, Switch};
 use clap::{Args, Subcommand};
@@ -26,6 +26,7 @@ use parts::Position;
 use serde::Serialize;
 use std::time::Duration;
 use trireme_host::output::explain;
+use trireme_machines::advice;
 use trireme_machines::cli::{Cluster as Which, Output, Target};
 
 /// The default time for an add-on to start or end. It allows for pulls over a slow network.
@@ -256,8 +257,5 @@ fn tell_built_in(wanted: &Wanted) {
 
 /// The `kubectl` command for this cluster, whatever the current context is.
 fn kubectl(which: &Which) -> String {
-    match which {
-        Which::Local(name) => format!("kubectl --context {}", profile::context(name)),
-        Which::Any(file) => format!("kubectl --kubeconfig {}", file.display()),
-    }
+    format!("kubectl {}", advice::quoted(&choice::for_kubectl(which).flags()))
 }

@@ -241,7 +241,7 @@ pub struct Logs {
 #[derive(Debug, Args)]
 pub struct Service {
     #[command(flatten)]
-    pub selected: Selected,
+    pub target: Target,
     /// The Service, of type NodePort or LoadBalancer; or `list`, which lists all Services
     pub name: String,
     /// Namespace [default: `default`; with `list`, all]

@@ -13,16 +13,10 @@ use std::process::ExitCode;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
-use trireme_machines::cli::{Cluster as Which, DEFAULT_PKI, DEFAULT_PROFILE, Target};
+use trireme_machines::cli::{Cluster as Which, DEFAULT_PROFILE, Target};
 
 /// Runs a command for local clusters, and returns its exit code.
-pub fn run(mut command: Command) -> anyhow::Result<ExitCode> {
-    if let Command::Image(Image::List { target, .. } | Image::Rm { target, .. }) = &mut command {
-        prefer_local(
-            target,
-            !matches!(crate::profile::Profile::load(DEFAULT_PROFILE), Ok(None)),
-        );
-    }
+pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     needing_machines(&command).map_or(Ok(()), |name| simulated::refuse(&name))?;
     let done = match command {
         Command::Up(options) | Command::Start(options) => single_threaded()?.block_on(up(options)),
@@ -70,14 +64,6 @@ pub fn run(mut command: Command) -> anyhow::Result<ExitCode> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Selects the default local cluster, if there is one, even on a server.
-/// Released commands have always meant that one.
-fn prefer_local(target: &mut Target, has_default: bool) {
-    if has_default && target.kubeconfig.is_none() && target.pki == Path::new(DEFAULT_PKI) {
-        target.profile.get_or_insert_with(|| DEFAULT_PROFILE.to_owned());
-    }
-}
-
 /// Returns the local cluster of a command that needs machines or containers.
 /// Most would ask for root before they open it.
 fn needing_machines(command: &Command) -> Option<String> {
@@ -92,7 +78,7 @@ fn needing_machines(command: &Command) -> Option<String> {
         Command::Image(Image::Build(build)) => return local(&build.target),
         Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
         Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
-        Command::Service(service) => &service.selected,
+        Command::Service(service) => return local(&service.target),
         Command::Fault(
             Fault::Kill(on)
             | Fault::Pause(on)
@@ -200,25 +186,6 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, packed).expect("written");
         assert!(read_archive(file.path()).is_ok_and(|read| read == tar));
-    }
-
-    #[test]
-    fn the_default_local_cluster_is_preferred_unless_a_flag_names_another() {
-        for (profile, kubeconfig, pki, has_default, expected) in [
-            (None, None, "/etc/trireme", true, Some("trireme")),
-            (None, None, "/etc/trireme", false, None),
-            (Some("a"), None, "/etc/trireme", true, Some("a")),
-            (None, Some("file"), "/etc/trireme", true, None),
-            (None, None, "/keys", true, None),
-        ] {
-            let mut target = super::Target {
-                profile: profile.map(str::to_owned),
-                kubeconfig: kubeconfig.map(Into::into),
-                pki: pki.into(),
-            };
-            super::prefer_local(&mut target, has_default);
-            assert_eq!(target.profile.as_deref(), expected);
-        }
     }
 
     #[test]

@@ -74,9 +74,20 @@ pub fn ensure_own(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a kubeconfig's entry leads into the network of root's local clusters.
-pub fn is_local(entry: &kubeconfig::Access) -> bool {
-    entry.server.starts_with("10.200.")
+/// Whether an address is in the network of root's local clusters.
+pub fn is_local(server: &str) -> bool {
+    server.starts_with("10.200.")
+}
+
+/// Whether root has a cluster with this name, even a damaged one.
+/// A user knows root's clusters only by their kubeconfig entries.
+pub fn is_of_root(name: &str) -> bool {
+    let entry = || kubeconfig::read_context(&kubeconfig::path()?, &profile::context(name));
+    if profile::is_hidden(name) {
+        entry().is_ok_and(|entry| is_local(&entry.server))
+    } else {
+        profile::check_name(name).is_ok() && !matches!(profile::Profile::load(name), Ok(None))
+    }
 }
 
 pub fn taken(name: &str) -> String {

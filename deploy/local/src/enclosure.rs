@@ -75,8 +75,8 @@ pub fn run(command: &Command) -> anyhow::Result<()> {
 
 /// Runs the command in its cluster's enclosure, and returns its exit code.
 /// Returns `None` if it is to run here.
-pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
-    match run_inside(invocation) {
+pub fn divert(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
+    match run_inside(invocation, cluster) {
         // The usual exit code of an error would be a verdict.
         Err(error) if invocation.is(&["chaos"]) => {
             eprintln!("trireme: {}", explain(&error));
@@ -86,7 +86,7 @@ pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
     }
 }
 
-fn run_inside(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
+fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
     if is_inside() {
         ensure!(
             !(invocation.has_disks && doctor::is_rootless()),
@@ -94,7 +94,7 @@ fn run_inside(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
         );
         return Ok(None);
     }
-    let (name, new) = match route::of(invocation)? {
+    let (name, new) = match route::of(invocation, cluster)? {
         Route::Here => return Ok(None),
         Route::Absent(name) => {
             println!("there is no cluster `{name}`");

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_host::output::{explain, printable};
 use trireme_machines::access::Access;
+use trireme_machines::advice;
 use trireme_machines::cli::{Cluster as Which, Output};
 use trireme_machines::overview::{self, Overview, Section};
 
@@ -173,7 +174,10 @@ async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
     };
     match options.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&overview)?),
-        Output::Text => println!("cluster: {state:?}\n{}", overview.lines().join("\n")),
+        Output::Text => println!(
+            "cluster: {state:?}\n{}",
+            advice::text(&overview.lines().join("\n"))
+        ),
     }
     Ok(state.into())
 }
@@ -316,7 +320,7 @@ fn print(report: &Report<'_>) {
         );
     }
     for line in report.cluster.iter().flat_map(Overview::lines) {
-        println!("{line}");
+        println!("{}", advice::text(&line));
     }
     for fault in &report.faults {
         println!("  fault: {fault}");

@@ -5,6 +5,7 @@ pub mod access;
 pub mod addons;
 pub mod apply;
 mod chaos;
+pub mod choice;
 pub mod cli;
 pub mod cluster;
 pub mod commands;

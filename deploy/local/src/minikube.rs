@@ -137,6 +137,7 @@ pub fn accept_leading_profile() -> anyhow::Result<()> {
     let Some((name, rest)) = leading_profile(&arguments) else {
         return Ok(());
     };
+    crate::choice::check_leading_profile(&name, rest)?;
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     let mut again = std::process::Command::new(program);
     again.args(rest).env("TRIREME_PROFILE", name);

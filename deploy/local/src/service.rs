@@ -1,10 +1,7 @@
 //! The URLs at which this machine reaches a Service. For an enclosed cluster, they are ports of 127.0.0.1.
 
-use crate::cli;
-use crate::cluster::Cluster;
 use crate::enclosure::Enclosure;
-use crate::profile::Profile;
-use crate::visitor::{self, UserAccess};
+use crate::{access, cli, visitor};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
@@ -16,10 +13,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use trireme_config::{api, kubeconfig};
+use trireme_config::api;
 use trireme_host::output::{print_json, table};
-use trireme_machines::access::Access;
-use trireme_machines::cli::{DEFAULT_PROFILE, Output};
+use trireme_machines::cli::{Cluster, Output};
 
 /// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,8 +26,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
-    let client = connect(&options.selected.profile)?;
-    let way = Way(Enclosure::find(&options.selected.profile)?);
+    let client = access::open(&options.target)?.client;
+    let way = Way(match options.target.cluster() {
+        Cluster::Local(name) => Enclosure::find(&name)?,
+        Cluster::Any(_) => None,
+    });
     // With `--url`, the word is the name of a Service.
     if options.name == "list" && !options.url {
         return list(&client, &way, options).await;
@@ -43,7 +42,7 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     if ports.is_empty() {
         bail!(
             "Service `{name}` is reachable inside the cluster only; \
-             expose it with type NodePort, for example: kubectl patch service {name} -p '{{\"spec\":{{\"type\":\"NodePort\"}}}}'"
+             expose it with type NodePort, for example: `kubectl patch service {name} -n {namespace} -p '{{\"spec\":{{\"type\":\"NodePort\"}}}}'`"
         );
     }
     api::wait_for(Duration::from_secs(options.wait), || async {
@@ -168,29 +167,6 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
     });
     print!("{}", table(["NAMESPACE", "NAME", "TARGET PORT", "URL"], rows));
     Ok(())
-}
-
-/// Connects to the local cluster. If the default local cluster doesn't exist, connects to the
-/// cluster that kubectl uses.
-fn connect(name: &str) -> anyhow::Result<kube::Client> {
-    let visitor = UserAccess::of(name)?;
-    let exists = match &visitor {
-        Some(visitor) => visitor.enclosure.is_some() || crate::context::is_local(&visitor.entry),
-        None => Profile::load(name)?.is_some(),
-    };
-    if name == DEFAULT_PROFILE
-        && !exists
-        && let Ok(file) = kubeconfig::path()
-        && kubeconfig::has_context(&file)
-    {
-        return Ok(Access::remote(&kubeconfig::read(&file)?)?.client);
-    }
-    if let Some(visitor) = visitor {
-        return Ok(visitor.access()?.client);
-    }
-    let cluster = Cluster::open(name)?;
-    cluster.ensure_serving()?;
-    cluster.client().map_err(|error| cluster.note_if_down(error))
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_config::api;
 use trireme_config::configuration::API_PORT;
-use trireme_config::machine::{Part, config};
+use trireme_config::machine::Part;
 use trireme_config::members::CLIENT_PORT;
 use trireme_config::simulated_nodes::FIRST_PORT;
 use trireme_host::output::explain;
@@ -39,16 +39,9 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     };
     let release = Release::at(program, options.sha256.as_deref())?;
     let target = &options.target;
-    let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {
-        // On a worker node, `cluster()` returns `Local`, because there is no admin kubeconfig.
-        // So also check whether this machine has a server or agent configuration.
-        Which::Local(name)
-            if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
-        {
-            local(&name, release.path, options.force).await
-        }
-        _ => trireme_machines::commands::upgrade(&target.pki, &release, options.force).await,
+        Which::Local(name) => local(&name, release.path, options.force).await,
+        Which::Any(_) => trireme_machines::commands::upgrade(&target.pki, &release, options.force).await,
     }
 }
 

@@ -9,6 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use support::Env;
 use trireme_config::flags::Server;
+use trireme_config::kubeconfig::{Destination, Source};
+use trireme_config::machine::admin_conf;
 use trireme_config::members::{self, Members};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
@@ -55,8 +57,19 @@ impl Access {
     /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys
     /// are used too.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
-        let remote = Self::remote(&kubeconfig::Selection::of_file(file)?.access)?;
-        let directory = file.parent().unwrap_or(Path::new("."));
+        Self::of(&Source::of_file(file))
+    }
+
+    /// Like [`Self::by_kubeconfig`], for any context. A server's keys aren't used for another cluster.
+    pub fn of(source: &Source) -> anyhow::Result<Self> {
+        let selection = source.select()?;
+        let remote = Self::remote(&selection.access)?;
+        let is_own = |pki: &&Path| {
+            *source == Source::of_file(&admin_conf(pki)) || is_of_machine(&selection.destination(), pki)
+        };
+        let Some(directory) = source.file.as_deref().and_then(Path::parent).filter(is_own) else {
+            return Ok(remote);
+        };
         Ok(Self {
             stores: stores(directory)?.unwrap_or_default(),
             keys: directory
@@ -133,6 +146,25 @@ impl Access {
             .map(|address| format!("{address}:{port}"))
             .collect())
     }
+}
+
+/// Whether a context is known to lead to the cluster of the machine whose keys are in `pki`.
+/// A restored cluster may have the CA of its original, so a server compares the address too.
+pub fn is_of_machine(destination: &Destination, pki: &Path) -> bool {
+    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let knows_address = || {
+        let Some(server) = saved_server(pki)? else {
+            return anyhow::Ok(true);
+        };
+        let mut hosts = server.endpoints.clone();
+        hosts.push(server.address.to_string());
+        hosts.extend(server.virtual_ip.virtual_ip.map(|address| address.to_string()));
+        let others = stores(pki)?.unwrap_or_default().into_iter();
+        let own = kubeconfig::read(&admin_conf(pki)).map(|own| own.server);
+        hosts.extend(others.chain(own).filter_map(|address| host(&address)));
+        Ok(host(&destination.server).is_some_and(|host| hosts.contains(&host)))
+    };
+    Pki::new(pki).ca().is_ok_and(|ca| destination.trusts(&ca)) && knows_address().unwrap_or(false)
 }
 
 /// Returns the store endpoints known to the server whose PKI directory is `keys`.

@@ -8,7 +8,7 @@ pub(crate) mod join;
 mod reconfigure;
 mod start;
 
-use crate::access::client_of;
+use crate::access::Access;
 use crate::cli::{Cluster, Command, CreateToken, Output, Target, TokenCommand};
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
@@ -17,7 +17,7 @@ use anyhow::{Context as _, bail};
 use serde_json::json;
 use support::Env;
 use trireme_config::machine::{self, Part};
-use trireme_config::{kubeconfig, saved};
+use trireme_config::saved;
 use trireme_host::files;
 use trireme_host::output::print_json;
 use trireme_host::runtime::multi_threaded;
@@ -57,7 +57,7 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
 fn administrator(target: &Target, local: LocalClient) -> anyhow::Result<kube::Client> {
     match target.cluster() {
         Cluster::Local(profile) => local(&profile),
-        Cluster::Any(file) => client_of(&Env::production(), &file),
+        Cluster::Any(source) => Ok(Access::remote(&source.select()?.access)?.client),
     }
 }
 
@@ -77,13 +77,10 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
         // The token needs no CA hash: a local cluster is only reachable from this machine, and its nodes
         // already have the CA.
         Cluster::Local(_) => String::new(),
-        Cluster::Any(file) => authority_hash(&kubeconfig::read(&file)?.ca_pem)?,
+        Cluster::Any(source) => authority_hash(&source.select()?.access.ca_pem)?,
     };
     let own = machine::config(&target.pki, Part::Server);
-    if own.exists()
-        && let Cluster::Any(file) = target.cluster()
-        && file == machine::admin_conf(&target.pki)
-    {
+    if own.exists() && target.cluster() == Cluster::of_machine(&target.pki) {
         let server = saved::server_of(&files::read(&own)?)?;
         if rotation::command::is_under_way(&env, &server).await? {
             bail!(

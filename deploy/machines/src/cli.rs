@@ -4,6 +4,8 @@ pub mod operations;
 pub mod protection;
 pub mod revocation;
 
+pub use crate::chosen::Cluster;
+
 use crate::given_flags::GivenFlags;
 use crate::token::{Token, TokenParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -259,38 +261,27 @@ pub struct CreateToken {
 /// Where a [`Target`] looks for the keys of this machine.
 pub const DEFAULT_PKI: &str = "/etc/trireme";
 
-/// Selects a cluster; by default that of this machine, or else the local cluster.
+/// The flags that select a cluster.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
     /// Name of a local cluster
     #[arg(short, long, env = "TRIREME_PROFILE")]
     pub profile: Option<String>,
-    /// Kubeconfig of an administrator [default: admin.conf in the directory given by --pki]
+    /// Kubeconfig of the cluster
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
+    /// Context of the cluster, in --kubeconfig or else in kubectl's kubeconfig
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
     /// Directory with this machine's keys
     #[arg(long, value_name = "DIRECTORY", default_value = DEFAULT_PKI)]
     pub pki: PathBuf,
 }
 
-/// The cluster that a [`Target`] selects.
-pub enum Cluster {
-    Local(String),
-    /// The cluster in this kubeconfig.
-    Any(PathBuf),
-}
-
 impl Target {
+    /// Returns the cluster that was chosen for these flags.
     pub fn cluster(&self) -> Cluster {
-        let own = self.pki.join("admin.conf");
-        match (&self.kubeconfig, &self.profile) {
-            (Some(file), _) => Cluster::Any(file.clone()),
-            (None, Some(profile)) => Cluster::Local(profile.clone()),
-            // If we can't tell whether `admin.conf` exists, assume that it does. The user then gets a
-            // permission error, and not a misleading error about a missing local cluster.
-            (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
-            (None, None) => Cluster::Local(DEFAULT_PROFILE.to_owned()),
-        }
+        crate::chosen::get().clone()
     }
 }
 

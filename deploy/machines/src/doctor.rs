@@ -19,6 +19,8 @@ mod system;
 pub use network::choose_pod_range;
 pub use subject::{Node, Subject};
 
+use crate::advice::{self, Names};
+use crate::chosen::Cluster;
 use crate::cli::Output;
 use crate::discovery;
 use crate::given_flags::GivenFlags;
@@ -31,6 +33,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_config::flags::{AgentRuntime, ClusterNetwork};
+use trireme_config::kubeconfig::Source;
 use trireme_config::machine::{Directories, Part};
 use trireme_host::ip;
 
@@ -57,6 +60,9 @@ pub struct Doctor {
     /// Check only the cluster of this kubeconfig, and not this machine
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
+    /// Check only the cluster of this context, and not this machine
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
     /// Format of the report
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -77,13 +83,21 @@ pub struct Doctor {
 /// Fails if the machine's configuration can't be read, or the flags don't apply to it.
 pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
     let directories = &options.directories;
-    let findings = match &options.kubeconfig {
-        Some(file) => {
+    let source = Source {
+        file: options.kubeconfig.clone(),
+        context: options.context.clone(),
+    };
+    let findings = match Some(source).filter(Source::is_given) {
+        Some(source) => {
+            advice::set(Names {
+                trireme: Cluster::Any(source.clone()),
+                kubectl: source.clone(),
+            });
             ensure!(
                 !options.describes_machine(),
-                "--kubeconfig checks only the cluster; omit the flags for this machine"
+                "--kubeconfig or --context checks only the cluster; omit the flags for this machine"
             );
-            let (mut findings, subject) = cluster::examine(file, Subject::default()).await?;
+            let (mut findings, subject) = cluster::examine(&source, Subject::default()).await?;
             findings.extend(servers::examine(&subject).await);
             findings.push(programs::kubectl());
             findings
@@ -92,7 +106,8 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
             let mut subject = options.subject()?;
             let mut of_cluster = Vec::new();
             if subject.pki.is_some() && directories.admin().exists() {
-                (of_cluster, subject) = cluster::examine(&directories.admin(), subject).await?;
+                (of_cluster, subject) =
+                    cluster::examine(&Source::of_file(&directories.admin()), subject).await?;
             } else if subject.pki.is_some() && subject.node.is_some() {
                 of_cluster.push(cluster::own_node(&directories.node()?).await);
             }
@@ -240,7 +255,12 @@ pub fn require_ports(subject: &Subject) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if a program is missing that local clusters need.
 pub fn require_for_local_clusters() -> anyhow::Result<()> {
-    let mut findings = vec![programs::of_local_clusters(), programs::kubectl()];
+    // A cluster runs without kubectl, which sudo may hide. Standard output may be JSON.
+    let kubectl = programs::kubectl();
+    if kubectl.verdict == Verdict::Warning {
+        eprintln!("{kubectl}");
+    }
+    let mut findings = vec![programs::of_local_clusters()];
     findings.extend(system::lack_of_cgroups());
     enforce(&findings)
 }

@@ -1,6 +1,7 @@
 //! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that
 //! are configured by hand.
 
+use crate::chosen::{self, Cluster};
 use crate::cli::Output;
 use crate::cli::operations::{KeyCommand, Keys, MakeKeys};
 use crate::setup::write_kubeconfig;
@@ -21,17 +22,16 @@ const SOON_DAYS: i64 = 30;
 /// Where a machine keeps its keys by default.
 pub const DIRECTORY: &str = "/etc/trireme";
 
-/// Returns the directory with the keys of a local cluster, if the profile and this machine's
-/// directory select one.
-pub type LocalKeys = fn(Option<&str>, &Path) -> anyhow::Result<Option<PathBuf>>;
+/// Returns the directory with the keys of the local cluster with this name.
+pub type LocalKeys = fn(&str) -> anyhow::Result<PathBuf>;
 
 /// Runs the subcommand.
 pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
-        (Some(KeyCommand::List { profile, pki, output }), _) => {
-            let directory = match pki {
-                Some(directory) => directory.clone(),
-                None => local(profile.as_deref(), Path::new(DIRECTORY))?.unwrap_or_else(|| DIRECTORY.into()),
+        (Some(KeyCommand::List { pki, output }), _) => {
+            let directory = match chosen::get() {
+                Cluster::Local(name) => local(name)?,
+                Cluster::Any(_) => pki.clone().unwrap_or_else(|| DIRECTORY.into()),
             };
             list(&directory, *output)
         }

@@ -6,9 +6,11 @@
 
 pub mod access;
 mod address;
+pub mod advice;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
+pub mod chosen;
 pub mod cli;
 pub mod commands;
 pub mod convergence;

@@ -46,7 +46,9 @@ pub(super) const HEADINGS: &[Heading] = &[
     Heading { title: "Filters", commands: &["history"], flags: &[
         "namespace", "all-namespaces", "since", "until", "user", "derived", "limit",
     ] },
-    Heading { title: "Cluster selection", commands: &["why", "history", "undo", "chaos operator"], flags: &[
+    Heading { title: "Cluster selection", commands: &[
+        "why", "history", "undo", "chaos operator", "backup schedule",
+    ], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },
     Heading { title: "S3", commands: &["backup schedule", "restore"], flags: &["s3*"] },

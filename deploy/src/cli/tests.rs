@@ -9,14 +9,13 @@ use trireme_machines::cli::Output;
 /// Commands that show text in a form of its own: a log, or a script.
 const WITHOUT_JSON: [&str; 2] = ["logs", "completion"];
 /// Commands that show something about this program or this machine, not about one cluster.
-const WITHOUT_CLUSTER: [&str; 7] = [
+const WITHOUT_CLUSTER: [&str; 6] = [
     "completion",
     "version",
     "profile list",
     "config get",
     "config view",
     "doctor",
-    "keys revoked",
 ];
 
 /// Returns the visible commands below `command`, each with the words that lead to it.
@@ -163,15 +162,40 @@ fn commands_that_show_something_take_the_same_flags() {
 }
 
 #[test]
-fn a_directory_of_keys_takes_precedence_over_a_profile() {
-    let read = |line: &str| Listing::of(&Cli::command().get_matches_from(line.split(' ')));
-    let local = read("trireme server list -p blue -o json");
-    assert_eq!(
-        (local.profile.as_deref(), local.output),
-        (Some("blue"), Output::Json)
-    );
-    assert_eq!(read("trireme server list -p blue --pki /keys").profile, None);
-    assert_eq!(read("trireme token list -o json").output, Output::Json);
+fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
+    // These set up, check or repair the machine that they run on.
+    let of_machine = [
+        "init",
+        "join",
+        "leave",
+        "doctor",
+        "restore",
+        "import",
+        "keys",
+        "keys renew",
+        "server rejoin",
+        "server reset-quorum",
+    ];
+    let (_, components) = GROUPS.iter().find(|(title, _)| *title == "Components").unwrap();
+    let program = Cli::command();
+    for (path, command) in all(&program, "") {
+        let has = |long| command.get_arguments().any(|flag| flag.get_long() == Some(long));
+        let flags = ["profile", "kubeconfig", "context", "pki"].map(has);
+        if flags[1..].contains(&true) && !of_machine.contains(&&*path) && !components.contains(&&*path) {
+            assert_eq!(flags, [true; 4], "{path}");
+        }
+    }
+}
+
+#[test]
+fn servers_and_tokens_are_listed_as_json() {
+    for line in [
+        "trireme server list -p blue -o json",
+        "trireme token list -o json",
+    ] {
+        let listing = Listing::of(&Cli::command().get_matches_from(line.split(' ')));
+        assert_eq!(listing.output, Output::Json);
+    }
 }
 
 #[test]

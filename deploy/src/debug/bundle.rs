@@ -213,13 +213,10 @@ fn status(target: &Target) -> String {
         return String::new();
     };
     let mut command = Command::new(program);
+    command.args(["status", "--output", "json"]);
     command
-        .args(["status", "--output", "json", "--pki"])
-        .arg(&target.pki);
-    match target.cluster() {
-        Which::Local(profile) => command.args(["--profile", &profile]),
-        Which::Any(file) => command.arg("--kubeconfig").arg(file),
-    };
+        .args(target.cluster().flags())
+        .env_remove("TRIREME_PROFILE");
     match command.output() {
         Ok(output) => format!(
             "{}{}",

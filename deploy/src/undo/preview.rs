@@ -3,6 +3,7 @@
 use super::plan::Plan;
 use crate::history::difference;
 use trireme_host::output::printable;
+use trireme_machines::advice;
 
 pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
     let mut lines = Vec::new();
@@ -40,7 +41,7 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
         ("Can't be brought back:", &plan.lost),
     ] {
         lines.extend((!reasons.is_empty()).then(|| heading.to_owned()));
-        lines.extend(reasons.iter().map(|reason| format!("  {reason}")));
+        lines.extend(reasons.iter().map(|reason| format!("  {}", advice::text(reason))));
     }
     Ok(lines.iter().map(|line| printable(line)).collect())
 }

@@ -6,6 +6,7 @@ mod boundaries;
 mod browser;
 mod certificates;
 mod chaos;
+mod choice;
 mod console;
 mod daily_work;
 mod damage;

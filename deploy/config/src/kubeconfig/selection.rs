@@ -1,10 +1,28 @@
 //! Selects a context as kubectl does.
 
-use super::{Access, Plugins, access, named, path};
+use super::{Access, Plugins, access, address, named, path};
 use anyhow::Context as _;
-use kubeconfig::Kubeconfig;
+use kubeconfig::{Kubeconfig, Pem};
 use std::path::{Path, PathBuf};
 use trireme_host::files;
+
+/// A context, as kubectl's flags name it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Source {
+    /// By default, the user's kubeconfigs.
+    pub file: Option<PathBuf>,
+    /// By default, the current one.
+    pub context: Option<String>,
+}
+
+/// Where a context leads.
+pub struct Destination {
+    pub context: String,
+    /// The API server's address, as `host:port`.
+    pub server: String,
+    /// Empty if the context has no CA.
+    pub ca_pem: String,
+}
 
 pub struct Selection {
     pub context: String,
@@ -13,9 +31,12 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Reads the current context of one file, and runs its credential plugin if it has one.
-    pub fn of_file(file: &Path) -> anyhow::Result<Self> {
-        Self::of(merged(&[file.to_owned()])?).with_context(|| format!("in {}", file.display()))
+    pub fn destination(&self) -> Destination {
+        Destination {
+            context: self.context.clone(),
+            server: self.access.server.clone(),
+            ca_pem: self.access.ca_pem.clone(),
+        }
     }
 
     fn of(config: Kubeconfig) -> anyhow::Result<Self> {
@@ -27,16 +48,87 @@ impl Selection {
     }
 }
 
-/// Reads `context`, or else the current one, from `file`, or else from the user's kubeconfigs.
-/// Returns `None` if neither is given and the user has no current context.
-pub fn select(file: Option<&Path>, context: Option<&str>) -> anyhow::Result<Option<Selection>> {
-    let mut config = merged(&file.map_or_else(of_user, |file| vec![file.to_owned()]))?;
-    match context {
-        Some(context) => context.clone_into(&mut config.current_context),
-        None if file.is_none() && config.current_context.is_empty() => return Ok(None),
-        None => {}
+impl Source {
+    pub fn of_file(file: &Path) -> Self {
+        Self {
+            file: Some(file.to_owned()),
+            context: None,
+        }
     }
-    Selection::of(config).map(Some)
+
+    pub fn of_context(context: &str) -> Self {
+        Self {
+            file: None,
+            context: Some(context.to_owned()),
+        }
+    }
+
+    pub fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// The flags that name this context, for kubectl and for us.
+    pub fn flags(&self) -> Vec<String> {
+        let file = self
+            .file
+            .iter()
+            .map(|file| ["--kubeconfig".to_owned(), file.display().to_string()]);
+        let context = self
+            .context
+            .iter()
+            .map(|name| ["--context".to_owned(), name.clone()]);
+        file.chain(context).flatten().collect()
+    }
+
+    /// Reads the context, and runs its credential plugin if it has one.
+    pub fn select(&self) -> anyhow::Result<Selection> {
+        Selection::of(self.load()?).with_context(|| match &self.file {
+            Some(file) => format!("in {}", file.display()),
+            None => {
+                "failed to use the kubeconfig (--profile or --kubeconfig selects another cluster)".to_owned()
+            }
+        })
+    }
+
+    /// Reads no credentials. Returns `None` if nothing is given and the user has no current context.
+    pub fn destination(&self) -> anyhow::Result<Option<Destination>> {
+        let config = self.load()?;
+        let context = config.current_context.clone();
+        if context.is_empty() && !self.is_given() {
+            return Ok(None);
+        }
+        let (cluster, _) = config.into_current()?;
+        Ok(Some(Destination {
+            context,
+            server: address(&cluster.server).unwrap_or_default(),
+            ca_pem: match cluster.ca(Path::new(""))? {
+                Some(Pem::Text(text)) => text,
+                Some(Pem::File(file)) => files::read(&file)?,
+                None => String::new(),
+            },
+        }))
+    }
+
+    fn load(&self) -> anyhow::Result<Kubeconfig> {
+        let mut config = merged(&self.file.clone().map_or_else(of_user, |file| vec![file]))?;
+        if let Some(context) = &self.context {
+            config.current_context.clone_from(context);
+        }
+        Ok(config)
+    }
+}
+
+impl Destination {
+    /// Whether the context trusts one of these CAs. During a rotation, either side may have two.
+    pub fn trusts(&self, ca_pem: &str) -> bool {
+        let certificates = |pem: &str| {
+            let bodies = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
+            let bodies = bodies.filter_map(|rest| rest.split('-').next());
+            Vec::from_iter(bodies.map(|body| String::from_iter(body.split_whitespace())))
+        };
+        let trusted = certificates(&self.ca_pem);
+        certificates(ca_pem).iter().any(|ca| trusted.contains(ca))
+    }
 }
 
 fn of_user() -> Vec<PathBuf> {

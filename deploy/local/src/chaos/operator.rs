@@ -37,7 +37,7 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
         faults.with_context(|| format!("in {}", file.display()))
     };
     let scenario = options.scenario.as_deref().map(read).transpose()?;
-    let selection = access::as_user(&options.target, None)?;
+    let selection = access::as_user(&options.target)?;
     let access = Access::remote(&selection.access)?;
     let accounts = Accounts::new(options, &selection, &access.client);
     let process = Process::new(

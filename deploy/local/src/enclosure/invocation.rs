@@ -6,18 +6,20 @@
 use crate::cli::minikube::Driver;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use trireme_config::kubeconfig::Source;
 
 #[derive(Debug, Default)]
 pub struct Invocation {
     /// The command and its subcommands.
-    pub(super) words: Vec<String>,
-    /// Whether the command can work on a local cluster.
-    pub(super) takes_profile: bool,
-    pub(super) profile: Option<String>,
-    /// Whether `--kubeconfig` or `--context` selects a cluster.
-    pub(super) names_other_cluster: bool,
-    pub(super) names_keys: bool,
+    pub(crate) words: Vec<String>,
+    /// The IDs of the command's arguments, each with the source of its value.
+    arguments: BTreeMap<String, Option<ValueSource>>,
+    /// The flags that select a cluster, without their defaults.
+    pub(crate) profile: Option<String>,
+    pub(crate) source: Source,
+    pub(crate) pki: Option<PathBuf>,
     pub(super) driver: Option<Driver>,
     pub(super) has_disks: bool,
     /// The files that the command reads or writes.
@@ -45,10 +47,12 @@ impl Invocation {
         let is_given = matches
             .value_source(id)
             .is_some_and(|source| source != ValueSource::DefaultValue);
+        self.arguments.insert(id.to_owned(), matches.value_source(id));
         match id {
-            "profile" => (self.takes_profile, self.profile) = (true, value(matches, id)),
-            "kubeconfig" | "context" => self.names_other_cluster |= is_given,
-            "pki" => self.names_keys = is_given,
+            "profile" if is_given => self.profile = value(matches, id),
+            "kubeconfig" => self.source.file = value(matches, id),
+            "context" => self.source.context = value(matches, id),
+            "pki" if is_given => self.pki = value(matches, id),
             "driver" => self.driver = value(matches, id),
             "store_disk" | "volume_disk" => self.has_disks |= is_given,
             // One side of `cp` is on this machine: the source, unless that is `NODE:/PATH`.
@@ -87,7 +91,17 @@ impl Invocation {
         Ok(pairs?.into_iter().flatten().flatten().collect())
     }
 
-    pub(super) fn is(&self, words: &[&str]) -> bool {
+    /// Whether the command accepts this argument.
+    pub(crate) fn takes(&self, id: &str) -> bool {
+        self.arguments.contains_key(id)
+    }
+
+    /// Whether this argument is on the command line.
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.arguments.get(id) == Some(&Some(ValueSource::CommandLine))
+    }
+
+    pub(crate) fn is(&self, words: &[&str]) -> bool {
         self.words.iter().take(words.len()).eq(words)
     }
 

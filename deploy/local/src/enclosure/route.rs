@@ -3,12 +3,8 @@
 use super::invocation::Invocation;
 use super::record::{Enclosure, Engine, Kind};
 use crate::cli::minikube::Driver;
-use crate::profile::{self, Profile};
-use crate::simulated;
+use crate::{context, profile, simulated};
 use anyhow::{bail, ensure};
-use std::path::Path;
-use trireme_config::kubeconfig;
-use trireme_machines::cli::DEFAULT_PROFILE;
 
 /// The commands that need the user's desktop or container engine. They reach the cluster through the keeper.
 const OUTSIDE: [&[&str]; 5] = [
@@ -42,13 +38,9 @@ enum Existing {
     Other,
 }
 
-pub fn of(invocation: &Invocation) -> anyhow::Result<Route> {
-    let current = invocation
-        .is(&["chaos", "operator"])
-        .then(current_cluster)
-        .flatten();
-    let is_server = || Path::new("/etc/trireme/admin.conf").exists();
-    let Some(name) = selected(invocation, current.as_deref(), is_server) else {
+/// `cluster` is the local cluster that was chosen for the command.
+pub fn of(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Route> {
+    let Some(name) = cluster.filter(|_| !stays_outside(invocation)) else {
         return Ok(Route::Here);
     };
     let existing = match Enclosure::find(name)? {
@@ -60,27 +52,8 @@ pub fn of(invocation: &Invocation) -> anyhow::Result<Route> {
     decide(invocation, name, existing, rustix::process::geteuid().is_root())
 }
 
-/// Returns the local cluster that the command would work on from inside.
-fn selected<'a>(
-    invocation: &'a Invocation,
-    current: Option<&'a str>,
-    is_server: impl Fn() -> bool,
-) -> Option<&'a str> {
-    let stays = OUTSIDE.iter().any(|words| invocation.is(words));
-    if !invocation.takes_profile || invocation.names_other_cluster || stays {
-        return None;
-    }
-    // Without a name, these commands use kubectl's current cluster.
-    let follows_kubectl = invocation.is(&["why"]) || invocation.is(&["chaos", "operator"]);
-    let has_default = || !follows_kubectl && !invocation.names_keys && !is_server();
-    let name = invocation.profile.as_deref().or(current);
-    name.or_else(|| has_default().then_some(DEFAULT_PROFILE))
-}
-
-/// Returns the local cluster of kubectl's current context.
-fn current_cluster() -> Option<String> {
-    let selection = kubeconfig::select(None, None).ok()??;
-    profile::of_context(&selection.context).map(str::to_owned)
+fn stays_outside(invocation: &Invocation) -> bool {
+    OUTSIDE.iter().any(|words| invocation.is(words))
 }
 
 fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool) -> anyhow::Result<Route> {
@@ -114,16 +87,13 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
 }
 
 /// Whether a cluster that isn't enclosed has this name.
-/// A user knows root's clusters only by their kubeconfig entries.
 fn is_taken(name: &str) -> bool {
-    let entry = || kubeconfig::read_context(&kubeconfig::path()?, &profile::context(name));
-    let is_of_root = profile::is_hidden(name) && entry().is_ok_and(|entry| crate::context::is_local(&entry));
-    is_of_root || simulated::exists(name) || matches!(Profile::load(name), Ok(Some(_)))
+    simulated::exists(name) || context::is_of_root(name)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Engine, Existing, Invocation, Kind, Route, decide, selected};
+    use super::{Engine, Existing, Invocation, Kind, Route, decide, stays_outside};
     use crate::cli::Cli;
     use clap::CommandFactory as _;
 
@@ -137,20 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn commands_for_other_clusters_and_for_the_desktop_stay_outside() {
-        for (line, is_server, name) in [
-            ("status", false, Some("trireme")),
-            ("status", true, None),
-            ("status -p a", true, Some("a")),
-            ("status -p a --kubeconfig k", false, None),
-            ("fault kill 1 -p a", false, Some("a")),
-            ("image ls -p a", false, Some("a")),
-            ("image load -p a f", false, None),
-            ("service web", false, None),
-            ("chaos operator --user u --step s", false, None),
-            ("profile list", false, None),
+    fn commands_for_the_desktop_stay_outside() {
+        for (line, stays) in [
+            ("status", false),
+            ("image ls", false),
+            ("image load f", true),
+            ("service web", true),
         ] {
-            assert_eq!(selected(&typed(line), None, || is_server), name, "{line}");
+            assert_eq!(stays_outside(&typed(line)), stays, "{line}");
         }
     }
 

@@ -58,9 +58,6 @@ pub struct Keys {
 pub enum KeyCommand {
     /// List the certificates of this machine or of a local cluster, and their expiry
     List {
-        /// Name of a local cluster
-        #[arg(short, long, env = "TRIREME_PROFILE")]
-        profile: Option<String>,
         /// Directory with the keys; takes precedence over a profile [default: /etc/trireme]
         #[arg(long, value_name = "DIRECTORY")]
         pki: Option<PathBuf>,
@@ -258,7 +255,7 @@ pub struct Export {
     #[arg(required_unless_present = "to_kubeadm")]
     pub file: Option<PathBuf>,
     /// Stop this server, the last one, and start kubeadm's control plane on its data
-    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig"])]
+    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig", "context"])]
     pub to_kubeadm: bool,
     /// With --to-kubeadm: make this machine an additional control plane node of the cluster at this address
     #[arg(

@@ -1,5 +1,6 @@
 //! Formats problems. Their text comes from tenants, nodes and webhooks, so every line is made printable.
 
+use crate::advice;
 use diagnosis_core::{Problem, Report, Severity};
 use std::collections::BTreeMap;
 use trireme_host::output::printable;
@@ -30,13 +31,14 @@ pub fn details(problem: &Problem, log: &[String]) -> Vec<String> {
     affects.extend((further > 0).then(|| format!("{further} more")));
     affects.extend((problem.pods > 1).then(|| format!("{} pods", problem.pods)));
     let see = problem.see.as_ref().map(ToString::to_string);
+    let commands = Vec::from_iter(problem.commands.iter().map(|line| advice::command(line)));
     let sections = [
         ("evidence:", &problem.evidence[..]),
         ("log:", log),
         ("affects:", &[affects.join(", ")]),
         ("see:", see.as_slice()),
-        ("remedy:", std::slice::from_ref(&problem.remedy)),
-        ("", &problem.commands),
+        ("remedy:", &[advice::text(&problem.remedy)]),
+        ("", &commands),
     ];
     let mut lines = Vec::new();
     for (mut label, texts) in sections {

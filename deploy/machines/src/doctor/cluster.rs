@@ -12,11 +12,11 @@ use diagnosis_core::{Problem, Severity};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use std::collections::BTreeMap;
-use std::path::Path;
 use support::Env;
 use trireme_config::api;
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Agent;
+use trireme_config::kubeconfig::Source;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::explain;
 
@@ -27,8 +27,8 @@ const CLUSTER: Check = Check("cluster");
 
 /// Checks the cluster. Returns the findings and `subject`, which describes this machine.
 /// The other machines that this one must be able to reach are added to `subject`.
-pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
-    let access = Access::by_kubeconfig(kubeconfig)?;
+pub async fn examine(source: &Source, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
+    let access = Access::of(source)?;
     let overview = Overview::of(&access, &[]).await;
     let own = subject.address.map(|address| address.to_string());
     let is_other = |address: &str| Some(address) != own.as_deref();
@@ -144,7 +144,7 @@ fn finding(problem: &Problem) -> Finding {
     let message = format!("{} {}", diagnosis::cause(problem), problem.evidence.join("; "));
     let message = message.trim_end();
     let commands = problem.commands.iter().map(|command| format!(" `{command}`"));
-    let repair = problem.remedy.clone() + &commands.collect::<String>();
+    let repair = crate::advice::text(&(problem.remedy.clone() + &commands.collect::<String>()));
     match problem.severity {
         Severity::Unknown => check.unknown(message),
         _ if diagnosis::fails_cluster(problem) => check.error(message, repair),

@@ -90,6 +90,12 @@ fn a_user_without_privileges_has_whole_clusters_side_by_side() {
     user.types("start --driver simulated -p e2e-two");
     assert_eq!(state.metadata().expect("a directory").mode() & 0o777, 0o700);
     assert_eq!(user.types("profile list").matches(" healthy ").count(), 2);
+    user.is_told("status --context trireme-e2e-two", 0, "cluster `e2e-two`");
+    user.is_told(
+        "addons enable typo -p e2e-two",
+        1,
+        "`trireme addons list -p e2e-two`",
+    );
     user.types("delete -p e2e-two");
     assert_eq!(
         user.types("kubectl get nodes -o=jsonpath={.items[*].status.capacity.cpu}"),

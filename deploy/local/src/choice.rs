@@ -1,0 +1,76 @@
+//! Chooses the cluster that a command acts on. `rule` decides, from the flags, the command's `usage` and
+//! the `facts` of this machine.
+
+mod facts;
+mod rule;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+use crate::enclosure::{self, Invocation};
+use crate::profile;
+use rule::{Flags, Refusal, Usage};
+use std::ffi::OsString;
+use trireme_config::kubeconfig::Source;
+use trireme_host::output::printable;
+use trireme_machines::advice::{self, Names};
+use trireme_machines::chosen::{self, Cluster};
+
+/// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.
+///
+/// # Errors
+/// When the command needs files that this machine doesn't have for the cluster that the flags name.
+pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
+    if !invocation.takes("profile") {
+        return Ok(None);
+    }
+    let flags = flags(invocation);
+    let facts = facts::gather(&flags);
+    let choice = rule::choose(&flags, usage::of(invocation), &facts)?;
+    // The command that entered the enclosure has warned already.
+    if let Some(warning) = choice.warning.filter(|_| !enclosure::is_inside()) {
+        eprintln!("warning: {}", printable(&warning.to_string()));
+    }
+    if !rule::is_obvious(&flags, &facts) && !choice.cluster.flags().is_empty() {
+        advice::set(Names {
+            trireme: choice.cluster.clone(),
+            kubectl: for_kubectl(&choice.cluster),
+        });
+    }
+    chosen::set(choice.cluster.clone());
+    Ok(match choice.cluster {
+        Cluster::Local(name) => Some(name),
+        // The operator's process needs the network of the cluster.
+        Cluster::Any(Source { file: None, .. }) if invocation.is(&["chaos", "operator"]) => {
+            facts.context.and_then(|context| context.own_cluster())
+        }
+        Cluster::Any(_) => None,
+    })
+}
+
+/// Refuses `-p NAME` before a command that would act on this machine instead.
+pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow::Result<()> {
+    let words = Vec::from_iter(command.iter().map(|word| word.to_string_lossy().into_owned()));
+    anyhow::ensure!(
+        usage::listed(&words) != Some(Usage::Machine),
+        Refusal::Local(name.to_owned())
+    );
+    Ok(())
+}
+
+/// Returns the context with which kubectl reaches a cluster.
+pub(crate) fn for_kubectl(cluster: &Cluster) -> Source {
+    match cluster {
+        Cluster::Local(name) => Source::of_context(&profile::context(name)),
+        Cluster::Any(source) => source.clone(),
+    }
+}
+
+fn flags(invocation: &Invocation) -> Flags {
+    Flags {
+        source: invocation.source.clone(),
+        pki: invocation.pki.clone(),
+        profile: invocation.profile.clone(),
+        is_profile_typed: invocation.has("profile"),
+    }
+}

@@ -1,0 +1,90 @@
+//! Finds the clusters among which a command chooses. It only reads files, and runs no credential plugin.
+
+use super::rule::{Context, DefaultCluster, Facts, Flags, Machine, Place};
+use crate::enclosure::{self, Enclosure};
+use crate::profile::{self, Profile};
+use crate::{context, simulated};
+use std::path::Path;
+use trireme_config::kubeconfig::Destination;
+use trireme_config::machine::{Part, admin_conf, config};
+use trireme_config::pki::Pki;
+use trireme_machines::access;
+use trireme_machines::cli::DEFAULT_PROFILE;
+
+pub fn gather(flags: &Flags) -> Facts {
+    let context = match flags.source.destination() {
+        Ok(found) => found.map(|destination| Context {
+            leads_to: place(&destination, flags),
+            name: Some(destination.context),
+        }),
+        // A command that uses the context reports the error.
+        Err(_) => Some(Context {
+            name: None,
+            leads_to: Place::Elsewhere,
+        }),
+    };
+    Facts {
+        machine: machine(flags.directory()),
+        default: default_cluster(),
+        context,
+    }
+}
+
+fn machine(pki: &Path) -> Machine {
+    let has = |part| config(pki, part).exists();
+    match admin_conf(pki).try_exists() {
+        Ok(true) => Machine::Server,
+        Err(_) => Machine::Unreadable,
+        _ if has(Part::Server) || has(Part::Agent) => Machine::Member,
+        _ if pki.read_dir().is_ok_and(|mut files| files.next().is_some()) => Machine::HasKeys,
+        _ => Machine::Nothing,
+    }
+}
+
+fn default_cluster() -> DefaultCluster {
+    let name = DEFAULT_PROFILE;
+    if enclosure::exists(name) {
+        DefaultCluster::Enclosed
+    } else if simulated::exists(name) {
+        DefaultCluster::Simulated
+    } else if context::is_of_root(name) {
+        DefaultCluster::OfRoot
+    } else {
+        DefaultCluster::Absent
+    }
+}
+
+/// A context's name proves nothing: a server's `admin.conf` has that of the default local cluster.
+fn place(destination: &Destination, flags: &Flags) -> Place {
+    let names = [
+        profile::of_context(&destination.context),
+        flags.profile.as_deref(),
+        Some(DEFAULT_PROFILE),
+    ];
+    match names
+        .into_iter()
+        .flatten()
+        .find(|name| is_local(destination, name))
+    {
+        Some(name) => Place::Local(name.to_owned()),
+        None if access::is_of_machine(destination, flags.directory()) => Place::Machine,
+        None => Place::Elsewhere,
+    }
+}
+
+fn is_local(destination: &Destination, name: &str) -> bool {
+    let is = |server: String, pki: Pki| {
+        destination.server == server && destination.trusts(&pki.ca().unwrap_or_default())
+    };
+    if let Ok(Some(enclosure)) = Enclosure::find(name) {
+        destination.server == format!("127.0.0.1:{}", enclosure.record.api_port)
+    } else if let Ok(Some(cluster)) = simulated::Cluster::find(name) {
+        is(cluster.api_address().to_string(), cluster.pki())
+    } else if let Ok(Some(profile)) = Profile::load(name) {
+        is(enclosure::api_address(&profile), Pki::new(&profile.pki()))
+    } else {
+        profile::is_hidden(name)
+            && destination.context == profile::context(name)
+            && context::is_local(&destination.server)
+    }
+}

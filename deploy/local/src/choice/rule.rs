@@ -1,0 +1,266 @@
+//! The rule that chooses a cluster.
+//!
+//! - `--kubeconfig` and `--context` come first, then `-p`, `--pki`, `TRIREME_PROFILE`, and the command's default.
+//! - A cluster that a flag names is never replaced by a default, even if it doesn't exist.
+//! - The user is warned of a flag that loses, and of a default that isn't kubectl's current cluster.
+
+use crate::profile;
+use std::path::{Path, PathBuf};
+use trireme_config::kubeconfig::Source;
+use trireme_machines::chosen::Cluster;
+use trireme_machines::cli::{DEFAULT_PKI, DEFAULT_PROFILE};
+
+/// What the user has given; it contains no defaults.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    pub source: Source,
+    pub pki: Option<PathBuf>,
+    pub profile: Option<String>,
+    /// Otherwise it comes from the environment.
+    pub is_profile_typed: bool,
+}
+
+/// What a command needs of a cluster, and which one it takes by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Usage {
+    /// The API, as the user and in the namespace of the context.
+    User,
+    /// The API.
+    Administrator,
+    Images,
+    Services,
+    /// A server's keys, which may also lie beside the kubeconfig.
+    Store,
+    /// The keys of this machine or of a local cluster. `--pki` comes before `-p`.
+    Keys,
+    /// The programs of this machine or of a local cluster.
+    Programs,
+    /// The files of this machine.
+    Machine,
+    /// A local cluster.
+    Local,
+    /// A local cluster, whatever kubectl's context is. The command replaces or overrides that.
+    Switch,
+}
+
+pub struct Facts {
+    pub machine: Machine,
+    pub default: DefaultCluster,
+    /// The context that the flags name, or else kubectl's current one.
+    pub context: Option<Context>,
+}
+
+/// What the machine's directory of keys makes of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Machine {
+    Nothing,
+    HasKeys,
+    /// A worker or a store member.
+    Member,
+    /// It may be a server, so the user gets a permission error and not another cluster.
+    Unreadable,
+    Server,
+}
+
+/// The local cluster with the default name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DefaultCluster {
+    Absent,
+    OfRoot,
+    Enclosed,
+    Simulated,
+}
+
+pub struct Context {
+    /// `None` if the kubeconfig can't be read.
+    pub name: Option<String>,
+    pub leads_to: Place,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Place {
+    Machine,
+    Local(String),
+    Elsewhere,
+}
+
+pub struct Choice {
+    pub cluster: Cluster,
+    pub warning: Option<Warning>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Warning {
+    #[error("using {chosen}, not kubectl's current context `{context}`; {flags} selects a cluster")]
+    NotCurrent {
+        chosen: Place,
+        context: String,
+        flags: &'static str,
+    },
+    #[error("using {chosen}, and ignoring {ignored}")]
+    Ignored { chosen: Place, ignored: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "this command needs the files of one of the cluster's machines, and the context `{0}` isn't known to \
+         lead to this one; run it there, without --kubeconfig and --context"
+    )]
+    Elsewhere(String),
+    #[error(
+        "failed to read the context that --kubeconfig or --context names; `kubectl config get-contexts` lists them"
+    )]
+    Unreadable,
+    #[error("this command acts on the machine that it runs on, and not on the local cluster `{0}`")]
+    Local(String),
+}
+
+pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
+    let of_flag = if flags.source.is_given() {
+        Some(of_context(flags, usage, facts)?)
+    } else {
+        of_name(flags, usage)?
+    };
+    let is_default = of_flag.is_none();
+    let way = of_flag.unwrap_or_else(|| default(usage, facts));
+    let context = facts.context.as_ref();
+    let chosen = match (&way, context) {
+        (Place::Elsewhere, Some(context)) => context.leads_to.clone(),
+        _ => way.clone(),
+    };
+    let warning = ignored(flags, &chosen).or_else(|| {
+        let current = context.filter(|context| is_default && context.leads_to != chosen)?;
+        let flags = match usage {
+            Usage::Switch => return None,
+            Usage::Local => "-p",
+            Usage::Machine => "--context or --pki",
+            _ => "--context, -p or --pki",
+        };
+        Some(Warning::NotCurrent {
+            chosen,
+            context: current.name.clone()?,
+            flags,
+        })
+    });
+    let cluster = match way {
+        Place::Machine => Cluster::of_machine(flags.directory()),
+        Place::Local(name) => Cluster::Local(name),
+        Place::Elsewhere if is_default => Cluster::Any(Source {
+            file: None,
+            context: context.and_then(|context| context.name.clone()),
+        }),
+        Place::Elsewhere => Cluster::Any(flags.source.clone()),
+    };
+    Ok(Choice { cluster, warning })
+}
+
+/// Whether there is only one cluster that commands could mean, so that advice needn't name it.
+pub fn is_obvious(flags: &Flags, facts: &Facts) -> bool {
+    let only = default(Usage::Programs, facts);
+    *flags == Flags::default()
+        && (facts.machine == Machine::Nothing || facts.default == DefaultCluster::Absent)
+        && facts
+            .context
+            .as_ref()
+            .is_none_or(|context| context.leads_to == only)
+}
+
+/// Here and in [`default`], `Elsewhere` means that the command goes through the context.
+fn of_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place, Refusal> {
+    let context = facts.context.as_ref().ok_or(Refusal::Unreadable)?;
+    Ok(match (usage, &context.leads_to) {
+        (Usage::User, _) => Place::Elsewhere,
+        (Usage::Machine, Place::Local(name)) => return Err(Refusal::Local(name.clone())),
+        (Usage::Keys | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
+            return Err(context
+                .name
+                .clone()
+                .map_or(Refusal::Unreadable, Refusal::Elsewhere));
+        }
+        (Usage::Store, Place::Machine) if facts.machine != Machine::Server => Place::Elsewhere,
+        (Usage::Store | Usage::Keys | Usage::Programs | Usage::Machine, place) => place.clone(),
+        // Any other context or file may have a user with fewer rights.
+        (Usage::Administrator | Usage::Images, _) if flags.source.file.is_some() => Place::Elsewhere,
+        _ => context.own_cluster().map_or(Place::Elsewhere, Place::Local),
+    })
+}
+
+fn of_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
+    Ok(match (&flags.profile, usage) {
+        (Some(name), Usage::Machine) if flags.is_profile_typed => return Err(Refusal::Local(name.clone())),
+        _ if flags.pki.is_some() && (!flags.is_profile_typed || usage == Usage::Keys) => Some(Place::Machine),
+        (_, Usage::Machine) => None,
+        (profile, _) => profile.clone().map(Place::Local),
+    })
+}
+
+/// The defaults differ between commands, because scripts rely on them.
+fn default(usage: Usage, facts: &Facts) -> Place {
+    let local = || Place::Local(DEFAULT_PROFILE.to_owned());
+    let machine_from = |least| {
+        // Only a server that the user can read comes before the user's own cluster.
+        let least = if facts.default == DefaultCluster::Enclosed {
+            Machine::Server
+        } else {
+            least
+        };
+        if facts.machine >= least {
+            Place::Machine
+        } else {
+            local()
+        }
+    };
+    match usage {
+        Usage::Local | Usage::Switch => local(),
+        Usage::Machine => Place::Machine,
+        Usage::Images if facts.default == DefaultCluster::OfRoot => local(),
+        Usage::Services if facts.default != DefaultCluster::Absent => local(),
+        Usage::User | Usage::Services if facts.context.is_some() => Place::Elsewhere,
+        Usage::Keys if facts.default == DefaultCluster::Absent => Place::Machine,
+        Usage::Keys => machine_from(Machine::HasKeys),
+        Usage::Programs => machine_from(Machine::Member),
+        Usage::User | Usage::Administrator | Usage::Images | Usage::Services | Usage::Store => {
+            machine_from(Machine::Unreadable)
+        }
+    }
+}
+
+fn ignored(flags: &Flags, chosen: &Place) -> Option<Warning> {
+    let ignored = match &flags.profile {
+        Some(name) if *chosen != Place::Local(name.clone()) => format!("the profile `{name}`"),
+        _ if flags.pki.is_some() && *chosen != Place::Machine => "--pki".to_owned(),
+        _ => return None,
+    };
+    Some(Warning::Ignored {
+        chosen: chosen.clone(),
+        ignored,
+    })
+}
+
+impl Flags {
+    /// The directory with this machine's keys.
+    pub fn directory(&self) -> &Path {
+        self.pki.as_deref().unwrap_or(Path::new(DEFAULT_PKI))
+    }
+}
+
+impl Context {
+    /// Returns the local cluster that has written this context.
+    pub fn own_cluster(&self) -> Option<String> {
+        match &self.leads_to {
+            Place::Local(name) if self.name == Some(profile::context(name)) => Some(name.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Machine => write!(f, "this machine's cluster"),
+            Self::Local(name) => write!(f, "the local cluster `{name}`"),
+            Self::Elsewhere => write!(f, "the cluster of the kubeconfig"),
+        }
+    }
+}

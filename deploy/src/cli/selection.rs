@@ -1,0 +1,26 @@
+//! Gives the flags that select a cluster to the commands that only read a machine's files.
+//! Such a command doesn't see them: it isn't run if they name a cluster whose files it can't use.
+
+use clap::{Args as _, Command};
+use trireme_machines::cli::Target;
+
+#[rustfmt::skip]
+const COMMANDS: &[&str] = &[
+    "remove", "backup schedule", "backup key", "keys list", "keys rotate", "keys revoke", "keys revoked",
+    "keys unrevoke", "server list", "server remove",
+];
+
+pub(super) fn add(command: Command) -> Command {
+    below(command, "")
+}
+
+fn below(command: Command, prefix: &str) -> Command {
+    let path = format!("{prefix}{}", command.get_name());
+    if !COMMANDS.contains(&path.as_str()) {
+        return command.mut_subcommands(|inner| below(inner, &format!("{path} ")));
+    }
+    let target = Target::augment_args(Command::new("target"));
+    let mut missing = Vec::from_iter(target.get_arguments().cloned());
+    missing.retain(|flag| command.get_arguments().all(|own| own.get_id() != flag.get_id()));
+    command.args(missing)
+}
