@@ -9,6 +9,14 @@ import { send } from "./api/client";
 export const context =
   /^\w[\w.@:/-]*$/.exec(new URLSearchParams(location.search).get("context") ?? "")?.[0] ?? "";
 
+/** The flags that select this cluster. The address only tells whether the context is in a file of its own. */
+export const clusterFlags = [
+  new URLSearchParams(location.search).has("kubeconfig") && "--kubeconfig FILE",
+  context && `--context ${context}`,
+]
+  .filter(Boolean)
+  .join(" ");
+
 /** `kubectl auth whoami`. */
 export async function whoAmI(): Promise<{ username?: string; groups?: string[] }> {
   const review = { apiVersion: "authentication.k8s.io/v1", kind: "SelfSubjectReview" };

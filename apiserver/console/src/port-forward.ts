@@ -6,10 +6,9 @@ import { is, podTemplateOf, type KubeObject } from "./api/objects";
 const PRIVILEGED = 1024;
 
 /**
- * One command for each TCP port of a pod, a workload or a Service. `context` is that of the kubeconfig, if it
- * is known.
+ * One command for each TCP port of a pod, a workload or a Service. `flags` select the cluster.
  */
-export function forwardCommands(object: KubeObject, context = ""): string[] {
+export function forwardCommands(object: KubeObject, flags = ""): string[] {
   let ports: { port: number; protocol?: string | undefined }[] = [];
   if (is(object, "Service")) ports = object.spec.selector ? (object.spec.ports ?? []) : [];
   else if (!is(object, "batch/CronJob")) {
@@ -20,7 +19,7 @@ export function forwardCommands(object: KubeObject, context = ""): string[] {
     // A container may listen on ports that it doesn't declare.
     if (containers.length > 0 && ports.length === 0) ports = [{ port: 80 }];
   }
-  const start = `kubectl${context && ` --context ${context}`} -n ${object.metadata.namespace} port-forward ${object.kind.toLowerCase()}/${object.metadata.name}`;
+  const start = `kubectl${flags && ` ${flags}`} -n ${object.metadata.namespace} port-forward ${object.kind.toLowerCase()}/${object.metadata.name}`;
   return ports
     .filter(({ protocol = "TCP" }) => protocol === "TCP")
     .map(({ port }) => `${start} ${port < PRIVILEGED ? port + 8000 : port}:${port}`);

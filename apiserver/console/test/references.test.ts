@@ -49,7 +49,7 @@ test("a Service uses the pods that it selects, and none without a selector", () 
 });
 
 test("TCP ports are forwarded to local ones that need no root", () => {
-  expect(forwardCommands(web, "prod")).toEqual([
+  expect(forwardCommands(web, "--context prod")).toEqual([
     "kubectl --context prod -n shop port-forward pod/web 8443:443",
   ]);
 });

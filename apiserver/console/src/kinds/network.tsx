@@ -4,6 +4,7 @@ import type { IngressBackend } from "kubernetes-types/networking/v1";
 import { withQuery } from "../api/client";
 import { useFeed } from "../api/feeds";
 import type { EndpointSlice, Ingress, Service } from "../api/objects";
+import { clusterFlags } from "../identity";
 import { Name } from "../parts/name";
 import { linkOfKind, objectLink } from "../route";
 import { Part } from "./parts";
@@ -103,8 +104,7 @@ export function IngressSummary({ ingress }: { ingress: Ingress }) {
   if (classes.complete && !classes.error) {
     const name = spec.ingressClassName;
     if (classes.items.size === 0)
-      missing =
-        "It has no address, and the cluster has no IngressClass. Install an ingress controller: trireme addons enable ingress";
+      missing = `It has no address, and the cluster has no IngressClass. Install an ingress controller: trireme addons enable ingress ${clusterFlags}`;
     else if (name && !classes.items.has(`/${name}`))
       missing = `It has no address, because the IngressClass ${name} doesn't exist.`;
     else if (!name) missing = "It has no address, and names no IngressClass.";

@@ -2,6 +2,7 @@
 
 import { usePolled } from "../api/polling";
 import { listChanges } from "../history";
+import { clusterFlags } from "../identity";
 import { ChangedObject, ChangeEntry } from "../parts/changes";
 import { Entry } from "../parts/entry";
 import { useParameter } from "../route";
@@ -45,7 +46,9 @@ export function ChangesPage() {
               {change.kind || change.resource} <ChangedObject change={change} />
               {change.namespace && ` in ${change.namespace}`}{" "}
               {change.type !== "Created" && (
-                <code class="quiet">trireme undo --change {change.revision}</code>
+                <code class="quiet">
+                  trireme undo --change {change.revision} {clusterFlags}
+                </code>
               )}
             </ChangeEntry>
           ))}

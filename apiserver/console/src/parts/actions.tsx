@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { Resource } from "../api/discovery";
 import { is, referenceTo, type KubeObject } from "../api/objects";
 import { useMay } from "../api/rights";
-import { context } from "../identity";
+import { clusterFlags } from "../identity";
 import { forwardCommands } from "../port-forward";
 import { cordon, pause, remove, restart, runNow, scale, suspend } from "../writes/operations";
 import { Commands, Confirm, Dialog } from "./dialog";
@@ -32,7 +32,7 @@ export function Actions({ resource, object }: { resource: Resource; object: Kube
     </Action>
   );
   const scaleTo = (to: number) => act(`Scaled to ${to}`, () => scale(target, to))();
-  const forwards = forwardCommands(object, context);
+  const forwards = forwardCommands(object, clusterFlags);
   return (
     <div class="actions">
       {said && (

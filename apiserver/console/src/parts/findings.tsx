@@ -1,5 +1,6 @@
 // Findings on the screen: the cause, the evidence, and what to do.
 
+import { inCommand, inText } from "../advice";
 import { withoutEscapes } from "../ansi";
 import { ApiError, request, withQuery } from "../api/client";
 import { findKind } from "../api/discovery";
@@ -7,6 +8,7 @@ import { referenceTo, type KubeObject, type Reference } from "../api/objects";
 import { coreList, DIAGNOSIS } from "../api/paths";
 import { usePolled, type Polled } from "../api/polling";
 import { caveatsOf, type Problem, type Report } from "../diagnosis";
+import { clusterFlags } from "../identity";
 import { linkTo } from "../route";
 import { standsStill } from "../store-health";
 import { at } from "../time";
@@ -152,7 +154,9 @@ export function Findings({ problems, on }: { problems: Problem[]; on?: Reference
             </ul>
             {log && <LastLines log={log} />}
             <p class="advice">
-              {remedy.split("`").map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part))}{" "}
+              {inText(remedy, clusterFlags)
+                .split("`")
+                .map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part))}{" "}
               {log && (
                 <a
                   href={withQuery(linkTo(log.pod, "logs") ?? "", {
@@ -169,7 +173,9 @@ export function Findings({ problems, on }: { problems: Problem[]; on?: Reference
                 </a>
               )}
             </p>
-            {commands.length > 0 && <Commands lines={commands} />}
+            {commands.length > 0 && (
+              <Commands lines={commands.map((line) => inCommand(line, clusterFlags))} />
+            )}
           </li>
         );
       })}
