@@ -25,10 +25,16 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
         .transpose()?;
     let access = access::open(&options.target)?;
     let which = options.target.cluster();
+    // Going back is a repair, and often has the risks of the change that it undoes.
+    let least = if file.is_some() {
+        Severity::Risky
+    } else {
+        Severity::Implausible
+    };
     let how = Options {
         is_dry_run: options.dry_run,
-        is_confirmed: options.yes || options.force,
-        refuses: (!options.force).then_some(Severity::Risky),
+        is_confirmed: options.yes,
+        refuses: (!options.force).then_some(least),
         addressee: Addressee::Real,
         removed_addons: Vec::new(),
     };
@@ -57,9 +63,7 @@ async fn apply(
 ) -> anyhow::Result<bool> {
     let addons = file.addons.as_deref().map(declared::parse).transpose()?;
     if let Some(wanted) = &addons {
-        how.removed_addons = declared::installed(&access.client).await?;
-        how.removed_addons
-            .retain(|name| wanted.addons.iter().all(|addon| addon.name != name));
+        how.removed_addons = declared::unwanted(&access.client, wanted).await?;
     }
     if let Which::Local(name) = which {
         how.addressee = Addressee::Local;

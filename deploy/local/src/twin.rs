@@ -81,7 +81,7 @@ pub async fn up(options: &Up, file: &ClusterFile) -> anyhow::Result<()> {
         is_dry_run: false,
         is_confirmed: is_new,
         refuses: Some(if is_new {
-            Severity::Unusual
+            Severity::Implausible
         } else {
             Severity::Risky
         }),

@@ -23,8 +23,6 @@ const MOST_SHOWN: usize = 20;
 pub enum Severity {
     /// A new cluster may be meant to have it, but it can harm a running one.
     Risky,
-    /// It has a use only in an experiment.
-    Unusual,
     /// It can't be meant.
     Implausible,
 }
@@ -64,6 +62,13 @@ pub fn own_agent(before: Option<&Agent>, after: &Agent) -> anyhow::Result<()> {
     );
     findings.refuse(Severity::Implausible)?;
     crate::configuration::check_agent(after)
+}
+
+/// Like [`own_agent`], for a machine that joins with the cluster's file. The cluster may have long had its
+/// values, and gives the node its present ones anyway. So findings are only warnings.
+pub fn joining_agent(agent: &Agent) -> anyhow::Result<()> {
+    of_node(None, (agent, None), &NodeFacts::default()).warn();
+    crate::configuration::check_agent(agent)
 }
 
 impl Findings {
@@ -124,7 +129,7 @@ impl Findings {
         });
         for setting in TABLE {
             let severity = match setting.range {
-                Range::Usually(_) => Severity::Unusual,
+                Range::Usually(_) => Severity::Risky,
                 _ => Severity::Implausible,
             };
             for entry in entries(&values[setting.key]) {

@@ -91,9 +91,9 @@ pub const TABLE: &[Setting] = &[
     row("api-faults", Servers, Free, Backup, Backup, Same, Any),
     row("scheduler-config", Servers, Guarded, Backup, Backup, Same, Any),
     row("unscheduled-pod-threshold", Servers, Free, Backup, Backup, Same, Usually(&Number(10.0, 1e9))),
-    row("store-quota", Servers, Free, Backup, Backup, Same, Usually(&Size("128Mi", "64Ti"))),
-    row("history-retention", Servers, Free, Backup, Backup, Same, Usually(&OffOr(&Time("5m", "3650d")))),
-    row("history-max-size", Servers, Free, Backup, Backup, Same, Usually(&OffOr(&Size("10M", "1Ti")))),
+    row("store-quota", Servers, Guarded, Backup, Backup, Same, Usually(&Size("128Mi", "64Ti"))),
+    row("history-retention", Servers, Guarded, Backup, Backup, Same, Usually(&OffOr(&Time("5m", "3650d")))),
+    row("history-max-size", Servers, Guarded, Backup, Backup, Same, Usually(&OffOr(&Size("10M", "1Ti")))),
     row("tracing-config-file", Servers, Free, Backup, Dropped, LeftOut, Any),
 
     // Protection

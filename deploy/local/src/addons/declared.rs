@@ -32,6 +32,13 @@ pub async fn installed(client: &kube::Client) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Returns the names of the add-ons that [`apply`] would disable.
+pub async fn unwanted(client: &kube::Client, wanted: &Wanted) -> anyhow::Result<Vec<String>> {
+    let mut names = installed(client).await?;
+    names.retain(|name| wanted.addons.iter().all(|addon| addon.name != name));
+    Ok(names)
+}
+
 /// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their
 /// images. Returns whether the cluster had others. Fails if a wanted one doesn't work.
 pub async fn apply(

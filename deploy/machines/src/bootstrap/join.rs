@@ -200,7 +200,10 @@ impl<'a> Joining<'a> {
             (contact, checked) => checked.and(contact)?,
         };
         let agent = self.agent(&contact);
-        check::own_agent(None, &agent)?;
+        match self.machine.cluster_file()? {
+            Some(_) => check::joining_agent(&agent)?,
+            None => check::own_agent(None, &agent)?,
+        }
         if !self.has_node() {
             self.machine.given.warn_of_unused(&[Part::Server]);
         }

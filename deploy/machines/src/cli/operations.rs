@@ -48,7 +48,7 @@ pub struct Apply {
     /// Remove settings without asking
     #[arg(short, long)]
     pub yes: bool,
-    /// Apply values that the check refuses; implies --yes
+    /// Apply values that the check refuses
     #[arg(long)]
     pub force: bool,
     /// Print the cluster's settings as a cluster file

@@ -34,7 +34,7 @@ pub enum Addressee {
 pub(super) struct Naming {
     /// A restored copy finds the id of its original here.
     cluster: ClusterId,
-    name: Option<String>,
+    pub name: Option<String>,
     twin_of: Option<ClusterId>,
 }
 
@@ -160,6 +160,8 @@ impl Addressee {
             {
                 return Err(Mismatch::Original(file.clone()));
             }
+            // The file has the right name, and may list only workers that are yet to join.
+            (None, Some(_), Some(_)) if file.with_role(Role::Server).next().is_none() => {}
             _ if !self.knows_machines(file, machines) => return Err(Mismatch::Machines),
             _ => {}
         }
@@ -238,7 +240,10 @@ mod tests {
     fn a_cluster_keeps_its_first_name_unless_the_file_has_its_id() {
         let shop = accept(Real, "metadata: {name: shop}", None).unwrap();
         let again = |text: &str| accept(Real, text, shop.as_ref());
-        assert_eq!(again("metadata: {name: shop}").unwrap(), shop);
+        assert_eq!(
+            again("metadata: {name: shop}\nmachines: [{name: later}]").unwrap(),
+            shop
+        );
         assert!(matches!(
             again("metadata: {name: test}"),
             Err(Mismatch::Name { .. })

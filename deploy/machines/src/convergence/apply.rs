@@ -145,6 +145,8 @@ impl Cluster {
             &records::current(&record.store).await?,
             &nodes,
         ));
+        let name = naming.as_ref().and_then(|naming| naming.name.as_ref());
+        lines.extend(name.map(|name| format!("note: the file names this cluster {name}")));
         lines.extend(locations::ignored(file, &machines));
         lines.extend((!changes).then(|| format!("the settings are those of revision {}", state.revision)));
         lines.iter().for_each(|line| println!("{}", printable(line)));
@@ -217,10 +219,7 @@ impl Cluster {
             removals.add_backups(&before, after);
         }
         match options.refuses.map(|least| findings.refuse(least)) {
-            Some(Err(refused)) => bail!(
-                "{refused}
-If you mean them, use `trireme apply --force`."
-            ),
+            Some(Err(refused)) => bail!("{refused}\nIf you mean them, use `trireme apply --force`."),
             Some(Ok(())) => {}
             None => findings.warn(),
         }

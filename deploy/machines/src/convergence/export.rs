@@ -2,15 +2,17 @@
 
 use super::addressee::{self, Joined};
 use super::apply::{Cluster, nodes};
+use super::release::Order;
 use crate::access::Access;
 use crate::backup;
+use crate::desired::record::Record;
 use crate::desired::settings::Values;
 use crate::desired::state::State;
 use serde::Serialize;
 use trireme_config::config_file::cluster::backups::Policy;
-use trireme_config::config_file::cluster::{API_VERSION, KIND, Metadata, Role};
+use trireme_config::config_file::cluster::{API_VERSION, KIND, Metadata, Role, WantedRelease};
+use trireme_config::store::ORDER;
 
-/// It has no `release`, because the machines may have been upgraded in another way since the last order.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Exported {
@@ -23,6 +25,8 @@ pub(super) struct Exported {
     #[serde(skip_serializing_if = "Option::is_none")]
     backups: Option<Policy>,
     addons: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<WantedRelease>,
 }
 
 #[derive(Serialize)]
@@ -45,6 +49,7 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
         },
         backups: backup::declared::policy(access).await?,
         addons,
+        release: ordered_release(&record).await?,
         ..Exported::new(&stored.state, addressee::machines(&record, &nodes).await?)
     };
     for server in file
@@ -65,6 +70,11 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
         yaml::to_string(&file)?.trim_end()
     );
     Ok(())
+}
+
+pub(super) async fn ordered_release(record: &Record) -> anyhow::Result<Option<WantedRelease>> {
+    let order = record.store.read::<Order>(ORDER).await?;
+    Ok(order.map(|order| order.content.release))
 }
 
 impl Exported {
@@ -92,6 +102,7 @@ impl Exported {
             machines,
             backups: None,
             addons: Vec::new(),
+            release: None,
         }
     }
 }

@@ -120,7 +120,9 @@ fn harmful_files_are_refused_unless_the_cluster_has_their_values_already() {
 }
 
 #[test]
-fn usual_values_pass() {
+fn usual_values_and_improvements_pass() {
+    let tight = state("nodes: {system-reserved: memory=6Gi}");
+    assert_eq!(refusal("nodes: {system-reserved: memory=5Gi}", &tight), "");
     assert_eq!(refusal(USUAL, &State::default()), "");
 }
 
@@ -128,7 +130,7 @@ fn usual_values_pass() {
 fn a_new_cluster_may_take_risks_but_no_machine_gets_nonsense() {
     let check = |text| review::of_new_cluster(&file(text), Path::new("/p"));
     check("servers: {pod-cidr: 10.1.0.0/16, disable: dns}\nnodes: {cluster-dns: 169.254.20.10}").unwrap();
-    assert!(check("machines: [{name: w9, max-pods: 1}]").is_err());
+    assert!(check("machines: [{name: w9, container-log-max-size: 50m}]").is_err());
 }
 
 #[test]
@@ -181,6 +183,7 @@ fn backups_are_not_given_up_without_a_question() {
         ("s3: {url: 's3://b/p'}, every: 1h, keep: 99", false),
         ("s3: {url: 's3://b/p'}, keep: 1", true),
         ("s3: {url: 's3://b/other'}", true),
+        ("s3: {url: 's3://b/p'}, every: 1m", true),
         ("every: 1h", true),
         ("disabled: true", true),
     ] {

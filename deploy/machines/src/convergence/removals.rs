@@ -11,6 +11,9 @@ use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::settings::{Setting, entries};
 use trireme_host::output::printable;
 
+/// A shorter interval counts as a removal if backups then reach back less than this share of their time.
+const LEAST_REACH: f64 = 0.1;
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
     pub guarded: Vec<String>,
@@ -53,7 +56,12 @@ impl Removals {
         if let Some(old) = before.folder.as_ref().filter(|_| before.folder != after.folder) {
             add(format!("{} gets no more backups", old.display()));
         }
-        if after.kept() < before.kept() {
+        if before.key_file.is_some() && after.key_file.is_some() && before.key_file != after.key_file {
+            add("the passphrase comes from another file".to_owned());
+        }
+        let reach =
+            |policy: &Policy| policy.interval().unwrap_or_default().as_secs_f64() * policy.kept() as f64;
+        if after.kept() < before.kept() || reach(after) < reach(before) * LEAST_REACH {
             add(format!("all but the last {} are deleted", after.kept()));
         }
     }

@@ -47,7 +47,7 @@ pub fn of_new_cluster(file: &ClusterFile, pki: &Path) -> anyhow::Result<()> {
     let mut findings = findings(&Wanted::new(file, &state, pki)?, None, &Facts::of_file(file))?;
     // Each machine warns of its own risks.
     findings.0.retain(|finding| finding.severity > Severity::Risky);
-    Ok(findings.refuse(Severity::Unusual)?)
+    Ok(findings.refuse(Severity::Implausible)?)
 }
 
 /// Returns what is wrong with `wanted`, and isn't with the `present` state.

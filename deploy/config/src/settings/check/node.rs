@@ -1,6 +1,6 @@
 //! The rules for a node's settings that need more than one value.
 
-use super::{Findings, Severity};
+use super::Findings;
 use crate::configuration::{AGENT_PORT, DEFAULT_LEASE_SECONDS, LEASE_RENEWALS};
 use crate::flags::{API_PORT, Agent, AgentRuntime, Server};
 use crate::members::{CLIENT_PORT, PEER_PORT};
@@ -33,7 +33,12 @@ type Node<'a> = (&'a Agent, Option<&'a Server>);
 /// Returns what is wrong `after` a change, and wasn't `before`. A new node has no `before`.
 pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> Findings {
     let Some(before) = before else {
-        return of_settings(after, facts);
+        let mut findings = of_settings(after, facts);
+        shares(&after.0.runtime, facts)
+            .iter()
+            .flatten()
+            .for_each(|share| share.check(&mut findings));
+        return findings;
     };
     let (old, new) = (&before.0.runtime, &after.0.runtime);
     // A node that is limited to a part of its machine reports only that part.
@@ -45,6 +50,11 @@ pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> 
         facts.capacity.memory_bytes = 0;
     }
     let mut findings = of_settings(after, &facts).without(&of_settings(before, &facts));
+    for (before, after) in shares(old, &facts).into_iter().zip(shares(new, &facts)) {
+        if let Some(after) = after.filter(|after| before.is_none_or(|before| after.left < before.left)) {
+            after.check(&mut findings);
+        }
+    }
     let uses_systemd = |runtime: &AgentRuntime| runtime.cgroup_driver.as_deref() == Some("systemd");
     if uses_systemd(old) != uses_systemd(new) {
         findings.risk("cgroup-driver changes, but running pods are in the cgroups of the former one; drain the node first");
@@ -71,7 +81,14 @@ pub fn of_all_nodes(agent: &Agent) -> Findings {
 fn of_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
     let runtime = &agent.runtime;
     let mut findings = Findings::of_values(agent, runtime.check_for_any_machine());
-    resources(runtime, facts, &mut findings);
+    if thresholds(runtime)
+        .iter()
+        .flat_map(Thresholds::signals)
+        .next()
+        .is_none()
+    {
+        findings.risk("eviction-hard has no threshold, so pods can fill the node's memory and disk");
+    }
     let max_pods = runtime.pod_limit();
     if max_pods < facts.pods {
         findings.risk(format!(
@@ -126,68 +143,79 @@ fn of_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
     findings
 }
 
-/// Checks what the node's size, its reservations and its thresholds leave to pods.
-fn resources(runtime: &AgentRuntime, facts: &NodeFacts, findings: &mut Findings) {
-    // The flags' parsers have accepted these entries.
-    let parse = |entries: &[String]| NodeResources::parse(entries).unwrap_or_default();
-    let reserved = parse(&runtime.system_reserved).plus(parse(&runtime.kube_reserved));
+/// What a node's size, reservations and thresholds leave to pods of one resource.
+struct Share {
+    name: &'static str,
+    all: i64,
+    left: i64,
+    requested: i64,
+}
+
+impl Share {
+    fn check(&self, findings: &mut Findings) {
+        let percent = self.left.saturating_mul(100) / self.all;
+        let text = format!(
+            "the node's size, reservations and eviction thresholds leave pods {percent}% of {}",
+            self.name
+        );
+        if self.left < self.requested {
+            findings.risk(format!("{text}, which is less than they request"));
+        } else if self.left < self.all / 2 {
+            findings.risk(text);
+        }
+    }
+}
+
+/// Returns the hard and the soft thresholds. The flags' parsers have accepted their entries.
+fn thresholds(runtime: &AgentRuntime) -> [Thresholds; 2] {
     let hard = match runtime.evictions.eviction_hard.as_slice() {
         [] => Thresholds::default(),
         entries => Thresholds::parse(entries).unwrap_or_default(),
     };
-    let soft = Thresholds::parse(&runtime.evictions.eviction_soft).unwrap_or(Thresholds::NONE);
+    [
+        hard,
+        Thresholds::parse(&runtime.evictions.eviction_soft).unwrap_or(Thresholds::NONE),
+    ]
+}
+
+/// Returns the share of each resource whose capacity is known.
+fn shares(runtime: &AgentRuntime, facts: &NodeFacts) -> [Option<Share>; 4] {
+    let parse = |entries: &[String]| NodeResources::parse(entries).unwrap_or_default();
+    let reserved = parse(&runtime.system_reserved).plus(parse(&runtime.kube_reserved));
+    let [hard, soft] = thresholds(runtime);
     let reclaim =
         Thresholds::parse_reclaims(&runtime.evictions.eviction_minimum_reclaim).unwrap_or(Thresholds::NONE);
-    if hard.signals().chain(soft.signals()).next().is_none() {
-        findings.risk("eviction-hard has no threshold, so pods can fill the node's memory and disk");
-    }
     let capacity = NodeResources {
         pids: LEAST_PIDS,
         ..facts.capacity
     };
-    let mut check = |name: &str, amount: fn(NodeResources) -> i64, size: Option<i64>, signals: &[Signal]| {
-        let Some(all) = Some(amount(capacity)).filter(|all| *all > 0).or(size) else {
-            return;
-        };
+    let share = |name, amount: fn(NodeResources) -> i64, size: Option<i64>, signals: &[Signal]| {
+        let all = Some(amount(capacity)).filter(|all| *all > 0).or(size)?;
         let size = size.unwrap_or(all).min(all);
         let kept_free = signals.iter().map(|&signal| {
             let threshold = hard.minimum(signal, size).max(soft.minimum(signal, size));
             threshold.saturating_add(reclaim.minimum(signal, size))
         });
-        let left = size
-            .saturating_sub(amount(reserved))
-            .saturating_sub(kept_free.max().unwrap_or(0))
-            .max(0);
-        let percent = left.saturating_mul(100) / all;
-        let text =
-            format!("the node's size, reservations and eviction thresholds leave pods {percent}% of {name}");
-        if left == 0 && amount(facts.capacity) > 0 {
-            findings.add(Severity::Implausible, text);
-        } else if left < amount(facts.requested) {
-            findings.risk(format!("{text}, which is less than they request"));
-        } else if left < all / 2 {
-            findings.risk(text);
-        }
+        let taken = amount(reserved).saturating_add(kept_free.max().unwrap_or(0));
+        Some(Share {
+            name,
+            all,
+            left: size.saturating_sub(taken).max(0),
+            requested: amount(facts.requested),
+        })
     };
     let cpu_milli = runtime.node_cpus.map(|cpus| i64::from(cpus) * 1000);
     let memory_bytes = runtime.node_memory_mib.map(|mib| i64::from(mib) << 20);
-    check("its CPUs", |of| of.cpu_milli, cpu_milli, &[]);
-    check(
-        "its memory",
-        |of| of.memory_bytes,
-        memory_bytes,
-        &[Signal::Memory],
-    );
-    check(
-        "its disk",
-        |of| of.storage_bytes,
-        None,
-        &[Signal::NodeFsSpace, Signal::ImageFsSpace],
-    );
-    check(
-        "the process ids that Linux has by default",
-        |of| of.pids,
-        None,
-        &[Signal::Pids],
-    );
+    let disks = [Signal::NodeFsSpace, Signal::ImageFsSpace];
+    [
+        share("its CPUs", |of| of.cpu_milli, cpu_milli, &[]),
+        share(
+            "its memory",
+            |of| of.memory_bytes,
+            memory_bytes,
+            &[Signal::Memory],
+        ),
+        share("its disk", |of| of.storage_bytes, None, &disks),
+        share("Linux's default process ids", |of| of.pids, None, &[Signal::Pids]),
+    ]
 }

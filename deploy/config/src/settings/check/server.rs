@@ -117,16 +117,10 @@ impl Configured<'_> {
             return Ok(());
         }
         if !has(|one| matches!(one, AuthorizerConfig::Node)) {
-            findings.add(
-                Severity::Unusual,
-                format!("{key} lacks Node, which the nodes need"),
-            );
+            findings.risk(format!("{key} lacks Node, which the nodes need"));
         }
         if !has(|one| matches!(one, AuthorizerConfig::Rbac)) {
-            findings.add(
-                Severity::Unusual,
-                format!("{key} lacks RBAC, which the controllers need"),
-            );
+            findings.risk(format!("{key} lacks RBAC, which the controllers need"));
         }
         Ok(())
     }
