@@ -8,9 +8,11 @@
 
 pub mod archive;
 mod bucket;
+pub(crate) mod carried;
 pub mod commands;
 pub(crate) mod declared;
 mod folder;
+pub mod inspect;
 mod key_copy;
 mod layout;
 pub(crate) mod progress;

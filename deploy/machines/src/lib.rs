@@ -12,6 +12,7 @@ pub mod bootstrap;
 mod bundle;
 pub mod chosen;
 pub mod cli;
+mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;
