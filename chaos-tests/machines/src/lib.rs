@@ -12,6 +12,7 @@ mod lan;
 mod machine;
 pub mod operations;
 mod processes;
+pub mod s3;
 
 pub use booted::Booted;
 pub use disk::Disk;
