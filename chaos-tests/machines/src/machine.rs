@@ -194,13 +194,36 @@ impl Machine {
         )
     }
 
-    /// Runs `trireme` with arguments that it must reject. Returns all of its output.
-    pub fn refuses(&self, line: &str) -> String {
+    /// Runs `trireme`, which may fail. Returns its exit code and all of its output.
+    pub fn attempt(&self, line: &str) -> (Option<i32>, String) {
         let words: Vec<&str> = line.split(' ').collect();
         let output = self.output(&self.program.to_string_lossy(), &words);
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(!output.status.success(), "{}: {line}: {said}", self.namespace);
+        (output.status.code(), said)
+    }
+
+    /// Runs `trireme` with arguments that it must reject. Returns all of its output.
+    pub fn refuses(&self, line: &str) -> String {
+        let (code, said) = self.attempt(line);
+        assert!(code != Some(0), "{}: {line}: {said}", self.namespace);
         said
+    }
+
+    /// Like [`Machine::refuses`], for a command that would otherwise stay in the foreground.
+    pub fn refuses_to_start(&mut self, line: &str) -> String {
+        let before = std::fs::read_to_string(self.log()).unwrap_or_default().len();
+        self.start(line);
+        let child = self.running.last_mut().expect("started");
+        wait(&format!("the refusal of {line}"), || {
+            match child.try_wait().expect("its status") {
+                Some(status) if !status.success() => Ok(()),
+                status => Err(format!("its exit status is {status:?}")),
+            }
+        });
+        self.running.pop();
+        std::fs::read_to_string(self.log())
+            .expect("a log")
+            .split_off(before)
     }
 
     /// Starts `trireme` like [`Machine::start`], and waits until it says that it is ready.
