@@ -21,5 +21,6 @@ mod no_anonymous;
 mod pages;
 mod restoring;
 mod revocation;
+mod sequences;
 mod stacked;
 mod systemd;

@@ -1,0 +1,56 @@
+//! Restores a copy beside the living cluster, and is as careless in it as an operator may be.
+
+use super::api::{Api, text};
+use super::checks;
+use super::cluster::Cluster;
+use super::model::{Model, Source};
+use http::Method;
+use serde_json::json;
+use test_machines::wait;
+
+pub fn rehearse(cluster: &mut Cluster, source: Source, model: &Model) {
+    cluster.copy = None;
+    let mut copy = cluster
+        .lan
+        .machine(100 + u8::try_from(model.step).expect("few steps"));
+    let restore = cluster.prepare_restore(&copy, source);
+    copy.start_until_ready(&restore);
+    let api = Api::of(&copy);
+    let objects = &model.content(source).objects;
+    checks::secrets(&api, objects);
+
+    // Otherwise the agent would refuse a deletion only because the volume is in use.
+    wait("a worker without pods", || {
+        let mut pods =
+            std::fs::read_dir(cluster.worker.path("/var/lib/trireme-agent/pods")).expect("a folder");
+        pods.next().map_or(Ok(()), |pod| Err(format!("{pod:?}")))
+    });
+    let path =
+        |volume: &serde_json::Value| format!("persistentvolumes/{}", text(&volume["metadata"]["name"]));
+    let volumes = Vec::from_iter(api.list("persistentvolumes").iter().map(path));
+    for volume in &volumes {
+        api.send(
+            Method::PATCH,
+            volume,
+            &json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}),
+        );
+    }
+    for app in objects.namespaces.keys() {
+        api.delete(&format!("namespaces/{app}"));
+    }
+    for volume in &volumes {
+        api.get_until("the copy's attempt to delete a volume", volume, |volume| {
+            volume.is_null() || volume["status"]["phase"] == "Failed"
+        });
+    }
+    if cluster.bucket.is_some() {
+        // The copy may not have had its turn to write yet.
+        let (_, status) = copy.attempt("status");
+        let schedule = status.lines().find(|line| line.starts_with("backups:"));
+        assert!(
+            schedule.is_some_and(|line| !line.contains("s3://")),
+            "the copy must have no bucket: {status}"
+        );
+    }
+    cluster.copy = Some(copy);
+}
