@@ -6,10 +6,13 @@
 
 pub mod access;
 mod address;
+pub mod advice;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
+pub mod chosen;
 pub mod cli;
+mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;

@@ -46,10 +46,12 @@ pub(super) const HEADINGS: &[Heading] = &[
     Heading { title: "Filters", commands: &["history"], flags: &[
         "namespace", "all-namespaces", "since", "until", "user", "derived", "limit",
     ] },
-    Heading { title: "Cluster selection", commands: &["why", "history", "undo", "chaos operator"], flags: &[
+    Heading { title: "Cluster selection", commands: &[
+        "why", "history", "undo", "chaos operator", "backup schedule",
+    ], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },
-    Heading { title: "S3", commands: &["backup schedule", "restore"], flags: &["s3*"] },
+    Heading { title: "S3", commands: &["backup schedule", "backup list", "backup verify", "restore"], flags: &["s3*"] },
     Heading { title: "Join tokens", commands: &["init"], flags: &["token", "token-hours", "no-tokens"] },
     Heading { title: "Networking", commands: MACHINES, flags: &[
         "endpoint", "virtual-ip", "cni", "pod-cidr", "service-cidr", "service-node-port-range",

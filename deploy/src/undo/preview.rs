@@ -4,6 +4,7 @@ use super::plan::Plan;
 use super::step::Action;
 use crate::history::difference;
 use trireme_host::output::printable;
+use trireme_machines::advice;
 
 pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
     let mut lines = Vec::new();
@@ -51,7 +52,7 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
         ("Can't be brought back:", &plan.lost),
     ] {
         lines.extend((!reasons.is_empty()).then(|| heading.to_owned()));
-        lines.extend(reasons.iter().map(|reason| format!("  {reason}")));
+        lines.extend(reasons.iter().map(|reason| format!("  {}", advice::text(reason))));
     }
     lines.extend(plan.notes.iter().cloned());
     Ok(lines.iter().map(|line| printable(line)).collect())

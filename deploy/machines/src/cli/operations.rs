@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
+use trireme_config::identity::Relation;
 use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
@@ -31,15 +32,34 @@ pub enum Command {
 }
 
 #[derive(Debug, Args)]
+#[command(
+    group = clap::ArgGroup::new("task").args(["file", "to_revision", "export", "revisions", "schema"]).required(true),
+    group = clap::ArgGroup::new("printing").args(["export", "revisions", "schema"]).conflicts_with_all(["dry_run", "yes", "force"])
+)]
 pub struct Apply {
     /// The cluster file
-    #[arg(short, long, value_name = "FILE", required_unless_present = "schema")]
+    #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Only show the diff
+    /// Return to the settings that servers and nodes had in an earlier revision
+    #[arg(long, value_name = "REVISION")]
+    pub to_revision: Option<u64>,
+    /// Only check the settings and show the diff
     #[arg(long)]
     pub dry_run: bool,
+    /// Remove settings without asking
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Apply values that the check refuses
+    #[arg(long)]
+    pub force: bool,
+    /// Print the cluster's settings as a cluster file
+    #[arg(long)]
+    pub export: bool,
+    /// List the last revisions with their changes
+    #[arg(long)]
+    pub revisions: bool,
     /// Print the JSON schema of cluster files
-    #[arg(long, conflicts_with_all = ["file", "dry_run"])]
+    #[arg(long)]
     pub schema: bool,
     #[command(flatten)]
     pub target: Target,
@@ -58,9 +78,6 @@ pub struct Keys {
 pub enum KeyCommand {
     /// List the certificates of this machine or of a local cluster, and their expiry
     List {
-        /// Name of a local cluster
-        #[arg(short, long, env = "TRIREME_PROFILE")]
-        profile: Option<String>,
         /// Directory with the keys; takes precedence over a profile [default: /etc/trireme]
         #[arg(long, value_name = "DIRECTORY")]
         pki: Option<PathBuf>,
@@ -106,6 +123,10 @@ pub enum Backup {
     Save(Save),
     /// Set when and where the cluster is backed up; omitted flags return to their defaults
     Schedule(Box<Schedule>),
+    /// List backups, with their clusters and the times that they restore
+    List(Box<ListBackups>),
+    /// Check that a backup restores: rebuild its store and decrypt every value, without changing anything
+    Verify(Box<Verify>),
     /// Reveal the passphrase of scheduled backups
     Key(Key),
 }
@@ -157,6 +178,41 @@ pub struct Key {
     pub pki: PathBuf,
 }
 
+#[derive(Debug, Args)]
+pub struct Backups {
+    /// A backup, a folder of backups, or s3://BUCKET/PREFIX [default: those of the cluster's schedule]
+    #[arg(value_name = "FILE-OR-BUCKET")]
+    pub place: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
+    /// File that contains the passphrase [default: the schedule's, for its own backups]
+    #[arg(long, value_name = "FILE", env = "TRIREME_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct ListBackups {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Format of the output
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Verify {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Point in time to verify, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<jiff::Timestamp>,
+    /// Cluster or store to verify, if the bucket has several
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    pub cluster_id: Option<u64>,
+}
+
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct BucketFlags {
     /// S3 endpoint of the bucket [default: Amazon S3]
@@ -165,7 +221,7 @@ pub struct BucketFlags {
     /// Region of the bucket [default: us-east-1]
     #[arg(long, value_name = "NAME")]
     pub s3_region: Option<String>,
-    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role]
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
     /// CA certificates that verify the S3 endpoint [default: those of the system]
@@ -199,7 +255,7 @@ pub struct Restore {
     /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
     #[arg(long, value_name = "TIME")]
     pub at: Option<jiff::Timestamp>,
-    /// Cluster to restore, if several wrote to the bucket at the same time
+    /// Cluster or store to restore, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     pub cluster_id: Option<u64>,
     #[command(flatten)]
@@ -212,8 +268,28 @@ pub struct Restore {
     /// Replace the cluster that this machine belongs to. Its data is set aside; pods and volumes stay
     #[arg(long)]
     pub replace: bool,
+    /// Take the place of the lost cluster, with its CAs, nodes and bucket [default: on its machines, and at its
+    /// servers' addresses or endpoint]
+    #[arg(long)]
+    pub take_over: bool,
+    /// Create a copy that can't reach the original's nodes or bucket [default: elsewhere]
+    #[arg(long, conflicts_with = "take_over")]
+    pub copy: bool,
+    /// Only check the backup, and show what a restore would change
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Restore a backup that has values which no key decrypts
+    #[arg(long)]
+    pub allow_partial: bool,
     #[command(flatten)]
     pub machine: Machine,
+}
+
+impl Restore {
+    /// Returns the relation to the original that the flags ask for.
+    pub fn relation(&self) -> Option<Relation> {
+        (self.take_over.then_some(Relation::Successor)).or(self.copy.then_some(Relation::Copy))
+    }
 }
 
 #[derive(Debug, Args)]
@@ -258,7 +334,7 @@ pub struct Export {
     #[arg(required_unless_present = "to_kubeadm")]
     pub file: Option<PathBuf>,
     /// Stop this server, the last one, and start kubeadm's control plane on its data
-    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig"])]
+    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig", "context"])]
     pub to_kubeadm: bool,
     /// With --to-kubeadm: make this machine an additional control plane node of the cluster at this address
     #[arg(
