@@ -21,5 +21,7 @@ mod no_anonymous;
 mod pages;
 mod restoring;
 mod revocation;
+mod sequences;
+mod shipping;
 mod stacked;
 mod systemd;

@@ -87,7 +87,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
             convergence::review::of_new_cluster(&file, &directories.pki)?;
-            crate::backup::declared::for_bootstrap(&file)?;
+            crate::backup::declared::check_founding(&server, &file).await?;
         }
         check::own_server(None, &server)?;
         check::own_agent(None, &agent)?;

@@ -49,7 +49,7 @@ pub struct Apply {
     /// Remove settings without asking
     #[arg(short, long)]
     pub yes: bool,
-    /// Apply values that the check refuses; implies --yes
+    /// Apply values that the check refuses
     #[arg(long)]
     pub force: bool,
     /// Print the cluster's settings as a cluster file
@@ -78,9 +78,6 @@ pub struct Keys {
 pub enum KeyCommand {
     /// List the certificates of this machine or of a local cluster, and their expiry
     List {
-        /// Name of a local cluster
-        #[arg(short, long, env = "TRIREME_PROFILE")]
-        profile: Option<String>,
         /// Directory with the keys; takes precedence over a profile [default: /etc/trireme]
         #[arg(long, value_name = "DIRECTORY")]
         pki: Option<PathBuf>,
@@ -126,6 +123,10 @@ pub enum Backup {
     Save(Save),
     /// Set when and where the cluster is backed up; omitted flags return to their defaults
     Schedule(Box<Schedule>),
+    /// List backups, with their clusters and the times that they restore
+    List(Box<ListBackups>),
+    /// Check that a backup restores: rebuild its store and decrypt every value, without changing anything
+    Verify(Box<Verify>),
     /// Reveal the passphrase of scheduled backups
     Key(Key),
 }
@@ -177,6 +178,41 @@ pub struct Key {
     pub pki: PathBuf,
 }
 
+#[derive(Debug, Args)]
+pub struct Backups {
+    /// A backup, a folder of backups, or s3://BUCKET/PREFIX [default: those of the cluster's schedule]
+    #[arg(value_name = "FILE-OR-BUCKET")]
+    pub place: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
+    /// File that contains the passphrase [default: the schedule's, for its own backups]
+    #[arg(long, value_name = "FILE", env = "TRIREME_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct ListBackups {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Format of the output
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Verify {
+    #[command(flatten)]
+    pub backups: Backups,
+    /// Point in time to verify, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<jiff::Timestamp>,
+    /// Cluster or store to verify, if the bucket has several
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    pub cluster_id: Option<u64>,
+}
+
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct BucketFlags {
     /// S3 endpoint of the bucket [default: Amazon S3]
@@ -185,7 +221,7 @@ pub struct BucketFlags {
     /// Region of the bucket [default: us-east-1]
     #[arg(long, value_name = "NAME")]
     pub s3_region: Option<String>,
-    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role]
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
     /// CA certificates that verify the S3 endpoint [default: those of the system]
@@ -219,7 +255,7 @@ pub struct Restore {
     /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
     #[arg(long, value_name = "TIME")]
     pub at: Option<jiff::Timestamp>,
-    /// Cluster to restore, if several wrote to the bucket at the same time
+    /// Cluster or store to restore, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     pub cluster_id: Option<u64>,
     #[command(flatten)]
@@ -298,7 +334,7 @@ pub struct Export {
     #[arg(required_unless_present = "to_kubeadm")]
     pub file: Option<PathBuf>,
     /// Stop this server, the last one, and start kubeadm's control plane on its data
-    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig"])]
+    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig", "context"])]
     pub to_kubeadm: bool,
     /// With --to-kubeadm: make this machine an additional control plane node of the cluster at this address
     #[arg(
