@@ -5,6 +5,8 @@
 
 pub mod files;
 pub mod local;
+pub mod node_rollout;
+pub mod order;
 pub mod record;
 pub mod rollout;
 pub mod settings;

@@ -6,10 +6,13 @@
 
 pub mod access;
 mod address;
+pub mod advice;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
+pub mod chosen;
 pub mod cli;
+mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;
@@ -35,6 +38,7 @@ pub mod permissions;
 pub mod processes;
 mod quorum;
 mod records;
+mod regression;
 mod rejoin;
 mod reset_quorum;
 mod restart;

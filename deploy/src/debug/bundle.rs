@@ -220,13 +220,10 @@ fn about(now: Timestamp, unread: Option<&str>) -> Value {
 fn status(target: &Target) -> anyhow::Result<Value> {
     let program = std::env::current_exe()?;
     let mut command = Command::new(program);
+    command.args(["status", "--output", "json"]);
     command
-        .args(["status", "--output", "json", "--pki"])
-        .arg(&target.pki);
-    match target.cluster() {
-        Which::Local(profile) => command.args(["--profile", &profile]),
-        Which::Any(file) => command.arg("--kubeconfig").arg(file),
-    };
+        .args(target.cluster().flags())
+        .env_remove("TRIREME_PROFILE");
     let output = command.output()?;
     serde_json::from_slice(&output.stdout)
         .with_context(|| String::from_utf8_lossy(&output.stderr).trim().to_owned())

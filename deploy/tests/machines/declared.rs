@@ -92,6 +92,58 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     status_says(server, &[], 0, &["was undone", "problems: none"]);
     all_refuse();
     assert!(server.trireme(&apply).contains("nothing to change"));
+    a_reinstalled_first_server_founds_no_second_cluster(&mut machines[0], &for_servers);
+
+    machines[2].stop();
+    a_waiting_upgrade_is_shown_and_withdrawn(&machines[..2]);
+}
+
+/// The cluster can spare neither of these servers.
+fn a_waiting_upgrade_is_shown_and_withdrawn(servers: &[Machine]) {
+    let (next, with_release) = ("/var/backups/next", "/var/backups/release.yaml");
+    for server in servers {
+        write(server.path(next), "#!/bin/sh\necho trireme 99.0.0\n").expect("written");
+        server.run("chmod", &["+x", next]);
+    }
+    let all_log = |words: &str| {
+        for server in servers {
+            test_machines::wait(words, || {
+                let log = read_to_string(server.log()).expect("a log");
+                log.contains(words).then_some(()).ok_or(log)
+            });
+        }
+    };
+    let server = &servers[0];
+    let digest = &server.run("sha256sum", &[next])[..64];
+    let former = read_to_string(server.path(FILE)).expect("a file");
+    let text = format!("{former}\nrelease: {{from: {next}, sha256: '{digest}'}}");
+    write(server.path(with_release), text).expect("written");
+    std::thread::scope(|scope| {
+        let ordering = scope.spawn(|| server.refuses(&format!("apply -f {with_release}")));
+        all_log("waiting for this machine's turn");
+        status_says(server, &[], 1, &["is pending on"]);
+        assert!(
+            server
+                .trireme(&format!("apply -f {FILE}"))
+                .contains("is withdrawn")
+        );
+        assert!(ordering.join().expect("a refusal").contains("has withdrawn"));
+    });
+    all_log("the order to upgrade was withdrawn");
+}
+
+fn a_reinstalled_first_server_founds_no_second_cluster(server: &mut Machine, token: &str) {
+    server.kubectl("create namespace shop");
+    server.kill();
+    server.wipe("/etc/trireme");
+    server.wipe("/var/lib/trireme-server");
+    let said = server.refuses(&format!("init --config {FILE} --token {token}"));
+    assert!(
+        said.contains("exists already") && said.contains("trireme join --config"),
+        "{said}"
+    );
+    server.start_until_ready(&format!("join --config {FILE} --token {token}"));
+    server.kubectl("get namespace shop");
 }
 
 #[test]
@@ -146,6 +198,8 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
     server.trireme(&apply(encrypted, &["b"]));
 
     let locking_out = apply(&format!("{encrypted}, authorization-mode: [Node]"), &["b"]);
+    is_refused(locking_out.clone(), "lacks RBAC");
+    let locking_out = format!("{locking_out} --force");
     let said = std::thread::scope(|scope| {
         let applying = scope.spawn(|| server.refuses(&locking_out));
         a_backup_waits_for_the_trial(&server, "authorization-mode");
@@ -160,6 +214,55 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
         "Yg=="
     );
     status_says(&server, &[], 0, &["was undone"]);
+    let other_audience = apply(&format!("{encrypted}, api-audiences: [vault]"), &["b"]);
+    is_refused(
+        format!("{other_audience} --force"),
+        "the tokens of running pods don't work",
+    );
+    careless_files_take_nothing_away(&server);
+}
+
+fn careless_files_take_nothing_away(server: &Machine) {
+    let apply = |text: &str| {
+        write(
+            server.path(FILE),
+            format!("apiVersion: trireme.io/v1\nkind: Cluster\n{text}"),
+        )
+        .expect("written");
+        format!("apply -f {FILE}")
+    };
+    server.trireme(&apply("nodes: {hardened: true}"));
+    server.trireme(&apply("metadata: {name: shop}\nbackups: {every: 1h}"));
+    let exported = server.trireme("apply --export");
+    for kept in ["hardened: true", KEYS, "name: shop", "every: 1h"] {
+        assert!(exported.contains(kept), "{exported}");
+    }
+    for (text, reason) in [
+        ("nodes: {max-pods: 50}", "add --yes"),
+        (
+            "nodes: {eviction-hard: nodefs.available<98%}",
+            "what must stay free",
+        ),
+        ("metadata: {name: test}", "for another cluster"),
+        ("metadata: {uid: 0123456789abcdef}", "for another cluster"),
+        ("machines: [{name: elsewhere}]", "for another cluster"),
+    ] {
+        let said = server.refuses(&apply(&format!("{text}\nbackups: {{every: 2h}}")));
+        assert!(said.contains(reason), "{said}");
+    }
+    assert_eq!(server.trireme("apply --export"), exported);
+
+    server.trireme(&format!("{} --yes", apply("nodes: {max-pods: 50}")));
+    let revisions = server.trireme("apply --revisions");
+    assert!(
+        revisions.contains("(current)\n  nodes: hardened changes from true"),
+        "{revisions}"
+    );
+    let revision = exported.split_whitespace().nth(2).expect("a revision");
+    server.trireme(&format!("apply --to-revision {revision}"));
+    write(server.path(FILE), &exported).expect("written");
+    let said = server.trireme(&format!("apply -f {FILE}"));
+    assert!(said.contains("nothing to change"), "{said}");
 }
 
 /// Starts a backup while the server tries `setting`, which must not last.

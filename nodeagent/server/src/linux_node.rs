@@ -1,13 +1,14 @@
 //! Runs a node on this Linux machine: the agent, with its own containerd or the machine's runtime.
 
 use crate::NodeAgent;
+use crate::node::SandboxReport;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{Cgroups, LinuxHost, protect_directories};
 use nodeagent_server_host::tasks;
-use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
+use nodeagent_server_host::{foreign_files, known_servers, known_volumes, programs, registries};
 use nodeagent_server_network::{disabled_parts, network_policy};
 use nodeagent_server_runtime::containerd::{self, Containerd, Importer, Preload};
 use nodeagent_server_runtime::image_records;
@@ -32,12 +33,18 @@ const OOM_SCORE_ADJUSTMENT: &str = "-999";
 pub fn run_on_linux(
     config: NodeAgentConfig,
     env: Env,
+    report: Option<SandboxReport>,
     cancel: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(live(config, env, cancel))
+    Box::pin(live(config, env, report, cancel))
 }
 
-async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
+async fn live(
+    mut config: NodeAgentConfig,
+    env: Env,
+    report: Option<SandboxReport>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
     for program in programs::missing(&config.needs()) {
         tracing::warn!(
             package = program.package,
@@ -53,6 +60,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
     }
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
+    known_volumes::begin(&config).context("failed to begin the list of the node's volumes")?;
     protect_directories(&config).context("failed to set the modes of the agent's directories")?;
     keep_foreign_state(&config.data_dir)?;
     std::fs::create_dir_all(&config.run_dir).context("failed to create the agent's run directory")?;
@@ -68,7 +76,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
         .await;
     }));
     if is_external {
-        return on_external_runtime(config, env, settings, cancel).await;
+        return on_external_runtime(config, env, settings, report, cancel).await;
     }
     let snapshotter = containerd::snapshotter::choose(&config.runtime_dir());
     config.containerd.snapshotter = snapshotter.context("failed to choose containerd's snapshotter")?;
@@ -89,7 +97,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
         let run = || containerd.supervise(stop.clone(), || ready.notify_one());
         tasks::supervise("runtime supervisor", run).await
     });
-    let agent = agent(config, env, runtime, settings).with_preload(images);
+    let agent = agent(config, env, runtime, settings, report).with_preload(images);
     let result = tokio::select! {
         biased;
         ended = &mut supervisor => {
@@ -118,6 +126,7 @@ async fn on_external_runtime(
     mut config: NodeAgentConfig,
     env: Env,
     settings: watch::Receiver<Registries>,
+    report: Option<SandboxReport>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let runtime = CriRuntime::shared(&config.runtime_socket(), &config.node_name);
@@ -129,12 +138,12 @@ async fn on_external_runtime(
         tracing::info!(
             "{name} must pull all images: the agent can import images only into containerd and CRI-O"
         );
-        return agent(config, env, runtime, settings).run(cancel).await;
+        return agent(config, env, runtime, settings, report).run(cancel).await;
     };
     let ready = Arc::new(Notify::new());
     ready.notify_one();
     let (images, _preloading) = preload(&config, &runtime, importer, ready);
-    agent(config, env, runtime, settings)
+    agent(config, env, runtime, settings, report)
         .with_preload(images)
         .run(cancel)
         .await
@@ -145,11 +154,13 @@ fn agent(
     env: Env,
     runtime: CriRuntime,
     settings: watch::Receiver<Registries>,
+    report: Option<SandboxReport>,
 ) -> NodeAgent {
     let host = Arc::new(LinuxHost::new(&config, &env));
     NodeAgent::new(config, env, Arc::new(runtime), host)
         .with_machine_network()
         .with_registries(settings)
+        .with_sandbox_report(report)
 }
 
 /// Spawns a task that imports images once the runtime is `ready`.

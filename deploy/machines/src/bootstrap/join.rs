@@ -18,18 +18,19 @@ use crate::ownership::Ownership;
 use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
-use crate::{address, integrity, unfinished};
+use crate::{address, cluster_record, integrity, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use contact::Contact;
 use jiff::Timestamp;
 use std::net::IpAddr;
 use support::Env;
 use tokio_util::sync::CancellationToken;
-use trireme_config::configuration::{api_servers, check_agent};
+use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
 use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::settings::check;
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -199,7 +200,10 @@ impl<'a> Joining<'a> {
             (contact, checked) => checked.and(contact)?,
         };
         let agent = self.agent(&contact);
-        check_agent(&agent)?;
+        match self.machine.cluster_file()? {
+            Some(_) => check::joining_agent(&agent)?,
+            None => check::own_agent(None, &agent)?,
+        }
         if !self.has_node() {
             self.machine.given.warn_of_unused(&[Part::Server]);
         }
@@ -480,6 +484,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         }
         if !server.store_only {
             admin = Some(setup::wait_for_server(env, steps, &server).await?);
+            cluster_record::refresh(&directories.pki).await;
         }
     }
     if parts.contains(&Part::Agent) {

@@ -3,12 +3,14 @@
 use super::READY_TIMEOUT;
 use super::crashes::{self, STABLE_PERIOD};
 use crate::processes::{self, Running, STOP_TIMEOUT};
+use crate::regression::{Baseline, Candidate};
 use crate::setup::node_is_ready;
 use crate::{overview, systemd};
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
@@ -146,6 +148,29 @@ impl Service {
             ready = ready => ready,
             started = started, if goal == Goal::Started => started,
             error = crashes::noticed(|| Some(self.running()?.identity)) => Err(error),
+        }
+    }
+
+    /// Notes the problems that this service sees before its restart. A store machine has no diagnosis.
+    pub async fn baseline(&self) -> anyhow::Result<Option<Baseline>> {
+        match &self.config {
+            Config::Server(server) if server.store_only => Ok(None),
+            _ => self.candidate().baseline().await,
+        }
+    }
+
+    /// Fails if there is a new problem that doesn't pass.
+    pub async fn compare(&self, baseline: Option<&Baseline>) -> anyhow::Result<()> {
+        match baseline {
+            Some(_) => self.candidate().observe(baseline, Duration::ZERO).await,
+            None => Ok(()),
+        }
+    }
+
+    fn candidate(&self) -> Candidate<'_> {
+        match &self.config {
+            Config::Server(server) => Candidate::Server(&self.env, server),
+            Config::Agent(agent) => Candidate::Worker(&self.env, agent),
         }
     }
 
