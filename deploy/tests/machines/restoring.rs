@@ -6,6 +6,7 @@ use test_machines::Machine;
 
 const BACKUP: &str = "/var/backups/backup";
 const PASSPHRASE: &str = "/var/backups/passphrase";
+const FILE: &str = "/var/backups/cluster.yaml";
 const KEYS: &str = "/var/backups/encryption.yaml";
 const KUBECONFIG: &str = "/var/backups/admin.conf";
 const RESTORE: &str = "restore /var/backups/backup --key-file /var/backups/passphrase --no-node";
@@ -38,6 +39,14 @@ fn a_copy_is_a_stranger_and_a_successor_keeps_revocations() {
         &server.refuses(&format!("{RESTORE} --copy --replace")),
         "would use its volumes",
     );
+    let file = "apiVersion: trireme.io/v1\nkind: Cluster\nmetadata: {uid: abcdef0123456789}";
+    write(spare.path(FILE), file).expect("written");
+    has(
+        &spare.refuses(&format!("init --config {FILE}")),
+        "belongs to the existing cluster",
+    );
+    let join = format!("join {} --config {FILE} --token {}", server.address, tokens.node);
+    has(&spare.refuses(&join), &format!("belong to {original}"));
     write(spare.path(KEYS), keys("c")).expect("written");
     spare.start_until_ready(RESTORE);
     assert_eq!(spare.kubectl(SECRET), "Yg==");

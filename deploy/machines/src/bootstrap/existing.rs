@@ -1,4 +1,5 @@
-//! Keeps a cluster file from founding a second cluster, as when its first server is reinstalled.
+//! Keeps a cluster file from founding a second cluster, as when its first server is reinstalled, and from
+//! joining another one.
 
 use crate::cli::{LOCAL_CLUSTER, Machine};
 use crate::discovery::{self, OF_API_SERVERS, UnverifiedServer};
@@ -30,11 +31,18 @@ enum Exists {
     Running { part: &'static str, host: String },
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the file is for the cluster {named}, but the token and the server belong to {found}")]
+struct OtherCluster {
+    named: ClusterId,
+    found: ClusterId,
+}
+
 /// Fails if the machine's cluster file describes a cluster that exists.
 /// A machine that is switched off can't be told from a new one; only the file's id or its bucket show that.
 pub async fn refuse_second_cluster(machine: &Machine, server: &Server) -> anyhow::Result<()> {
-    // A twin has the file of its original. A machine with a store founds nothing.
-    let founds = std::env::var_os(LOCAL_CLUSTER).is_none() && !kvstore_server::holds_store(&server.data);
+    // A machine with a store founds nothing.
+    let founds = !is_local() && !kvstore_server::holds_store(&server.data);
     let Some(file) = machine.cluster_file()?.filter(|_| founds) else {
         return Ok(());
     };
@@ -44,6 +52,21 @@ pub async fn refuse_second_cluster(machine: &Machine, server: &Server) -> anyhow
     running(&file, server)
         .await
         .map_or(Ok(()), |found| Err(found.into()))
+}
+
+/// Fails if the machine's cluster file names another cluster than the one that it is about to join.
+/// Servers of earlier releases don't tell their `cluster`.
+pub fn refuse_other_cluster(machine: &Machine, cluster: Option<ClusterId>) -> anyhow::Result<()> {
+    let file = machine.cluster_file()?.filter(|_| !is_local());
+    match file.and_then(|file| file.metadata.uid).zip(cluster) {
+        Some((named, found)) if named != found => Err(OtherCluster { named, found }.into()),
+        _ => Ok(()),
+    }
+}
+
+/// A twin has the file of its original.
+fn is_local() -> bool {
+    std::env::var_os(LOCAL_CLUSTER).is_some()
 }
 
 /// Looks for the processes that a machine starts only after it has joined.

@@ -6,7 +6,7 @@
 
 mod contact;
 
-use super::{call_back, init};
+use super::{call_back, existing, init};
 use crate::bootstrap::reconfigure;
 use crate::cli::{Join, Machine};
 use crate::convergence;
@@ -199,6 +199,7 @@ impl<'a> Joining<'a> {
             (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
             (contact, checked) => checked.and(contact)?,
         };
+        existing::refuse_other_cluster(self.machine, contact.settings.cluster)?;
         let agent = self.agent(&contact);
         match self.machine.cluster_file()? {
             Some(_) => check::joining_agent(&agent)?,

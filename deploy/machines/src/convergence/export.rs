@@ -2,8 +2,8 @@
 
 use super::addressee::{self, Joined};
 use super::apply::Cluster;
-use super::waiting::nodes;
 use super::release::Order;
+use super::waiting::nodes;
 use crate::access::Access;
 use crate::backup;
 use crate::desired::record::Record;

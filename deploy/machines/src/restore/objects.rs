@@ -45,10 +45,12 @@ const OF_FORMER_CAS: [&str; 5] = [
     "/registry/configmaps/kube-public/cluster-info",
 ];
 /// With the attachments or the nodes' ids, a CSI driver in a copy would detach the original's disks.
-const OF_THE_ORIGINAL: [&str; 5] = [
+const OF_THE_ORIGINAL: [&str; 7] = [
     "/registry/storage.k8s.io/volumeattachments",
     "/registry/storage.k8s.io/csinodes",
     crate::records::REPORTS,
+    crate::desired::node_rollout::KEY,
+    "/registry/configmaps/kube-system/trireme-wireguard",
     "/registry/endpoints/default/kubernetes",
     "/registry/discovery.k8s.io/endpointslices/default/kubernetes",
 ];
