@@ -2,10 +2,10 @@
 
 use super::addressee::{self, Joined};
 use super::apply::Cluster;
-use super::release::Order;
 use super::waiting::nodes;
 use crate::access::Access;
 use crate::backup;
+use crate::desired::order::Order;
 use crate::desired::record::Record;
 use crate::desired::settings::Values;
 use crate::desired::state::State;
