@@ -133,7 +133,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
 /// Returns the bucket that the command line names.
 fn bucket(options: &Restore) -> anyhow::Result<Option<S3>> {
     let url = options.file.to_str().filter(|file| file.starts_with("s3://"));
-    url.map(|url| options.bucket.at(url)).transpose()
+    Ok(url.map(|url| options.bucket.at(url)).transpose()?)
 }
 
 /// Reads the backup. Returns what it becomes on this machine, and its store.
