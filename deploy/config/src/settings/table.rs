@@ -160,6 +160,7 @@ pub const TABLE: &[Setting] = &[
     row("eviction-soft-grace-period", Nodes, Free, Backup, Backup, Same, Any),
     row("eviction-max-pod-grace-period", Nodes, Free, Backup, Backup, Same, Any),
     row("eviction-pressure-transition-period", Nodes, Free, Backup, Backup, Same, Usually(&Time("0s", "1h"))),
+    row("deleted-volume-retention", Nodes, Guarded, Backup, Backup, Same, Any),
 
     // Containers and images
     row("cgroup-driver", Nodes, Free, Machine, Machine, LeftOut, Any),

@@ -6,13 +6,11 @@ use super::waiting::nodes;
 use crate::access::Access;
 use crate::backup;
 use crate::desired::order::Order;
-use crate::desired::record::Record;
 use crate::desired::settings::Values;
 use crate::desired::state::State;
 use serde::Serialize;
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::config_file::cluster::{API_VERSION, KIND, Metadata, Role, WantedRelease};
-use trireme_config::store::ORDER;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -50,7 +48,7 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
         },
         backups: backup::declared::policy(access).await?,
         addons,
-        release: ordered_release(&record).await?,
+        release: Order::read(&record.store).await?.map(|order| order.release),
         ..Exported::new(&stored.state, addressee::machines(&record, &nodes).await?)
     };
     for server in file
@@ -71,11 +69,6 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
         yaml::to_string(&file)?.trim_end()
     );
     Ok(())
-}
-
-pub(super) async fn ordered_release(record: &Record) -> anyhow::Result<Option<WantedRelease>> {
-    let order = record.store.read::<Order>(ORDER).await?;
-    Ok(order.map(|order| order.content.release))
 }
 
 impl Exported {

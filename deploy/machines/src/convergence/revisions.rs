@@ -56,7 +56,6 @@ pub async fn return_to(access: &Access, revision: u64, options: &Options) -> any
     crate::desired::settings::refuse_fixed(&present.servers.values, &state.servers.values)?;
     let file = ClusterFile {
         sections: Section::ALL.to_vec(),
-        release: super::export::ordered_release(&cluster.record).await?,
         ..ClusterFile::default()
     };
     cluster
