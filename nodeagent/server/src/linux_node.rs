@@ -8,7 +8,7 @@ use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{Cgroups, LinuxHost, protect_directories};
 use nodeagent_server_host::tasks;
-use nodeagent_server_host::{foreign_files, known_servers, known_volumes, programs, registries};
+use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
 use nodeagent_server_network::{disabled_parts, network_policy};
 use nodeagent_server_runtime::containerd::{self, Containerd, Importer, Preload};
 use nodeagent_server_runtime::image_records;
@@ -60,7 +60,6 @@ async fn live(
     }
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
-    known_volumes::begin(&config).context("failed to begin the list of the node's volumes")?;
     protect_directories(&config).context("failed to set the modes of the agent's directories")?;
     keep_foreign_state(&config.data_dir)?;
     std::fs::create_dir_all(&config.run_dir).context("failed to create the agent's run directory")?;

@@ -288,3 +288,15 @@ fn the_records_of_a_helm_release_return_only_if_it_has_no_newer_ones() {
         );
     }
 }
+
+#[test]
+fn an_update_never_takes_a_volume_from_its_claim() {
+    let volume = |claim: &str, class: &str| {
+        let spec = json!({"claimRef": {"uid": claim}, "storageClassName": class});
+        with(object("PersistentVolume", "v"), "spec", spec)
+    };
+    for extent in [Extent::Whole, Extent::Fields(volume("living", "b"))] {
+        let plan = plan([(volume("dead", "a"), Some(volume("living", "b")), extent)]);
+        assert_eq!(plan.steps[0].object, volume("living", "a"));
+    }
+}

@@ -40,7 +40,6 @@ pub const DATA_ENTRIES: &[&str] = &[
     "device-plugins.json",
     "disabled-parts.json",
     "image-access.json",
-    "known-volumes.json",
     "policy-scopes.json",
     "wireguard-peers.json",
     // An interrupted write of an earlier release leaves one of these.

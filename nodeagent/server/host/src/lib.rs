@@ -8,7 +8,6 @@ pub mod credential_providers;
 pub mod foreign_files;
 pub mod host;
 pub mod known_servers;
-pub mod known_volumes;
 pub mod locks;
 pub mod metrics;
 pub mod programs;

@@ -60,12 +60,6 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
     let mut older = files(root);
     let mut records = older.clone();
     records.retain(|path, _| path.extension().is_some_and(|end| end == "json"));
-    // The list of known volumes can't be rebuilt.
-    assert!(
-        records
-            .remove(&config.data_dir.join("known-volumes.json"))
-            .is_some()
-    );
     assert_eq!(records.len(), 3, "{:?}", records.keys());
     // This is the record from before the pod's first volume was ready.
     older.extend(

@@ -2,9 +2,8 @@
 
 use super::panics::send;
 use super::{World, eventually};
-use nodeagent_server::NodeHost;
+use nodeagent_server::NodeHost as _;
 use nodeagent_server_host::host::DiskUsage;
-use nodeagent_server_host::known_volumes;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -200,24 +199,10 @@ async fn the_oldest_deleted_volume_gives_way_before_a_pod_does() {
 }
 
 #[tokio::test]
-async fn a_used_volume_starts_empty_only_on_a_node_that_has_never_had_it() {
-    for (known, starts) in [(Some(2), true), (Some(1), false), (None, false)] {
-        let mut world = World::for_volumes().await;
-        if let Some(number) = known {
-            let host: &dyn NodeHost = world.host.as_ref();
-            let file = known_volumes::file(&world.config);
-            host.save_state(&file, &[name(number)].into())
-                .await
-                .expect("saved");
-        }
-        world.serve().await;
-        world.mount(&name(1));
-        if starts {
-            world.warning("EmptyVolume", "has never had its files").await;
-            world.ready("True").await;
-            assert!(!known_volumes::was_never_here(world.host.as_ref(), &world.config, &name(1)).await);
-        } else {
-            world.warning("FailedMount", "is missing on this node").await;
-        }
-    }
+async fn a_pod_waits_for_a_used_volume_whose_removal_had_begun() {
+    let mut world = World::for_volumes().await;
+    world.directory(&format!(".removing-{}", name(1))).await;
+    world.serve().await;
+    world.mount(&name(1));
+    world.warning("FailedMount", "is missing on this node").await;
 }

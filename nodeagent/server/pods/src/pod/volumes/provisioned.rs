@@ -8,7 +8,7 @@
 //! Invariants:
 //! - A request deletes nothing by itself. The agent reads the volume in the cluster that it follows.
 //! - A directory without a PersistentVolume stays.
-//! - A pod gets an empty directory for a volume that was in use only if this node has never had it.
+//! - The missing directory of a volume that was in use is never replaced by an empty one.
 
 mod inventory;
 mod retention;
@@ -25,7 +25,6 @@ use kube::Api;
 use nodeagent_core::folder_volumes::USED;
 use nodeagent_core::provisioned::{Entry, Kept, is_to_be_deleted};
 use nodeagent_core::{PodModel, used_volumes};
-use nodeagent_server_host::known_volumes;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::RuntimeError;
 use std::collections::BTreeSet;
@@ -118,21 +117,13 @@ pub(super) async fn make(
     let was_used = volume.annotations.iter().any(|all| all.contains_key(USED));
     // A simulated node forgets its directories when it stops, and they have no contents to lose.
     if was_used && config.simulated.is_none() && host.status(path).await?.is_none() {
-        if !known_volumes::was_never_here(host.as_ref(), config, &name).await {
-            return Err(io::Error::other(format!(
-                "the directory of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
-                 to start with an empty volume",
-                path.display()
-            )));
-        }
-        let text = format!(
-            "The volume {name} was in use, but this node has never had its files, so it starts empty. They belong in {}.",
+        return Err(io::Error::other(format!(
+            "the directory of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
+             to start with an empty volume",
             path.display()
-        );
-        context.warn(model, None, "EmptyVolume", &text);
+        )));
     }
     host.create_volume_dir(path).await?;
-    inventory::remember(context, &[name.into_owned()]).await;
     Ok(true)
 }
 

@@ -5,7 +5,6 @@ use super::{REQUEST_TIMEOUT, sharing};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use nodeagent_core::provisioned::{Entry, Kept};
-use nodeagent_server_host::known_volumes;
 use nodeagent_server_runtime::context::Context;
 use serde_json::json;
 use std::io;
@@ -14,9 +13,8 @@ use tokio::time::timeout;
 const DIRECTORIES: &str = "trireme.io/volume-directories";
 /// Further directories aren't published, because an object's annotations are limited.
 const MAX_PUBLISHED: usize = 2000;
-/// The names of locks. No volume can have them.
+/// The name of a lock. No volume can have it.
 const PUBLISHING: &str = "/published volumes";
-const REMEMBERING: &str = "/known volumes";
 
 #[derive(Default)]
 pub(super) struct Inventory {
@@ -49,14 +47,6 @@ impl Inventory {
 
     pub fn last_kept(&self, volume: &str) -> Option<&Kept> {
         self.kept.iter().rfind(|kept| kept.volume == volume)
-    }
-}
-
-/// Records that the node has had these volumes.
-pub(super) async fn remember(context: &Context, volumes: &[String]) {
-    let _guard = sharing::lock(context, REMEMBERING).await;
-    if let Err(error) = known_volumes::add(context.host.as_ref(), &context.config, volumes).await {
-        tracing::warn!(%error, "failed to record the node's volumes");
     }
 }
 

@@ -34,7 +34,6 @@ struct Keeper {
     aged_at: Instant,
     /// The number of lookups so far, which tells whose turn it is.
     turn: usize,
-    remembered: Vec<String>,
 }
 
 /// Looks after the volumes directory until dropped.
@@ -52,7 +51,6 @@ pub async fn maintain(context: Arc<Context>, pods: Arc<PodManager>) {
         ages: loaded.ok().flatten().unwrap_or_default(),
         aged_at: Instant::now(),
         turn: 0,
-        remembered: Vec::new(),
     };
     let mut saved = keeper.ages.clone();
     for round in 1_u64.. {
@@ -71,11 +69,7 @@ pub async fn maintain(context: Arc<Context>, pods: Arc<PodManager>) {
 
 impl Keeper {
     async fn round(&mut self) -> io::Result<()> {
-        let Inventory { live, kept, removing } = Inventory::read(&self.context).await?;
-        if self.remembered != live {
-            inventory::remember(&self.context, &live).await;
-            self.remembered = live;
-        }
+        let Inventory { kept, removing, .. } = Inventory::read(&self.context).await?;
         let passed = std::mem::replace(&mut self.aged_at, Instant::now()).elapsed();
         let aged = |name: String| {
             let age = self.ages.get(&name).map(|age| age.saturating_add(passed));
