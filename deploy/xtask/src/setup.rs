@@ -116,7 +116,12 @@ enum State {
 pub fn run(with_tests: bool) -> anyhow::Result<()> {
     apt::warn_of_unmarked_policy();
     install_missing(NEEDED.iter().chain(FOR_TESTS.iter().filter(|_| with_tests)))?;
-    kubectl::ensure()
+    match kubectl::ensure() {
+        // A cluster runs without it.
+        Err(error) if !with_tests => eprintln!("warning: {error:#}"),
+        provided => provided?,
+    }
+    Ok(())
 }
 
 /// Installs what building and the virtual machines need.

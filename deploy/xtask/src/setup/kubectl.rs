@@ -20,7 +20,7 @@ const ARCHIVES: [&str; 2] = [
 const APT_HELPER: &str = "/usr/lib/apt/apt-helper";
 const INSTALLED: &str = "/usr/local/bin/kubectl";
 
-/// No file is replaced. If an old kubectl is in the way, only the tests get the new one.
+/// No file is replaced. If the user has chosen an old kubectl, only the tests get the new one.
 pub fn ensure() -> anyhow::Result<()> {
     let is_on_path = || shell::find("kubectl").is_some_and(|kubectl| is_recent(&kubectl));
     if is_on_path() {
@@ -34,7 +34,9 @@ pub fn ensure() -> anyhow::Result<()> {
             )
         })?;
     }
-    if Path::new(INSTALLED).symlink_metadata().is_err() {
+    let has_no_own = shell::find("kubectl").is_none()
+        || super::status("kubernetes-client").as_deref() == Some("installed");
+    if has_no_own && Path::new(INSTALLED).symlink_metadata().is_err() {
         Privilege::find()?.install(&own, INSTALLED)?;
     }
     if is_on_path() {
