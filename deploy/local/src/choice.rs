@@ -27,17 +27,25 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     let flags = flags(invocation);
     let facts = facts::gather(&flags);
     let choice = rule::choose(&flags, usage::of(invocation), &facts)?;
+    chosen::set(choice.cluster.clone());
+    if !usage::needs_cluster(invocation) {
+        return Ok(None);
+    }
     // The command that entered the enclosure has warned already.
     if let Some(warning) = choice.warning.filter(|_| !enclosure::is_inside()) {
         eprintln!("warning: {}", printable(&warning.to_string()));
     }
-    if !rule::is_obvious(&flags, &facts) && !choice.cluster.flags().is_empty() {
+    let has_name = match &choice.cluster {
+        // A worker has no `admin.conf`.
+        Cluster::Any(source) => source.is_given() && source.file.as_ref().is_none_or(|file| file.exists()),
+        Cluster::Local(_) => true,
+    };
+    if has_name && !rule::is_obvious(&flags, &facts) {
         advice::set(Names {
             trireme: choice.cluster.clone(),
             kubectl: for_kubectl(&choice.cluster),
         });
     }
-    chosen::set(choice.cluster.clone());
     Ok(match choice.cluster {
         Cluster::Local(name) => Some(name),
         // The operator's process needs the network of the cluster.
@@ -71,6 +79,6 @@ fn flags(invocation: &Invocation) -> Flags {
         source: invocation.source.clone(),
         pki: invocation.pki.clone(),
         profile: invocation.profile.clone(),
-        is_profile_typed: invocation.has("profile"),
+        is_profile_binding: invocation.has("profile") || usage::is_tied_to_machine(invocation),
     }
 }

@@ -43,6 +43,7 @@ fn no_command_silently_acts_on_another_cluster() {
             "using the local cluster `trireme`, not kubectl's current context",
         );
         says("status -p trireme", 5, "");
+        says("apply --schema", 0, "");
         says("keys list --pki own --kubeconfig same", 0, "");
         for command in [
             "keys list",
@@ -62,7 +63,11 @@ fn no_command_silently_acts_on_another_cluster() {
                 );
             }
         }
-        for line in ["keys rotate --pki own -p a", "-p a keys rotate --pki own"] {
+        for line in [
+            "keys rotate --pki own -p a",
+            "-p a keys rotate --pki own",
+            "-p a token create --server --pki own",
+        ] {
             says(line, 1, "not on the local cluster `a`");
         }
         says(

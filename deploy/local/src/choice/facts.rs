@@ -5,14 +5,27 @@ use crate::enclosure::{self, Enclosure};
 use crate::profile::{self, Profile};
 use crate::{context, simulated};
 use std::path::Path;
-use trireme_config::kubeconfig::Destination;
+use trireme_config::kubeconfig::{self, Destination, Source};
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::pki::Pki;
 use trireme_machines::access;
 use trireme_machines::cli::DEFAULT_PROFILE;
 
 pub fn gather(flags: &Flags) -> Facts {
-    let context = match flags.source.destination() {
+    let before_sudo = match kubeconfig::paths().as_deref() {
+        Ok([of_user, _of_root]) => read(&Source::of_file(of_user), flags),
+        _ => None,
+    };
+    Facts {
+        machine: machine(flags.directory()),
+        default: default_cluster(),
+        context: read(&flags.source, flags),
+        before_sudo: before_sudo.filter(|context| context.name.is_some()),
+    }
+}
+
+fn read(source: &Source, flags: &Flags) -> Option<Context> {
+    match source.destination() {
         Ok(found) => found.map(|destination| Context {
             leads_to: place(&destination, flags),
             name: Some(destination.context),
@@ -22,11 +35,6 @@ pub fn gather(flags: &Flags) -> Facts {
             name: None,
             leads_to: Place::Elsewhere,
         }),
-    };
-    Facts {
-        machine: machine(flags.directory()),
-        default: default_cluster(),
-        context,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The rule that chooses a cluster.
 //!
-//! - `--kubeconfig` and `--context` come first, then `-p`, `--pki`, `TRIREME_PROFILE`, and the command's default.
+//! - `--kubeconfig` and `--context` come first, then the profile, `--pki`, and the command's default.
 //! - A cluster that a flag names is never replaced by a default, even if it doesn't exist.
 //! - The user is warned of a flag that loses, and of a default that isn't kubectl's current cluster.
 
@@ -16,8 +16,8 @@ pub struct Flags {
     pub source: Source,
     pub pki: Option<PathBuf>,
     pub profile: Option<String>,
-    /// Otherwise it comes from the environment.
-    pub is_profile_typed: bool,
+    /// Otherwise, commands that act only on this machine ignore the profile.
+    pub is_profile_binding: bool,
 }
 
 /// What a command needs of a cluster, and which one it takes by default.
@@ -48,6 +48,8 @@ pub struct Facts {
     pub default: DefaultCluster,
     /// The context that the flags name, or else kubectl's current one.
     pub context: Option<Context>,
+    /// The current context of the user who invoked sudo. It causes warnings, but chooses nothing.
+    pub before_sudo: Option<Context>,
 }
 
 /// What the machine's directory of keys makes of it.
@@ -130,7 +132,9 @@ pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refu
         _ => way.clone(),
     };
     let warning = ignored(flags, &chosen).or_else(|| {
-        let current = context.filter(|context| is_default && context.leads_to != chosen)?;
+        let current = facts
+            .current()
+            .filter(|context| is_default && context.leads_to != chosen)?;
         let flags = match usage {
             Usage::Switch => return None,
             Usage::Local => "-p",
@@ -162,8 +166,9 @@ pub fn is_obvious(flags: &Flags, facts: &Facts) -> bool {
         && (facts.machine == Machine::Nothing || facts.default == DefaultCluster::Absent)
         && facts
             .context
-            .as_ref()
-            .is_none_or(|context| context.leads_to == only)
+            .iter()
+            .chain(&facts.before_sudo)
+            .all(|context| context.leads_to == only)
 }
 
 /// Here and in [`default`], `Elsewhere` means that the command goes through the context.
@@ -188,8 +193,12 @@ fn of_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place, Refus
 
 fn of_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
     Ok(match (&flags.profile, usage) {
-        (Some(name), Usage::Machine) if flags.is_profile_typed => return Err(Refusal::Local(name.clone())),
-        _ if flags.pki.is_some() && (!flags.is_profile_typed || usage == Usage::Keys) => Some(Place::Machine),
+        (Some(name), Usage::Machine) if flags.is_profile_binding => return Err(Refusal::Local(name.clone())),
+        _ if flags.pki.is_some()
+            && (flags.profile.is_none() || matches!(usage, Usage::Keys | Usage::Machine)) =>
+        {
+            Some(Place::Machine)
+        }
         (_, Usage::Machine) => None,
         (profile, _) => profile.clone().map(Place::Local),
     })
@@ -236,6 +245,12 @@ fn ignored(flags: &Flags, chosen: &Place) -> Option<Warning> {
         chosen: chosen.clone(),
         ignored,
     })
+}
+
+impl Facts {
+    fn current(&self) -> Option<&Context> {
+        self.before_sudo.as_ref().or(self.context.as_ref())
+    }
 }
 
 impl Flags {

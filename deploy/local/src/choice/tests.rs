@@ -13,21 +13,23 @@ fn flags(line: &str) -> Flags {
         },
         pki: value("--pki=").map(Into::into),
         profile: value("-p=").or_else(|| value("$")),
-        is_profile_typed: value("-p=").is_some(),
+        is_profile_binding: value("-p=").is_some(),
     }
 }
 
-/// `NAME>PLACE` is a context, and where it leads.
+/// `NAME>PLACE` is a context, and where it leads. One before `sudo` is the invoking user's.
 fn facts(line: &str) -> Facts {
     let mut facts = Facts {
         machine: Machine::Nothing,
         default: DefaultCluster::Absent,
         context: None,
+        before_sudo: None,
     };
     for word in line.split_whitespace() {
         match word {
             "server" => facts.machine = Machine::Server,
             "worker" => facts.machine = Machine::Member,
+            "sudo" => facts.before_sudo = facts.context.take(),
             "keys" => facts.machine = Machine::HasKeys,
             "unreadable" => facts.machine = Machine::Unreadable,
             "local" => facts.default = DefaultCluster::OfRoot,
@@ -64,6 +66,8 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::Administrator, "", "unreadable local", "machine"),
     (Usage::Administrator, "", "unreadable enclosed", "-p trireme"),
     (Usage::Administrator, "", "worker local", "-p trireme"),
+    (Usage::Store, "", "local prod>far sudo trireme>trireme", "-p trireme, not current"),
+    (Usage::User, "", "server prod>far sudo", "machine, not current"),
     (Usage::Store, "", "prod>far", "-p trireme, not current"),
     (Usage::Images, "", "server local prod>machine", "-p trireme, not current"),
     (Usage::Images, "", "server enclosed", "machine"),
@@ -105,7 +109,7 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::User, "-p=a --context=ann", "ann>a", "--context ann"),
     (Usage::User, "-p=a --context=prod", "prod>far", "--context prod, ignoring"),
     (Usage::Store, "-p=a --pki=k", "", "-p a, ignoring"),
-    (Usage::Store, "$a --pki=k", "", "--kubeconfig k/admin.conf, ignoring"),
+    (Usage::Store, "$a --pki=k", "", "-p a, ignoring"),
     (Usage::Keys, "-p=a --pki=k", "", "--kubeconfig k/admin.conf, ignoring"),
 ];
 

@@ -14,16 +14,24 @@ const COMMANDS: &[(Usage, &[&str])] = &[
     (Usage::Machine, &[
         "keys", "server", "remove", "backup schedule", "backup key", "init", "join", "leave", "restore", "import",
     ]),
-    (Usage::Store, &["backup", "export"]),
+    (Usage::Store, &["backup", "export", "apply"]),
     (Usage::Switch, &["up", "start", "update-context", "kubectl"]),
 ];
 
-pub fn of(invocation: &Invocation) -> Usage {
-    // A token for servers or store members carries this machine's keys.
-    if ["for_server", "for_store", "to_kubeadm"]
+/// Whether a flag ties the command to this machine. A token for servers, for example, carries its keys.
+pub fn is_tied_to_machine(invocation: &Invocation) -> bool {
+    ["for_server", "for_store", "to_kubeadm"]
         .into_iter()
         .any(|id| invocation.has(id))
-    {
+}
+
+/// `apply --schema` needs no cluster, and neither do commands that are given the place of backups.
+pub fn needs_cluster(invocation: &Invocation) -> bool {
+    !invocation.has("schema") && !invocation.has("place")
+}
+
+pub fn of(invocation: &Invocation) -> Usage {
+    if is_tied_to_machine(invocation) {
         return Usage::Machine;
     }
     let by_flags = if invocation.takes("kubeconfig") {
