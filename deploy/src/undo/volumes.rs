@@ -1,12 +1,13 @@
 //! Asks the cluster and its nodes what has become of volumes.
 
 use super::claims::{Files, Volume, is_retained, is_unused, node_of};
+use super::manifest::{is_terminating, owners, uid};
 use super::plan::Plan;
-use super::step::Step;
+use super::step::{Action, Step};
 use crate::history::catalog::Catalog;
 use crate::history::requests::{self, Query};
 use crate::subject::{escaped, text};
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow, ensure};
 use apiserver_core::history::ChangeType;
 use http::Method;
 use serde_json::Value;
@@ -141,6 +142,18 @@ pub async fn await_return(client: &kube::Client, plan: &Plan) -> Vec<String> {
 }
 
 async fn has_data(client: &kube::Client, step: &Step) -> anyhow::Result<Result<(), String>> {
+    if let Action::Adopt(previewed) = &step.action {
+        let present: Value = requests::get(client, &step.path()).await?;
+        ensure!(
+            uid(&present) == uid(previewed) && !is_terminating(&present),
+            "the garbage collector was faster"
+        );
+        // A StatefulSet may have condemned the claim again, before it saw its earlier size.
+        let has_pod = |object| owners(object).any(|owner| owner["kind"] == "Pod");
+        if has_pod(&present) && !has_pod(&step.earlier) {
+            return Ok(Err("it is still to be deleted with its pod".to_owned()));
+        }
+    }
     if step.volume().is_some()
         && requests::get::<Value>(client, &step.path()).await?["status"]["phase"] != "Bound"
     {
@@ -156,6 +169,6 @@ async fn has_data(client: &kube::Client, step: &Step) -> anyhow::Result<Result<(
     match files(client, Method::POST, volume).await {
         Files::Kept => Ok(Err("its node hasn't put the files back".to_owned())),
         Files::Unknown(reason) => Ok(Err(reason)),
-        files => loss(volume, files).map_or(Ok(Ok(())), |loss| Err(anyhow::anyhow!(loss))),
+        files => loss(volume, files).map_or(Ok(Ok(())), |loss| Err(anyhow!(loss))),
     }
 }
