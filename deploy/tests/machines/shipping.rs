@@ -88,18 +88,12 @@ fn an_emptied_bucket_is_reported_until_new_credentials_repair_it(server: &Machin
     });
     s3.objects().clear();
     shows(0);
-    let said = status_says(
-        server,
-        &[],
-        0,
-        &["Full backups to the bucket fail", "none that can be restored"],
-    );
-    assert!(
-        !said
-            .lines()
-            .any(|line| line.contains("last backup") && line.contains("s3://")),
-        "{said}"
-    );
+    let texts = [
+        "Full backups to the bucket fail",
+        "none that can be restored",
+        "/var/backups/own/trireme-",
+    ];
+    status_says(server, &[], 0, &texts);
     assert!(server.refuses("backup verify").contains("has no such backup"));
     put(
         server,

@@ -105,7 +105,10 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
         match save_if_due(server, settings, &mut examined).await {
             Ok(newest) => {
                 pause = usual;
-                if let Some((time, file)) = newest.filter(|(time, _)| Some(*time) != recorded) {
+                // The record is removed if the backup that it names is lost.
+                if let Some((time, file)) = newest
+                    && (Some(time) != recorded || matches!(last(client).await, Ok(None)))
+                {
                     match report(client, time, &file).await {
                         Ok(()) => recorded = Some(time),
                         Err(error) => {

@@ -29,7 +29,7 @@ impl Refusal {
         ];
         let details = parts.into_iter().filter_map(|(label, text)| {
             let text: String = text?.trim_end_matches('.').chars().take(LONGEST_TEXT).collect();
-            Some(format!("{label}{}", printable(&text)))
+            (!text.is_empty()).then(|| format!("{label}{}", printable(&text)))
         });
         Self {
             status,
