@@ -2,7 +2,7 @@
 
 use super::api::text;
 use super::cluster::{CLUSTER_FILE, Cluster, PASSPHRASE, backup_file, word};
-use super::credentials::{Proof, api_of, user};
+use super::credentials::{Proof, Verdict, api_of, user};
 use super::model::{APPS, Action, App, Holder, Model, Objects, Part, Source, Step, Volume};
 use super::{checks, rehearsal};
 use http::Method;
@@ -153,7 +153,7 @@ fn revoke(cluster: &Cluster, holder: Holder, before: &Model) {
         _ => panic!("only a rotation revokes the credential of a {holder:?}"),
     });
     wait("a revocation", || {
-        proof.gets("401", &cluster.desk, &api_of(&cluster.server))
+        proof.gets(Verdict::Refused, &cluster.desk, &api_of(&cluster.server))
     });
 }
 
@@ -184,7 +184,7 @@ fn issue_credentials(cluster: &mut Cluster, model: &Model) {
         if !cluster.credentials.contains_key(&credential) {
             let proof = Proof::issue(credential, &cluster.server, &cluster.worker);
             wait("a new credential", || {
-                proof.gets("200", &cluster.desk, &api_of(&cluster.server))
+                proof.gets(Verdict::Accepted, &cluster.desk, &api_of(&cluster.server))
             });
             cluster.credentials.insert(credential, proof);
         }

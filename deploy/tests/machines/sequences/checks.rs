@@ -2,7 +2,7 @@
 
 use super::api::{Api, text};
 use super::cluster::{Cluster, max_pods, word};
-use super::credentials::{Proof, agent_of, api_of};
+use super::credentials::{Proof, Verdict, agent_of, api_of};
 use super::model::{APPS, Holder, Model, Objects, Volume};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::Method;
@@ -153,7 +153,8 @@ fn settings(cluster: &Cluster, api: &Api, model: &Model) {
 /// The API server must not accept a revoked credential even for a moment.
 fn refusals(cluster: &Cluster, model: &Model) {
     for credential in &model.stored.revoked {
-        let outcome = cluster.credentials[credential].gets("401", &cluster.desk, &api_of(&cluster.server));
+        let outcome =
+            cluster.credentials[credential].gets(Verdict::Refused, &cluster.desk, &api_of(&cluster.server));
         assert_eq!(outcome, Ok(()), "{credential:?} is revoked");
     }
 }
@@ -161,22 +162,27 @@ fn refusals(cluster: &Cluster, model: &Model) {
 fn credentials(cluster: &Cluster, model: &Model) {
     refusals(cluster, model);
     for credential in model.valid.clone() {
-        let outcome = cluster.credentials[&credential].gets("200", &cluster.desk, &api_of(&cluster.server));
+        let outcome =
+            cluster.credentials[&credential].gets(Verdict::Accepted, &cluster.desk, &api_of(&cluster.server));
         assert_eq!(outcome, Ok(()), "{credential:?} is valid");
     }
     // An agent decides about administrators by itself, and learns of a revocation some seconds later.
-    let revoked = model.stored.revoked.iter().map(|credential| (*credential, "401"));
+    let revoked = model
+        .stored
+        .revoked
+        .iter()
+        .map(|credential| (*credential, Verdict::Refused));
     let valid = model
         .valid
         .clone()
         .into_iter()
-        .map(|credential| (credential, "200"));
-    for (user, status) in revoked
+        .map(|credential| (credential, Verdict::Accepted));
+    for (user, verdict) in revoked
         .chain(valid)
         .filter(|((holder, _), _)| *holder == Holder::User)
     {
         wait(&format!("the agent's answer to {user:?}"), || {
-            cluster.credentials[&user].gets(status, &cluster.desk, &agent_of(&cluster.worker))
+            cluster.credentials[&user].gets(verdict, &cluster.desk, &agent_of(&cluster.worker))
         });
     }
 }
@@ -192,7 +198,7 @@ fn copies(cluster: &Cluster) {
     }
     let Some(copy) = &cluster.copy else { return };
     for url in [api_of(&cluster.server), agent_of(&cluster.worker)] {
-        let outcome = Proof::of_administrator(copy).gets("401", copy, &url);
+        let outcome = Proof::of_administrator(copy).gets(Verdict::Refused, copy, &url);
         assert_eq!(
             outcome,
             Ok(()),

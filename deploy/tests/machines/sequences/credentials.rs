@@ -6,6 +6,15 @@ use http::Method;
 use serde_json::json;
 use test_machines::Machine;
 
+/// The exit code of curl after a failed TLS handshake, as with the certificate of another CA.
+const HANDSHAKE_FAILED: i32 = 35;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Verdict {
+    Accepted,
+    Refused,
+}
+
 /// What a client presents.
 pub enum Proof {
     /// A certificate and its key, in PEM.
@@ -49,8 +58,8 @@ impl Proof {
         Self::Certificate(files.iter().map(read).collect())
     }
 
-    /// Succeeds if a request from `client` gets this status. A server that is away hasn't refused anything.
-    pub fn gets(&self, status: &str, client: &Machine, url: &str) -> Result<(), String> {
+    /// Succeeds if a request from `client` gets this verdict. A server that is away hasn't refused anything.
+    pub fn gets(&self, expected: Verdict, client: &Machine, url: &str) -> Result<(), String> {
         let [flag, value] = match self {
             Self::Certificate(pem) => {
                 let file = "/var/log/client.pem";
@@ -59,14 +68,24 @@ impl Proof {
             }
             Self::Token(token) => ["--oauth2-bearer", token],
         };
-        let output = client.output(
-            "curl",
-            &["-sSk", "-m90", "-o/dev/null", "-w%{http_code}", flag, value, url],
-        );
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (said == status)
+        // With TLS 1.3, the client's handshake ends before the server has checked the certificate.
+        let flags = [
+            "-sSk",
+            "--tls-max",
+            "1.2",
+            "-m90",
+            "-o/dev/null",
+            "-w%{http_code}",
+        ];
+        let output = client.output("curl", &[&flags[..], &[flag, value, url]].concat());
+        let verdict = match (output.status.code(), output.stdout.as_slice()) {
+            (_, b"200") => Verdict::Accepted,
+            (_, b"401") | (Some(HANDSHAKE_FAILED), _) => Verdict::Refused,
+            _ => return Err(format!("{url}: {output:?}")),
+        };
+        (verdict == expected)
             .then_some(())
-            .ok_or(format!("{url} answers {said}, not {status}"))
+            .ok_or(format!("{url}: {verdict:?}"))
     }
 }
 
