@@ -42,6 +42,7 @@ pub(super) struct Naming {
 pub(super) struct Joined {
     pub name: String,
     pub role: Role,
+    pub has_node: bool,
     pub address: Option<String>,
 }
 
@@ -90,6 +91,7 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
             } else {
                 Role::Store
             },
+            has_node: nodes.iter().any(|node| node.name_any() == server.name),
             address: Some(server.address),
         }
     }));
@@ -106,6 +108,7 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
     let workers = Vec::from_iter(workers.map(|node| Joined {
         name: node.name_any(),
         role: Role::Node,
+        has_node: true,
         address: internal_address(node).map(str::to_owned),
     }));
     all.extend(workers);
@@ -238,6 +241,7 @@ mod tests {
         let machines = [("m1", "10.0.0.1"), ("w1", "10.0.0.2")].map(|(name, address)| Joined {
             name: name.to_owned(),
             role: Role::Node,
+            has_node: true,
             address: Some(address.to_owned()),
         });
         addressee.accept(&file(text), &identity, known, &machines)

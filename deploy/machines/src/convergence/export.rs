@@ -41,7 +41,7 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
     let Cluster { record, stored, .. } = Cluster::open(access).await?;
     let id = addressee::identity(access, &record).await?.id;
     let nodes = nodes(access).await?;
-    let mut file = Exported {
+    let file = Exported {
         metadata: Metadata {
             name: addressee::name(&record.store, id).await?,
             uid: Some(id),
@@ -51,18 +51,6 @@ pub async fn print(access: &Access, addons: Vec<String>) -> anyhow::Result<()> {
         release: Order::read(&record.store).await?.map(|order| order.release),
         ..Exported::new(&stored.state, addressee::machines(&record, &nodes).await?)
     };
-    for server in file
-        .machines
-        .iter_mut()
-        .filter(|machine| machine.role == Role::Server)
-    {
-        if nodes
-            .iter()
-            .all(|node| node.metadata.name.as_ref() != Some(&server.name))
-        {
-            server.values.insert("no-node".to_owned(), true.into());
-        }
-    }
     println!(
         "# Revision {}\n{}",
         stored.state.revision,
@@ -75,11 +63,18 @@ impl Exported {
     pub fn new(state: &State, joined: Vec<Joined>) -> Self {
         let mut own = state.nodes.machines.clone();
         let mut machines = Vec::new();
-        for Joined { name, role, address } in joined {
+        for Joined {
+            name,
+            role,
+            has_node,
+            address,
+        } in joined
+        {
             let mut values = own.remove(&name).unwrap_or_default();
             // A worker's address may change.
             let address = address.filter(|_| role != Role::Node);
             values.extend(address.map(|address| ("address".to_owned(), address.into())));
+            values.extend((role == Role::Server && !has_node).then(|| ("no-node".to_owned(), true.into())));
             machines.push(Listed { name, role, values });
         }
         machines.extend(own.into_iter().map(|(name, values)| Listed {

@@ -1,5 +1,6 @@
 //! What a cluster makes of a file, before it stores anything.
 
+use super::addressee::Joined;
 use super::export::Exported;
 use super::removals::Removals;
 use super::review::{self, Facts};
@@ -8,7 +9,7 @@ use super::wanted::Wanted;
 use crate::desired::state::State;
 use nodeagent_server::NodeResources;
 use std::path::Path;
-use trireme_config::config_file::cluster::ClusterFile;
+use trireme_config::config_file::cluster::{ClusterFile, Role};
 use trireme_config::settings::check::NodeFacts;
 
 const USUAL: &str = "
@@ -224,4 +225,34 @@ fn the_state_of_a_copy_has_no_way_back_to_the_original() {
     let copy = original.for_copy(Default::default());
     assert!(copy.servers.values.is_empty() && copy.fallback.values.is_empty());
     assert_eq!(Vec::from_iter(copy.nodes.all.keys()), ["max-pods"]);
+}
+
+#[test]
+fn a_new_folder_for_backups_must_be_writable() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("file"), "").unwrap();
+    let findings = |below: &str| {
+        let text = format!("backups: {{folder: {}/{below}}}", directory.path().display());
+        review::of_backups(&Default::default(), &file(&text).backups.unwrap())
+            .0
+            .len()
+    };
+    assert_eq!((findings("new/backups"), findings("file/backups")), (0, 1));
+    assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+}
+
+#[test]
+fn an_exported_server_without_a_node_causes_no_note() {
+    let joined = |has_node| {
+        vec![Joined {
+            name: "m1".to_owned(),
+            role: Role::Server,
+            has_node,
+            address: None,
+        }]
+    };
+    let text = yaml::to_string(&Exported::new(&State::default(), joined(false))).unwrap();
+    let file = ClusterFile::parse(&text).unwrap().unwrap();
+    let notes = |has_node| super::locations::ignored(&file, &joined(has_node)).len();
+    assert_eq!((notes(false), notes(true)), (0, 1));
 }

@@ -37,6 +37,13 @@ pub(super) fn ignored(file: &ClusterFile, machines: &[Joined]) -> Vec<String> {
             ));
             continue;
         };
+        if listed
+            .flags
+            .get("no-node")
+            .is_some_and(|words| words.is_empty() != machine.has_node)
+        {
+            notes.push(format!("note: `apply` doesn't change no-node of {name}"));
+        }
         if let Some(own) = &machine.address
             && values(&listed.flags, "address").any(|address| address != own)
         {
@@ -51,7 +58,7 @@ pub(super) fn ignored(file: &ClusterFile, machines: &[Joined]) -> Vec<String> {
         .map(|machine| &machine.flags)
         .chain([&file.servers, &file.nodes]);
     let keys = sections.flat_map(|flags| flags.keys().map(String::as_str));
-    let is_compared = |key: &str| matches!(key, "address" | "region" | "zone");
+    let is_compared = |key: &str| matches!(key, "address" | "no-node" | "region" | "zone");
     let keys = BTreeSet::from_iter(keys.filter(|key| !is_shared(key) && !is_compared(key)));
     if !keys.is_empty() {
         notes.push(format!(

@@ -135,6 +135,13 @@ pub(super) fn of_backups(before: &Policy, after: &Policy) -> Findings {
     if let Some(folder) = folder.filter(|folder| is_volatile(folder)) {
         findings.risk(format!("folder {} isn't on a disk", folder.display()));
     }
+    // A file without a name leaves nothing behind, so a dry run can try it too.
+    let existing = folder.and_then(|folder| folder.ancestors().find(|path| path.symlink_metadata().is_ok()));
+    if let Some(path) = existing
+        && let Err(error) = tempfile::tempfile_in(path)
+    {
+        findings.risk(format!("folder: failed to write in {}: {error}", path.display()));
+    }
     findings
 }
 
