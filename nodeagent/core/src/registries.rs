@@ -174,6 +174,11 @@ impl Registries {
         ]
     }
 
+    pub fn mirror_urls(&self) -> impl Iterator<Item = &str> {
+        let endpoints = self.mirrors.values().flat_map(|mirrors| &mirrors.endpoints);
+        endpoints.map(|endpoint| endpoint.url.as_str())
+    }
+
     /// Returns the contents of each `hosts.toml`, by the name of its directory.
     pub fn hosts_files(&self) -> BTreeMap<String, String> {
         let hosts = self.tls.keys().map(|host| match host.as_str() {

@@ -4,7 +4,7 @@ use crate::regression::TRIAL_TIMEOUT;
 use crate::setup::as_node;
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, ListParams};
 use nodeagent_server::{NodeAgentConfig, SandboxReport, TrialOutcome, harm_of_change};
 use support::Env;
@@ -29,7 +29,8 @@ pub(super) async fn objection(
     };
     let own = ListParams::default().fields(&format!("spec.nodeName={}", present.node_name));
     let pods = api::bounded(Api::<Pod>::all(client.clone()).list(&own)).await?;
-    Ok(harm_of_change(env, present, &next, pods.items).await)
+    let node = api::bounded(Api::<Node>::all(client.clone()).get(&present.node_name)).await?;
+    Ok(harm_of_change(env, present, &next, node, pods.items).await)
 }
 
 /// Waits until the agent that started at `since` has reported. With `sandboxes`, it must also start one, and

@@ -84,12 +84,21 @@ pub(super) async fn wait(
                 .iter()
                 .filter(|machine| is_lost_node(machine, &nodes));
             let absent = lost.map(Progress::title).chain(absent.iter().cloned()).collect();
-            anyhow::Ok((rollout, absent, has_ended))
+            anyhow::Ok((rollout, absent, has_ended, present))
         };
         let reason = match found.await {
-            Ok((rollout, absent, has_ended)) => match pending(&rollout, &absent) {
+            Ok((rollout, absent, has_ended, present)) => match pending(&rollout, &absent) {
                 Some(machine) => format!("{} {}", machine.title(), machine.state()),
-                None if has_ended => return verdict(&rollout, state.revision),
+                None if has_ended => {
+                    if present.undone.is_some() && present.revision > state.revision {
+                        // This also ends the line of progress.
+                        println!();
+                        if present.servers == state.servers && state.enforced == state.revision {
+                            println!("only the nodes have gone back; the servers keep the file's settings");
+                        }
+                    }
+                    return verdict(&rollout, state.revision);
+                }
                 None => "the servers compare the cluster's diagnosis with that from before".to_owned(),
             },
             Err(error) => explain(&error),

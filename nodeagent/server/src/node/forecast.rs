@@ -6,8 +6,9 @@
 mod peers;
 
 use super::pressure::{describe_threshold, headroom};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
+use kuberules::node_affinity;
 use kuberules::resources::{Options, requests};
 use kuberules::status::is_terminal;
 use nodeagent_core::admission::{NodeState, Verdict, is_past_admission, verdict};
@@ -30,6 +31,7 @@ const SMALL_POD: NodeResources = NodeResources {
 struct Measurements {
     capacity: NodeResources,
     load: HostLoad,
+    node: Node,
     pods: Vec<Pod>,
     usage: GroupUsage,
     /// The most processes that one pod has.
@@ -45,6 +47,7 @@ pub async fn harm_of_change(
     env: &Env,
     present: &NodeAgentConfig,
     next: &NodeAgentConfig,
+    node: Node,
     mut pods: Vec<Pod>,
 ) -> Option<String> {
     let mut whole = present.clone();
@@ -65,6 +68,7 @@ pub async fn harm_of_change(
         capacity: host.facts().await.capacity(),
         load: host.load().await,
         usage: host.group_usage(&all_pods).await,
+        node,
         pods,
         most_processes,
     };
@@ -84,7 +88,11 @@ impl Measurements {
             .into_iter()
             .filter(|(what, (missing, _))| *missing > before.get(what).map_or(0, |(known, _)| *known).max(0));
         let harm = worse.next().map(|(_, (_, description))| description);
-        harm.or_else(|| self.pods.iter().find_map(|pod| harm_to_pod(pod, present, next)))
+        harm.or_else(|| {
+            self.pods
+                .iter()
+                .find_map(|pod| harm_to_pod(pod, &self.node, present, next))
+        })
     }
 
     fn shortfalls(&self, config: &NodeAgentConfig) -> Shortfalls {
@@ -150,7 +158,12 @@ impl Measurements {
         ];
         Shortfalls::from(amounts.map(|(what, room, needed, show)| {
             let (missing, room, needed) = (needed.saturating_sub(room), show(room), show(needed));
-            let text = format!("its {what} would be {room}, but its pods and one more need {needed}");
+            let who = if what == "pod-max-pids" {
+                "its largest pod may"
+            } else {
+                "its pods and one more"
+            };
+            let text = format!("its {what} would be {room}, but {who} need {needed}");
             (what.to_owned(), (missing, text))
         }))
     }
@@ -167,11 +180,23 @@ fn requested(pod: &Pod) -> NodeResources {
     }
 }
 
-fn harm_to_pod(pod: &Pod, present: &NodeAgentConfig, next: &NodeAgentConfig) -> Option<String> {
+fn harm_to_pod(pod: &Pod, node: &Node, present: &NodeAgentConfig, next: &NodeAgentConfig) -> Option<String> {
     let name = format!("{}/{}", pod.namespace()?, pod.name_any());
     if next.cgroup_driver != present.cgroup_driver {
         return Some(format!(
             "the pod {name} has the cgroups of another driver; drain the node first"
+        ));
+    }
+    let selects = |config: &NodeAgentConfig| {
+        let mut node = node.clone();
+        node.labels_mut().extend(config.labels.clone());
+        pod.spec
+            .as_ref()
+            .is_some_and(|spec| node_affinity::matches(spec, &node))
+    };
+    if selects(present) && !selects(next) {
+        return Some(format!(
+            "its node-labels would no longer match the pod {name}; change or move that pod first"
         ));
     }
     let admit = |config: &NodeAgentConfig| {
@@ -201,6 +226,7 @@ mod tests {
     /// The disk is 30% full, and two pods have requested half of the CPUs and of the memory.
     fn harm(present: Change, next: Change) -> Option<String> {
         let pod = json!({"metadata": {"name": "web", "namespace": "shop"}, "status": {"phase": "Running"}, "spec": {
+            "nodeSelector": {"tier": "web"},
             "securityContext": {"sysctls": [{"name": "net.core.somaxconn", "value": "1"}]},
             "containers": [{"name": "c", "resources": {"requests": {"cpu": "1", "memory": "1Gi"}}}]}});
         let mut machine = Measurements {
@@ -218,6 +244,7 @@ mod tests {
         let [present, next] = [present, next].map(|change| {
             let mut config = NodeAgentConfig::new("n", [192, 0, 2, 1].into(), "/d".into(), "/r".into());
             config.allowed_unsafe_sysctls = vec!["net.*".to_owned()];
+            config.labels = [("tier".into(), "web".into())].into();
             change(&mut config);
             config
         });
@@ -230,7 +257,11 @@ mod tests {
 
     #[test]
     fn settings_that_would_cost_pods_are_harmful() {
-        let cases: [(Change, &str); 7] = [
+        let cases: [(Change, &str); 8] = [
+            (
+                |c| c.labels = [("tier".into(), "Web".into())].into(),
+                "no longer match the pod shop/web",
+            ),
             (
                 |c| c.eviction = disk(90),
                 "eviction-hard threshold nodefs.available<90%",

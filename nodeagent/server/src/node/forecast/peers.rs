@@ -21,7 +21,7 @@ pub(super) enum PeerError {
     ClusterDns(String),
     #[error("pods would resolve no external name, because resolv-conf has no name server that responds")]
     Upstream,
-    #[error("it can't connect to the registry-mirror {0}")]
+    #[error("it can't connect to the mirror {0}")]
     Mirror(String),
 }
 
@@ -58,15 +58,13 @@ pub(super) async fn check(
 
 /// Returns `host:port` of each mirror that is added, unless the runtime may reach it through a proxy.
 fn new_mirrors(present: &NodeAgentConfig, next: &NodeAgentConfig) -> Vec<String> {
-    let has_proxy = PROXIES.iter().any(|name| std::env::var_os(name).is_some())
-        || next
-            .registries
-            .load(false)
-            .is_ok_and(|all| !all.proxy_variables().is_empty());
-    let mirrors = next.registries.mirrors.iter();
-    let added = mirrors
-        .filter(|(registry, url)| !has_proxy && present.registries.mirrors.get(*registry) != Some(url));
-    let addresses = added.filter_map(|(_, url)| {
+    let [present, next] = [present, next].map(|config| config.registries.load(false).unwrap_or_default());
+    let has_proxy =
+        PROXIES.iter().any(|name| std::env::var_os(name).is_some()) || !next.proxy_variables().is_empty();
+    let added = next
+        .mirror_urls()
+        .filter(|url| !has_proxy && present.mirror_urls().all(|known| known != *url));
+    let addresses = added.filter_map(|url| {
         let url: http::Uri = url.parse().ok()?;
         let default = if url.scheme_str() == Some("http") { 80 } else { 443 };
         Some(format!("{}:{}", url.host()?, url.port_u16().unwrap_or(default)))
