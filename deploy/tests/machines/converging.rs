@@ -112,10 +112,16 @@ fn harmful_settings_reach_no_second_node(server: &Machine, nodes: [&Machine; 2])
     let read = |path| std::fs::read_to_string(path).expect("a file");
     let configs = || nodes.map(|node| read(node.path("/etc/trireme/agent.yaml")));
     let before = configs();
-    // The first harm is foreseen. The second shows in a trial, because these machines have no systemd.
+    // The first harm is foreseen. The second shows in a trial, whose sandbox gets no log directory.
+    for node in nodes {
+        node.run(
+            "mount",
+            &["-t", "tmpfs", "-o", "nr_inodes=1", "full", "/var/log/pods"],
+        );
+    }
     for (settings, reason, restarts) in [
         ("eviction-hard: nodefs.available<99.9%", "it would evict pods", 0),
-        ("cgroup-driver: systemd", "systemd", 1),
+        ("max-pods: 100", "no pod can start", 1),
     ] {
         let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nnodes: {{{settings}}}");
         write(server.path(FILE), text).expect("written");
@@ -128,6 +134,9 @@ fn harmful_settings_reach_no_second_node(server: &Machine, nodes: [&Machine; 2])
             restarts
         );
         assert_eq!(configs(), before);
+    }
+    for node in nodes {
+        node.run("umount", &["/var/log/pods"]);
     }
 }
 

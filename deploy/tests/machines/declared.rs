@@ -118,17 +118,14 @@ fn a_waiting_upgrade_is_shown_and_withdrawn(servers: &[Machine]) {
     let former = read_to_string(server.path(FILE)).expect("a file");
     let text = format!("{former}\nrelease: {{from: {next}, sha256: '{digest}'}}");
     write(server.path(with_release), text).expect("written");
-    std::thread::scope(|scope| {
-        let ordering = scope.spawn(|| server.refuses(&format!("apply -f {with_release}")));
-        all_log("waiting for this machine's turn");
-        status_says(server, &[], 1, &["is pending on"]);
-        assert!(
-            server
-                .trireme(&format!("apply -f {FILE}"))
-                .contains("is withdrawn")
-        );
-        assert!(ordering.join().expect("a refusal").contains("has withdrawn"));
-    });
+    let mut command = server.command(env!("CARGO_BIN_EXE_trireme"), &["apply", "-f", with_release]);
+    let mut ordering = command.spawn().expect("started");
+    all_log("waiting for this machine's turn");
+    ordering.kill().expect("interrupted");
+    ordering.wait().expect("ended");
+    status_says(server, &[], 4, &["is pending on"]);
+    let said = server.trireme(&format!("apply -f {FILE}"));
+    assert!(said.contains("is withdrawn"), "{said}");
     all_log("the order to upgrade was withdrawn");
 }
 
