@@ -51,6 +51,7 @@ pub(super) const HEADINGS: &[Heading] = &[
     ], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },
+    Heading { title: "The original cluster", commands: &["restore"], flags: &["take-over", "copy", "replace"] },
     Heading { title: "S3", commands: &["backup schedule", "backup list", "backup verify", "restore"], flags: &["s3*"] },
     Heading { title: "Join tokens", commands: &["init"], flags: &["token", "token-hours", "no-tokens"] },
     Heading { title: "Networking", commands: MACHINES, flags: &[

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use trireme_machines::cli::Output;
 
-/// Commands that show text in a form of its own: a log, or a script.
-const WITHOUT_JSON: [&str; 2] = ["logs", "completion"];
+/// Commands that show text in a form of its own: a log, a script, or the steps of a check.
+const WITHOUT_JSON: [&str; 3] = ["logs", "completion", "backup verify"];
 /// Commands that show something about this program or this machine, not about one cluster.
 const WITHOUT_CLUSTER: [&str; 6] = [
     "completion",
