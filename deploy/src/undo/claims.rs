@@ -4,11 +4,9 @@ use super::manifest::{built_in_kind, for_creation, is_terminating, uid};
 use super::step::{Action, Step};
 use crate::history::difference::remove;
 use crate::subject::items;
-use kuberules::folder_volumes::{PROVISIONER, USED};
+use kuberules::folder_volumes::{FINALIZER, NODE, PROVISIONER, USED};
 use serde_json::{Value, json};
 
-const NODE: &str = "trireme.io/node";
-const FINALIZER: &str = "trireme.io/folder";
 const POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// The PersistentVolume of a deleted claim.

@@ -9,3 +9,9 @@ pub const DEFAULT_CLASS: &str = "standard";
 pub const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
 /// The PV annotation that records that a pod has run with the volume's directory.
 pub const USED: &str = "trireme.io/folder-used";
+/// The PV annotation that names the node with the volume's directory.
+pub const NODE: &str = "trireme.io/node";
+/// The finalizer that keeps a PV until its directory is deleted.
+pub const FINALIZER: &str = "trireme.io/folder";
+/// The node annotation that lists the directories of the node's volumes, with commas between them.
+pub const DIRECTORIES: &str = "trireme.io/volume-directories";

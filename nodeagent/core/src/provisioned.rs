@@ -5,9 +5,9 @@
 
 use crate::settings::{Headroom, Signal, Thresholds};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kuberules::folder_volumes::NODE;
 use std::fmt;
 
-const NODE: &str = "trireme.io/node";
 const DELETED: &str = ".deleted-";
 const REMOVING: &str = ".removing-";
 /// Deleted volumes give way this far ahead of an eviction threshold, or a twentieth of a small disk.

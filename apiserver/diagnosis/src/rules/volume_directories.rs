@@ -4,9 +4,7 @@ use crate::context::{Context, holds, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use jsontree::Value;
-use kuberules::folder_volumes::VOLUMES_DIRECTORY;
-
-const DIRECTORIES: &str = "trireme.io/volume-directories";
+use kuberules::folder_volumes::{DIRECTORIES, VOLUMES_DIRECTORY};
 
 pub(super) fn orphans(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let annotations = metadata(node).annotations();

@@ -20,17 +20,13 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::Index;
-use kuberules::folder_volumes::VOLUMES_DIRECTORY;
+use kuberules::folder_volumes::{FINALIZER, NODE, VOLUMES_DIRECTORY};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use kuberules::folder_volumes::PROVISIONER;
 
-/// The PV annotation that names the node with the volume's directory.
-const NODE: &str = "trireme.io/node";
-/// The finalizer that keeps a PV until its directory is deleted.
-const FINALIZER: &str = "trireme.io/folder";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub struct Observed {

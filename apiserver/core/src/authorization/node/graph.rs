@@ -3,13 +3,12 @@
 use apiserver_objects_core::pod::{self, Kind};
 use apiserver_objects_core::tree;
 use jsontree::Value;
+use kuberules::folder_volumes::NODE;
 use kubeview::View;
 use kubeview::core_v1::{PersistentVolume, Pod, RBDPersistentVolumeSource};
 use kubeview::resource_v1::ResourceSlice;
 use kubeview::storage_v1::VolumeAttachment;
 use std::collections::{BTreeMap, BTreeSet};
-
-const NODE: &str = "trireme.io/node";
 
 /// The objects to which a pod gives its node access. All names are in the pod's namespace.
 #[derive(Debug, Clone, Default)]

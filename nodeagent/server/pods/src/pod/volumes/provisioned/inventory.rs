@@ -4,13 +4,13 @@
 use super::{REQUEST_TIMEOUT, sharing};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
+use nodeagent_core::folder_volumes::DIRECTORIES;
 use nodeagent_core::provisioned::{Entry, Kept};
 use nodeagent_server_runtime::context::Context;
 use serde_json::json;
 use std::io;
 use tokio::time::timeout;
 
-const DIRECTORIES: &str = "trireme.io/volume-directories";
 /// Further directories aren't published, because an object's annotations are limited.
 const MAX_PUBLISHED: usize = 2000;
 /// The name of a lock. No volume can have it.
