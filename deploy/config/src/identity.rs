@@ -3,8 +3,6 @@
 //! A cluster that was never restored has no record. Its id comes from the uid of its namespace `kube-system`,
 //! which can't be deleted. So a cluster of an earlier release has the same id as its backups.
 
-use crate::store::StoreClient;
-use apiserver_server::Codec;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -102,16 +100,6 @@ impl Identity {
         let mut ids = self.ancestors.iter().map(|ancestor| ancestor.id);
         ids.find(|id| *id != self.id)
     }
-}
-
-/// Reads the identity of the cluster that `store` holds. It needs a quorum.
-pub async fn read(store: &StoreClient, codec: &Codec) -> anyhow::Result<Identity> {
-    if let Some(record) = store.bytes(KEY).await? {
-        return Ok(Identity::of(Some(&record.content), None)?);
-    }
-    let namespace = store.bytes(NAMESPACE_KEY).await?;
-    let namespace = namespace.map(|entry| codec.open(NAMESPACE_KEY.as_bytes(), &entry.content));
-    Ok(Identity::of(None, namespace.transpose()?.as_deref())?)
 }
 
 impl fmt::Display for Identity {

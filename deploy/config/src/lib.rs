@@ -2,6 +2,7 @@
 //! It also builds API and store clients from them.
 
 pub mod api;
+pub mod check;
 pub mod config_file;
 pub mod configuration;
 pub mod encryption;

@@ -3,7 +3,6 @@
 //! The flags say how a value is parsed. The [`TABLE`] says who shares it, how it may change, which values
 //! are plausible, and what a restore and a twin do with it. No column has a default.
 
-pub mod check;
 mod range;
 mod table;
 

@@ -3,9 +3,11 @@
 
 use crate::configuration::store_tls;
 use crate::flags::Server;
+use crate::identity::{self, Identity, NAMESPACE_KEY};
 use crate::members;
 use crate::store_error::StoreError;
 use anyhow::Context as _;
+use apiserver_server::Codec;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kvstore_backup_cli::{is_transient, repeat_while};
@@ -256,6 +258,16 @@ impl StoreClient {
             };
             Ok(found.await?.kvs.into_iter().next().map(note))
         })
+    }
+
+    /// Reads the identity of the cluster that the store holds. It needs a quorum.
+    pub async fn identity(&self, codec: &Codec) -> anyhow::Result<Identity> {
+        if let Some(record) = self.bytes(identity::KEY).await? {
+            return Ok(Identity::of(Some(&record.content), None)?);
+        }
+        let namespace = self.bytes(NAMESPACE_KEY).await?;
+        let namespace = namespace.map(|entry| codec.open(NAMESPACE_KEY.as_bytes(), &entry.content));
+        Ok(Identity::of(None, namespace.transpose()?.as_deref())?)
     }
 
     /// Returns the peer URLs of all members. Like [`StoreClient::read`], it needs no quorum.

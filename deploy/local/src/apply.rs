@@ -3,8 +3,8 @@
 use crate::addons::declared;
 use crate::cluster::Cluster;
 use crate::{access, twin};
+use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{self, ClusterFile};
-use trireme_config::settings::check::Severity;
 use trireme_host::output::print_json;
 use trireme_machines::access::Access;
 use trireme_machines::cli::Cluster as Which;

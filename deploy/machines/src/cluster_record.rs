@@ -16,7 +16,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::{sleep, timeout};
 use trireme_config::flags::Server;
-use trireme_config::identity::{self, Identity};
+use trireme_config::identity::Identity;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
@@ -51,7 +51,7 @@ pub fn file(pki: &Path) -> Checkpoint<ClusterRecord> {
 impl ClusterRecord {
     /// Reads it from a store with a quorum.
     pub async fn of_store(store: &StoreClient, codec: &Codec) -> anyhow::Result<Self> {
-        let identity = identity::read(store, codec).await?;
+        let identity = store.identity(codec).await?;
         let revocations = store.bytes(RevocationList::KEY).await?;
         let revocations = revocations.map(|entry| serde_json::from_slice(&entry.content));
         let secrets = store.keys(tokens::STORE_DIRECTORY).await?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use support::{Env, Random};
 use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
-use trireme_config::identity::{self, Identity};
+use trireme_config::identity::Identity;
 use trireme_config::store::StoreClient;
 
 pub(super) const KEY: &str = "/registry/trireme/keys/backups";
@@ -87,7 +87,7 @@ impl Stored {
     }
 
     pub async fn identity(&self) -> anyhow::Result<Identity> {
-        identity::read(&self.store, &self.codec()?).await
+        self.store.identity(&self.codec()?).await
     }
 
     pub async fn read(&self) -> anyhow::Result<Option<Settings>> {

@@ -10,12 +10,12 @@ use crate::{address, processes};
 use anyhow::{Context as _, bail, ensure};
 use std::net::IpAddr;
 use support::Env;
+use trireme_config::check;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{CLIENT_PORT, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
-use trireme_config::settings::check;
 use trireme_host::{files, ip, yaml_edit};
 
 /// The server's or the agent's configuration before and after the flags are applied.

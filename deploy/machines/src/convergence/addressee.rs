@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use trireme_config::api::internal_address;
 use trireme_config::config_file::cluster::{ClusterFile, ListedMachine, Metadata, Role, values};
 use trireme_config::encryption::codec;
-use trireme_config::identity::{self, ClusterId, Identity};
+use trireme_config::identity::{ClusterId, Identity};
 use trireme_config::members::DEDICATED;
 use trireme_config::store::StoreClient;
 
@@ -67,7 +67,7 @@ pub(super) async fn identity(access: &Access, record: &Record) -> anyhow::Result
     // The user may just have edited that file. It seldom concerns namespaces, and has its own check.
     let random = &access.env.random;
     let codec = codec(keys, file.as_deref(), random).or_else(|_| codec(keys, None, random))?;
-    identity::read(&record.store, &codec).await
+    record.store.identity(&codec).await
 }
 
 /// Returns the name that a file has given to the cluster with this id.

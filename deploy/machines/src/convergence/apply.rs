@@ -17,11 +17,10 @@ use crate::records;
 use anyhow::{Context as _, bail};
 use std::path::Path;
 use support::Random;
+use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::flags::Server;
-use trireme_config::identity;
 use trireme_config::settings::Section;
-use trireme_config::settings::check::Severity;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::Steps;
 
@@ -275,7 +274,7 @@ pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) ->
             return Ok(wanted.differences(&stored.state).is_empty());
         }
         if let Some(name) = &file.metadata.name {
-            let identity = identity::read(&record.store, &server.codec(&Random::from_os())?).await?;
+            let identity = record.store.identity(&server.codec(&Random::from_os())?).await?;
             Naming::new(identity.id, name).write(&record.store).await?;
         }
         backup::declared::initialize(server, file).await?;

@@ -9,8 +9,8 @@ use super::wanted::Wanted;
 use crate::desired::state::State;
 use nodeagent_server::NodeResources;
 use std::path::Path;
+use trireme_config::check::NodeFacts;
 use trireme_config::config_file::cluster::{ClusterFile, Role};
-use trireme_config::settings::check::NodeFacts;
 
 const USUAL: &str = "
 servers: {hardened: true, endpoint: [API.example.com, '10.0.0.8:6443'], virtual-ip: 10.0.0.9, audit-log-path: '-',

@@ -1,4 +1,4 @@
-//! Runs the [check](trireme_config::settings::check) on the settings that each machine would get.
+//! Runs the [check](trireme_config::check) on the settings that each machine would get.
 
 use super::addressee::Joined;
 use super::wanted::Wanted;
@@ -15,13 +15,13 @@ use nodeagent_server::NodeResources;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use trireme_config::api::with_retries;
+use trireme_config::check::{self, ClusterFacts, Configured, Findings, NodeFacts, Severity};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::config_file::cluster::{ClusterFile, values};
 use trireme_config::configuration::check_agent;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::agent_of;
 use trireme_config::settings::Range;
-use trireme_config::settings::check::{self, ClusterFacts, Configured, Findings, NodeFacts, Severity};
 use trireme_host::files;
 
 const PAGE: u32 = 500;

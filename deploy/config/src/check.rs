@@ -9,8 +9,8 @@ mod server;
 pub use node::{NodeFacts, of_all_nodes, of_node};
 pub use server::{ClusterFacts, Configured, of_server};
 
-use super::{Range, TABLE, entries};
 use crate::flags::{Agent, Server};
+use crate::settings::{Range, TABLE, entries};
 use serde::Serialize;
 use std::path::Path;
 use trireme_host::output::printable;
