@@ -48,7 +48,10 @@ pub async fn list(options: &ListBackups, open: Open) -> anyhow::Result<()> {
             .as_ref()
             .map(|passphrase| saved.open(passphrase))
         {
-            eprintln!("warning: {}", printable(&format!("{error:#}")));
+            eprintln!(
+                "warning: {}",
+                printable(&format!("{}: {error:#}", saved.file.display()))
+            );
         }
         listing.files.push(saved);
     }
