@@ -8,8 +8,13 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use trireme_config::store::StoreClient;
 
 const REGISTRY: &str = "/registry/";
-/// These change all the time, or aren't objects.
-const IGNORED: [&str; 5] = [
+/// These change all the time, aren't objects, or don't simply go back.
+const IGNORED: [&str; 10] = [
+    "configmaps/kube-system/trireme-",
+    "secrets/kube-system/bootstrap-token-",
+    "secrets/kube-system/trireme-",
+    "rbac.authorization.k8s.io/roles/kube-system/trireme-",
+    "rbac.authorization.k8s.io/rolebindings/kube-system/trireme-",
     "events/",
     "coordination.k8s.io/",
     "masterleases/",

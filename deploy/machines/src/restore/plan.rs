@@ -164,6 +164,15 @@ impl Source {
             remarks,
         };
         source.keep_from(own);
+        if is_member && own.keys.contains_key("ca.crt") && !trust::overlaps(&own.keys, &source.contents.keys)
+        {
+            source.remarks.push(OTHER_CA.to_owned());
+        }
+        if relation == Relation::Successor && !source.servers.contains(&address) {
+            source.remarks.push(format!(
+                "on each worker that knows neither this address nor an endpoint that leads here, run `trireme join {address}`"
+            ));
+        }
         Ok(source)
     }
 
@@ -255,6 +264,8 @@ impl Source {
 const KEPT: &str = "revoked certificates and join tokens stay revoked, and the schedule of backups stays";
 const UNKNOWN: &str = "WARNING: this machine knows nothing later than that time; repeat any `trireme keys revoke`, \
                        `keys rotate`, `token delete` and `backup schedule` since then";
+const OTHER_CA: &str = "WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other \
+                        machines must run `trireme leave --force --keep-volumes` and join again";
 const OF_COPY: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
     "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",

@@ -170,13 +170,6 @@ impl Settings {
         if saved.is_some_and(|saved| saved.name != server.name) {
             remarks.push("local volumes stay tied to the names of their nodes, and this machine has another name than the server that saved the backup".to_owned());
         }
-        let present = std::fs::read_to_string(server.keys.pki.join("ca.key")).ok();
-        if relation == Relation::Successor
-            && present
-                .is_some_and(|present| contents.keys.get("ca.key").is_some_and(|saved| *saved != present))
-        {
-            remarks.push("WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other machines must leave and join again".to_owned());
-        }
         remarks.push("images and the contents of volumes aren't part of a backup".to_owned());
         Ok(Self {
             init,
