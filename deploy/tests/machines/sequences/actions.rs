@@ -7,6 +7,7 @@ use super::model::{APPS, Action, App, Holder, Model, Objects, Part, Source, Step
 use super::{checks, rehearsal};
 use http::Method;
 use serde_json::json;
+use std::collections::btree_map::Entry;
 use test_machines::wait;
 
 /// The exit code of an `undo` that has named something which it doesn't bring back.
@@ -181,12 +182,12 @@ fn rejoin(cluster: &mut Cluster) {
 
 fn issue_credentials(cluster: &mut Cluster, model: &Model) {
     for credential in model.valid.clone() {
-        if !cluster.credentials.contains_key(&credential) {
+        if let Entry::Vacant(entry) = cluster.credentials.entry(credential) {
             let proof = Proof::issue(credential, &cluster.server, &cluster.worker);
             wait("a new credential", || {
                 proof.gets(Verdict::Accepted, &cluster.desk, &api_of(&cluster.server))
             });
-            cluster.credentials.insert(credential, proof);
+            entry.insert(proof);
         }
     }
 }
