@@ -20,6 +20,7 @@ mod settings;
 mod trust;
 
 use crate::backup::archive::Contents;
+use crate::backup::carried;
 use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
 use crate::cli::Machine;
@@ -31,6 +32,7 @@ use anyhow::{Context as _, bail, ensure};
 pub(crate) use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
 use plan::{LaterState, Plan, Source};
+use relation::Tie;
 use settings::PreviousConfig;
 pub(crate) use settings::{Settings, default_init};
 use std::fs::File;
@@ -167,8 +169,13 @@ async fn open(
     .await?;
     let own = LaterState::of_machine(env, exchange, machine, former).await;
     let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
-    if options.at.is_some() && source.relation == Relation::Successor && !source.has_later_state {
-        let cluster = Some(source.decrypted.inventory.identity.id.0);
+    let id = source.decrypted.inventory.identity.id;
+    let is_known = source.has_later_state;
+    if !is_known && let Some(state) = LaterState::of_replaced(exchange, id)? {
+        source.keep_from(&state);
+    }
+    if options.at.is_some() && source.relation == Relation::Successor && !is_known {
+        let cluster = Some(id.0);
         let last = fetch(Wanted { at: None, cluster }).await;
         match last.and_then(|(contents, snapshot)| LaterState::of_backup(contents, &snapshot)) {
             Ok(state) => source.keep_from(&state),
@@ -266,7 +273,12 @@ pub(crate) async fn install(
     let machine = &settings.init.machine;
     let directories = &machine.directories;
     let mut remarks = exchange.swap(&mut ownership)?;
-    plan.map_or(Ok(()), |plan| plan.decrypted.install())?;
+    if let Some(plan) = plan {
+        plan.decrypted.install()?;
+        if plan.tie != Tie::Member {
+            carried::disown_backups(&directories.pki)?;
+        }
+    }
     remarks.extend(contents.named.put_back(server)?);
     setup::write_kubeconfig(&directories.pki, server)?;
     // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.

@@ -80,6 +80,20 @@ fn a_copy_is_a_stranger_and_a_successor_keeps_revocations() {
     assert!(listed.contains(kept) && !listed.contains(revoked), "{listed}");
     has(&server.trireme("backup schedule --every 7h"), "unchanged");
 
+    // The wrong backup is restored first.
+    spare.trireme(&format!("backup save {BACKUP}-of-copy --key-file {PASSPHRASE}"));
+    copy(
+        spare.path(&format!("{BACKUP}-of-copy")),
+        server.path("/var/backups/wrong"),
+    )
+    .expect("copied");
+    for backup in ["/var/backups/wrong", BACKUP] {
+        server.stop();
+        server.start_until_ready(&format!("restore {backup} --key-file {PASSPHRASE} --replace"));
+    }
+    assert_eq!(id(&server), original);
+    assert!(!is_accepted(&spare, KUBECONFIG, &server));
+
     // The copy takes the place of the lost original.
     copy(server.path("/etc/trireme/admin.conf"), spare.path(KUBECONFIG)).expect("copied");
     server.kill();

@@ -2,11 +2,12 @@
 
 use super::bucket::{Bucket, Connection};
 use super::settings::{Origin, Settings};
-use super::stored;
+use super::{folder, stored};
 use apiserver_server::Codec;
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::path::Path;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::identity::ClusterId;
 use trireme_host::files;
@@ -92,6 +93,11 @@ impl Schedule {
     fn bucket(&self) -> Option<(&S3, &Connection)> {
         self.0.policy.bucket().zip(self.0.connection.as_ref())
     }
+}
+
+/// Keeps the cluster that moves onto a machine from counting and pruning the backups of the former one.
+pub fn disown_backups(pki: &Path) -> anyhow::Result<()> {
+    files::remove(folder::record(pki).path())
 }
 
 async fn works(s3: &S3, connection: &Connection) -> bool {

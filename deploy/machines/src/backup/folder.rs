@@ -226,7 +226,7 @@ fn recognize(mut files: Vec<PathBuf>, passphrase: &[u8], own: &Contents) -> Vec<
     files
 }
 
-fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
+pub(super) fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
     Checkpoint::new(
         keys.join("scheduled-backups.json"),
         "the server rebuilds it at the next backup",

@@ -99,7 +99,7 @@ pub fn columns(identity: Option<&Identity>) -> [String; 2] {
         .map(|parent| match (parent.relation, parent.store) {
             (Relation::Copy, _) => format!("copied from cluster {} at {:.0}", parent.id, parent.time),
             (Relation::Successor, Some(store)) => {
-                format!("restored from store {store:016x} at {:.0}", parent.time)
+                format!("restored at {:.0} from store {store:016x}", parent.time)
             }
             (Relation::Successor, None) => format!("restored at {:.0}", parent.time),
         });

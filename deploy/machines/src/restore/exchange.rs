@@ -101,6 +101,11 @@ impl Exchange {
         }
     }
 
+    /// Returns the directories in which earlier restores have set keys aside, oldest first.
+    pub fn replaced_keys(&self) -> anyhow::Result<Vec<PathBuf>> {
+        names::matching(&self.directories.pki, &format!("{REPLACED}.+"))
+    }
+
     /// Returns the staging directory for the new keys.
     pub fn keys(&self) -> PathBuf {
         self.directories.pki.join(STAGE)

@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
-use trireme_config::identity::Relation;
+use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
 use trireme_host::ip::{self, ELSEWHERE};
@@ -60,6 +60,17 @@ impl LaterState {
                 .or_else(of_file),
             keys: trust::read(&exchange.places_of_former_keys()),
         }
+    }
+
+    /// Returns what this machine knew of `cluster` when a restore of another one replaced it.
+    pub fn of_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
+        Ok(exchange.replaced_keys()?.into_iter().rev().find_map(|directory| {
+            let record = cluster_record::file(&directory).load().ok()??;
+            (record.identity.id == cluster).then(|| Self {
+                record: Some(record),
+                keys: trust::read(&[directory]),
+            })
+        }))
     }
 
     /// Returns what a later backup knows.
