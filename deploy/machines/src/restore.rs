@@ -170,11 +170,14 @@ async fn open(
     let own = LaterState::of_machine(env, exchange, machine, former).await;
     let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
     let id = source.decrypted.inventory.identity.id;
-    let is_known = source.has_later_state;
-    if !is_known && let Some(state) = LaterState::of_replaced(exchange, id)? {
+    if !source.has_later_state
+        && let Some(state) = LaterState::of_replaced(exchange, id)?
+    {
         source.keep_from(&state);
+        // The cluster may have lived on elsewhere.
+        source.has_later_state = false;
     }
-    if options.at.is_some() && source.relation == Relation::Successor && !is_known {
+    if options.at.is_some() && source.relation == Relation::Successor && !source.has_later_state {
         let cluster = Some(id.0);
         let last = fetch(Wanted { at: None, cluster }).await;
         match last.and_then(|(contents, snapshot)| LaterState::of_backup(contents, &snapshot)) {

@@ -99,7 +99,7 @@ fn a_copy_is_a_stranger_and_a_successor_keeps_revocations() {
     server.kill();
     spare.stop();
     spare.start_until_ready(&format!("{RESTORE} --take-over --replace"));
-    spare.says("WARNING: this machine knows nothing later", 1);
+    spare.says("WARNING: this machine may not know", 1);
     assert_eq!(id(&spare), original);
     assert!(is_accepted(&spare, KUBECONFIG, &spare));
 }

@@ -272,8 +272,9 @@ impl Source {
     }
 }
 
-const KEPT: &str = "revoked certificates and join tokens stay revoked, and the schedule of backups stays";
-const UNKNOWN: &str = "WARNING: this machine knows nothing later than that time; repeat any `trireme keys revoke`, \
+const KEPT: &str =
+    "revocations and the schedule of backups stay, as far as this machine or the bucket knows them";
+const UNKNOWN: &str = "WARNING: this machine may not know what happened later; repeat any `trireme keys revoke`, \
                        `keys rotate`, `token delete` and `backup schedule` since then";
 const OTHER_CA: &str = "WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other \
                         machines must run `trireme leave --force --keep-volumes` and join again";
