@@ -243,7 +243,7 @@ impl<R: Read> Opener<R> {
         // A wrong passphrase can't be distinguished from a modified first chunk.
         ensure!(
             opener.open_chunk().is_ok(),
-            "wrong passphrase{}; or, less likely, the backup is damaged or cut short",
+            "wrong passphrase{}; or, less likely, the backup was changed or cut short",
             invisible(passphrase)
         );
         Ok(opener)

@@ -1,4 +1,4 @@
-//! Runs the [check](trireme_config::check) on the settings that each machine would get.
+//! Runs the [`check`] on the settings that each machine would get.
 
 use super::addressee::Joined;
 use super::wanted::Wanted;
