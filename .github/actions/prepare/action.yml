@@ -23,5 +23,5 @@ runs:
           ~/.cache/trireme/rocksdb
           ~/.cache/trireme/tools
         key: >-
-          ${{ github.job }}-${{ hashFiles('Cargo.lock', 'deploy/xtask/src/tools.rs',
-          'deploy/xtask/src/rocksdb*') }}
+          ${{ github.job }}-${{ hashFiles('Cargo.lock', 'xtask/src/tools.rs',
+          'xtask/src/rocksdb*') }}

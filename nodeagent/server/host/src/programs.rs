@@ -209,7 +209,7 @@ mod tests {
     fn the_requirements_and_the_debian_package_name_the_packages_in_the_table() {
         let read = |file: &str| std::fs::read_to_string(format!("../../../{file}")).unwrap();
         let page = read("docs/requirements.md");
-        let package = read("deploy/xtask/src/package.rs");
+        let package = read("xtask/src/package.rs");
         for program in PROGRAMS {
             assert!(page.contains(&format!("`{}`", program.package)), "{program}");
             let is_optional = matches!(

@@ -445,7 +445,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         }
         let Some((_, allowed)) = ALLOWED.iter().find(|(known, _)| *known == name) else {
             wrong.push(format!(
-                "{name} is new: add its allowed dependencies to deploy/xtask/src/edges.rs"
+                "{name} is new: add its allowed dependencies to xtask/src/edges.rs"
             ));
             continue;
         };

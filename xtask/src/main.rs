@@ -94,9 +94,8 @@ fn run() -> anyhow::Result<()> {
     // Read the variable at run time, because several checkouts can share a target directory.
     let here = std::env::var_os("CARGO_MANIFEST_DIR").context("to be run as `cargo xtask`")?;
     let root = Path::new(&here)
-        .ancestors()
-        .nth(2)
-        .context("xtask lives in deploy/xtask")?;
+        .parent()
+        .context("failed to find the workspace")?;
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["up", rest @ ..] => up::run(root, rest),
         ["setup"] => setup::run(true),

@@ -445,7 +445,7 @@ mod tests {
     fn the_packaged_manual_has_the_chapters_outside_of_docs() {
         let xtask = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"));
         let directory = tempfile::tempdir().expect("a folder");
-        copy_manual(&xtask.join("../.."), directory.path()).expect("copied");
+        copy_manual(&xtask.join(".."), directory.path()).expect("copied");
         for file in ["README.md", "RELEASING.md", "deploy/README.md", "docs/SUMMARY.md"] {
             assert!(directory.path().join(file).is_file(), "{file}");
         }
@@ -523,7 +523,7 @@ mod tests {
             run("tar", &["--create", "--gzip", "--file", "t.tar.gz", "t"]);
             let sum = run("sha256sum", &["t.tar.gz"]);
             let template = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
-                .join("../..")
+                .join("..")
                 .join(PACKAGING);
             let template = std::fs::read_to_string(template.join("install.sh")).expect("the script");
             let values = [

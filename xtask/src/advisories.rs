@@ -13,7 +13,7 @@ fn has_test(source: &str, name: &str) -> bool {
 
 #[test]
 fn every_guard_links_to_a_test_that_exists() {
-    let docs = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../../docs");
+    let docs = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../docs");
     let page = std::fs::read_to_string(docs.join("advisories.md")).unwrap();
     let rows = Vec::from_iter(
         page.lines()

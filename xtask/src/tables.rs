@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_pages_show_the_recorded_results() {
-        let root = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../..");
+        let root = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("..");
         let stale = Vec::from_iter(stale_pages(&root).unwrap().into_keys());
         assert!(stale.is_empty(), "run `cargo xtask tables` for {stale:?}");
     }
