@@ -541,7 +541,7 @@ mod tests {
             ("scheduler/scheduler-core", "lib/quantity"),
             ("deploy/trireme-roles", "kvstore/kvstore-server"),
             ("deploy/trireme-machines", "deploy/trireme-roles"),
-            ("deploy/trireme-local", "deploy/ioctls"),
+            ("deploy/trireme-local", "lib/ioctls"),
         ] {
             assert!(is_allowed(upper, lower, false), "{upper} -> {lower}");
             assert!(!is_allowed(lower, upper, true), "{lower} -> {upper}");

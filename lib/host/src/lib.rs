@@ -1,7 +1,4 @@
 //! Operating system support for commands: files, processes, external programs and the terminal.
-//!
-//! The crates below `deploy/` depend on each other in one direction: `host` ← `config` ← `roles`
-//! ← `machines` ← `local`.
 
 pub mod command;
 pub mod files;
