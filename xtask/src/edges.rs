@@ -66,7 +66,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("http-client", &["support"]),
     ("test-os", &[]),
     ("test-ports", &[]),
-    ("test-machines", &[]),
+    ("test-harness", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
     (
         "kubeclient",

@@ -245,7 +245,7 @@ pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
         if start.elapsed() >= WAIT_TIMEOUT {
             return false;
         }
-        std::thread::sleep(test_machines::poll_interval(start.elapsed()));
+        std::thread::sleep(test_harness::poll_interval(start.elapsed()));
     }
 }
 

@@ -9,7 +9,7 @@ use load::{Load, measure};
 use std::collections::BTreeSet;
 use std::process::{Child, Stdio};
 use std::time::Instant;
-use test_machines::{Lan, Machine, run, wait};
+use test_harness::{Lan, Machine, run, wait};
 
 const FLAGS: &str = "--s3-endpoint http://10.77.0.9:9000 --s3-credentials-file /var/log/credentials";
 const CREDENTIALS: &str = "[default]\naws_access_key_id = tester\naws_secret_access_key = a-test-secret\n";

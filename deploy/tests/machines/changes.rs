@@ -2,7 +2,7 @@
 
 use crate::founding::{first_answer, init, lan};
 use serde_json::Value;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 

@@ -4,7 +4,7 @@ use crate::founding::{init, lan};
 use sha2::{Digest as _, Sha256};
 use std::fs::{Permissions, write};
 use std::os::unix::fs::PermissionsExt as _;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const IMAGE: &str = "docker.io/test/app:stable";
 const OTHER: &str = "docker.io/test/other:1";

@@ -2,7 +2,7 @@
 
 use crate::founding::{init, is_full_matrix, lan};
 use std::fs;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 const STARTS: usize = 3;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 use std::time::Duration;
-use test_machines::operations::{Report, day_two, grow_released};
-use test_machines::run;
+use test_harness::operations::{Report, day_two, grow_released};
+use test_harness::run;
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 /// Without a pause, the two writers' kubectl takes two cores.

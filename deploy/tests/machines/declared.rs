@@ -3,7 +3,7 @@
 use crate::founding::{init, lan, status_says};
 use std::fs::{read_to_string, write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use test_machines::Machine;
+use test_harness::Machine;
 
 const FILE: &str = "/var/backups/cluster.yaml";
 const KEYS: &str = "/var/backups/encryption.yaml";
@@ -107,7 +107,7 @@ fn a_waiting_upgrade_is_shown_and_withdrawn(servers: &[Machine]) {
     }
     let all_log = |words: &str| {
         for server in servers {
-            test_machines::wait(words, || {
+            test_harness::wait(words, || {
                 let log = read_to_string(server.log()).expect("a log");
                 log.contains(words).then_some(()).ok_or(log)
             });
@@ -266,7 +266,7 @@ fn careless_files_take_nothing_away(server: &Machine) {
 fn a_backup_waits_for_the_trial(server: &Machine, setting: &str) {
     let settings = || read_to_string(server.path("/etc/trireme/server.yaml")).expect("a file");
     write(server.path("/var/backups/key"), "a passphrase").expect("written");
-    test_machines::wait("the trial", || {
+    test_harness::wait("the trial", || {
         let text = settings();
         text.contains(setting).then_some(()).ok_or(text)
     });
@@ -286,7 +286,7 @@ fn while_writing(machines: &mut [Machine], change: impl FnOnce(&Machine) -> Stri
     let server = &machines[0];
     let client = &machines[4];
     let done = AtomicBool::new(false);
-    test_machines::wait("the balancer's probes", || {
+    test_harness::wait("the balancer's probes", || {
         let log = read_to_string(client.log()).expect("a log");
         (log.matches("health=Ready").count() >= 3)
             .then_some(())

@@ -2,7 +2,7 @@
 
 use crate::founding::{first_answer, five_machines, init, lan, status_says, tell};
 use std::time::Instant;
-use test_machines::wait;
+use test_harness::wait;
 
 #[test]
 fn a_stock_etcd_is_the_store_of_five_machines() {

@@ -1,7 +1,7 @@
 //! Creates a cluster from several machines, as most tests here do first.
 
 use std::time::Instant;
-use test_machines::{Lan, Machine, wait};
+use test_harness::{Lan, Machine, wait};
 
 /// A switch without machines.
 pub fn lan() -> Lan {

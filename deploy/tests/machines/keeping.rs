@@ -3,7 +3,7 @@
 use crate::founding::{init, lan, tell};
 use std::path::PathBuf;
 use std::time::Instant;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const IMAGE: &str = "docker.io/test/loaded:1";
 const ADDRESSES: &str = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[*]}";

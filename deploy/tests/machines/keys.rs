@@ -3,7 +3,7 @@
 use crate::founding::{first_answer, init, lan, tell};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 /// Error messages of kubectl when no server answers. With a single server, all clients have to wait while it
 /// restarts.

@@ -3,7 +3,7 @@
 
 use crate::founding::{is_full_matrix, lan};
 use std::fs;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 /// Scripts that create the directory `$d`.
 const LAYOUTS: [&str; 4] = [

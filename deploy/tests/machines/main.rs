@@ -1,6 +1,6 @@
 //! `trireme init` and `trireme join` on several machines, as an operator types them.
 //!
-//! A machine here is a set of namespaces (see `test-machines`).
+//! A machine here is a set of namespaces (see `test-harness`).
 //! Needs root, and what `cargo xtask setup` installs; without them these tests fail.
 
 mod bucket;

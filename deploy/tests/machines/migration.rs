@@ -3,7 +3,7 @@
 use crate::founding::lan;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 pub const SAMPLE: &str = "/var/backups/sample";
 

@@ -6,7 +6,7 @@ use crate::founding::lan;
 use crate::migration::{SAMPLE, unpack};
 use std::path::PathBuf;
 use std::process::Child;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const KUBEADM: &str = "/var/backups/sample/kubernetes";
 const DATA: &str = "/var/backups/etcd";

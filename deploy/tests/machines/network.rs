@@ -3,7 +3,7 @@
 use crate::founding::{first_answer, init, lan, tell};
 use serde_json::json;
 use std::time::Instant;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const VIRTUAL_IP: &str = "10.77.0.100";
 

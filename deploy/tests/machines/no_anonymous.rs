@@ -2,7 +2,7 @@
 
 use crate::founding::{init, lan};
 use std::fs;
-use test_machines::wait;
+use test_harness::wait;
 
 #[test]
 fn start_join_balancer_upgrade_and_status_work_without_anonymous_requests() {

@@ -6,7 +6,7 @@ use crate::founding::{Tokens, init, lan};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use test_machines::{Lan, Machine, wait};
+use test_harness::{Lan, Machine, wait};
 
 /// The names on the page, with the last byte of their address.
 const MACHINES: [(&str, u8); 5] = [("m1", 1), ("m2", 2), ("m3", 3), ("w1", 4), ("w2", 5)];

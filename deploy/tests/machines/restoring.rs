@@ -2,7 +2,7 @@
 
 use crate::founding::{init, lan};
 use std::fs::{copy, read_to_string, write};
-use test_machines::Machine;
+use test_harness::Machine;
 
 const BACKUP: &str = "/var/backups/backup";
 const PASSPHRASE: &str = "/var/backups/passphrase";

@@ -1,7 +1,7 @@
 //! Revoked certificates and removed workers. `stacked.rs` covers a removed server.
 
 use crate::founding::{init, lan};
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 const REVOKED: &str = "the client certificate has been revoked";
 

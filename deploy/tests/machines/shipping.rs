@@ -3,8 +3,8 @@
 use crate::founding::{init, lan, status_says};
 use serde_json::Value;
 use std::path::PathBuf;
-use test_machines::s3::{Response, S3};
-use test_machines::{Machine, wait};
+use test_harness::s3::{Response, S3};
+use test_harness::{Machine, wait};
 
 const INIT: &str = "--no-node --config /var/log/cluster.yaml";
 const FOREIGN: &str = "s3://b/p belongs to another cluster";

@@ -2,7 +2,7 @@
 
 use crate::founding::{first_answer, five_machines, init, lan, status_says, tell};
 use std::time::{Duration, Instant};
-use test_machines::{Disk, Machine, wait};
+use test_harness::{Disk, Machine, wait};
 
 #[test]
 fn five_commands_make_a_cluster_that_survives_its_machines() {

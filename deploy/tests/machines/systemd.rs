@@ -1,7 +1,7 @@
 //! What `trireme init` sets up where systemd runs: its units start, restart, are upgraded and go.
 
 use crate::founding::lan;
-use test_machines::{Booted, wait};
+use test_harness::{Booted, wait};
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 const DATA: &str = "/var/lib/trireme-agent";

@@ -118,7 +118,7 @@ mod tests {
     use crate::backup::bucket::tests::open;
     use jiff::Timestamp;
     use support::Random;
-    use test_machines::s3::{Request, Response, S3};
+    use test_harness::s3::{Request, Response, S3};
     use trireme_config::identity::Relation;
 
     fn cluster(id: u64, store: u64) -> Claimant {

@@ -274,9 +274,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_prefix_is_being_written_if_objects_appear() {
-        let mock = test_machines::s3::S3::on_loopback();
+        let mock = test_harness::s3::S3::on_loopback();
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, test_machines::s3::S3::CREDENTIALS).unwrap();
+        std::fs::write(&file, test_harness::s3::S3::CREDENTIALS).unwrap();
         let s3 = S3 {
             url: "s3://b".to_owned(),
             endpoint: Some(mock.endpoint.clone()),

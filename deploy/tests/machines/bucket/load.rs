@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
-use test_machines::Machine;
+use test_harness::Machine;
 
 /// A write that the server has acknowledged.
 pub struct Write {

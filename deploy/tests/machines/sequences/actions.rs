@@ -8,7 +8,7 @@ use super::{checks, rehearsal};
 use http::Method;
 use serde_json::json;
 use std::collections::btree_map::Entry;
-use test_machines::wait;
+use test_harness::wait;
 
 /// The exit code of an `undo` that has named something which it doesn't bring back.
 const INCOMPLETE: i32 = 6;

@@ -4,7 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 use support::Env;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 use tokio::runtime::{Builder, Runtime};
 use trireme_config::api::{as_admin, is_status};
 use trireme_config::pki::Pki;

@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use test_machines::{Machine, wait};
+use test_harness::{Machine, wait};
 
 /// A PV and what the worker's disk has of it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

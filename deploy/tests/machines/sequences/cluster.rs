@@ -10,8 +10,8 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
-use test_machines::s3::S3;
-use test_machines::{Lan, Machine, wait};
+use test_harness::s3::S3;
+use test_harness::{Lan, Machine, wait};
 
 pub const CLUSTER_FILE: &str = "/var/backups/cluster.yaml";
 pub const PASSPHRASE: &str = "/var/backups/passphrase";

@@ -4,7 +4,7 @@ use super::api::{Api, text};
 use super::model::{Credential, Holder, Step};
 use http::Method;
 use serde_json::json;
-use test_machines::Machine;
+use test_harness::Machine;
 
 /// The exit code of curl after a failed TLS handshake, as with the certificate of another CA.
 const HANDSHAKE_FAILED: i32 = 35;

@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::model::{Model, Source};
 use http::Method;
 use serde_json::json;
-use test_machines::wait;
+use test_harness::wait;
 
 pub fn rehearse(cluster: &mut Cluster, source: Source, model: &Model) {
     cluster.copy = None;

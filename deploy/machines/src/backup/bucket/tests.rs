@@ -6,7 +6,7 @@ use serde_json::json;
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
 use support::{BoxedIo, Env, Listener, Network};
-use test_machines::s3::{Response, S3 as Mock};
+use test_harness::s3::{Response, S3 as Mock};
 
 struct OnlyTo(String);
 

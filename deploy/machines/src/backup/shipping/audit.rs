@@ -93,7 +93,7 @@ impl Audit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use test_machines::s3::{Response, S3};
+    use test_harness::s3::{Response, S3};
 
     #[tokio::test]
     async fn each_lost_or_overwritten_object_breaks_the_chain_but_an_outage_does_not() {

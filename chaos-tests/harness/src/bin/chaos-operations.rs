@@ -8,7 +8,7 @@ use clap::Parser;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use test_machines::operations;
+use test_harness::operations;
 
 /// Administrative tasks on a cluster under load
 #[derive(Debug, Parser)]
