@@ -4,10 +4,11 @@
 //! - `proto` depends on nothing, and `lib` only on `proto`;
 //! - a component depends only on itself, `lib` and `proto`.
 //!   [`TEST_EXCEPTIONS`] lists the exceptions for tests;
+//! - the directories of [`UPPER`] depend on none that follows them;
 //! - the crates of [`DEPLOY`] depend only on those before them.
 //!
 //! These rules apply to normal and build dependencies:
-//! - a crate may use only the workspace crates that [`ALLOWED`] lists for it;
+//! - a library or component may use only the workspace crates that [`ALLOWED`] lists for it;
 //! - a core crate uses none of [`EFFECTS`], because it consists of pure functions;
 //! - the binary contains no injected bugs and no other code for tests.
 //!
@@ -24,9 +25,10 @@ use std::path::Path;
 /// The directories of the components. They talk to each other only through the etcd API and the
 /// Kubernetes API.
 const COMPONENTS: &[&str] = &["kvstore", "apiserver", "scheduler", "controllers", "nodeagent"];
+/// The directories that build on the components, lowest first.
+const UPPER: &[&str] = &["backup", "client", "chaos", "deploy", "chaos-tests", "xtask"];
 /// The crates that make up the binary, lowest first.
 const DEPLOY: &[&str] = &[
-    "trireme-host",
     "trireme-config",
     "trireme-roles",
     "trireme-machines",
@@ -54,19 +56,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("api-faults", &[]),
     ("delta", &[]),
     ("disk", &[]),
+    ("trireme-host", &["disk", "support", "yaml"]),
     ("duration", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),
-    ("generators", &[]),
-    ("chaos-compat", &["chaos-bench", "results"]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
     ("http-client", &["support"]),
-    ("test-os", &[]),
     ("test-ports", &[]),
-    ("test-harness", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
     (
         "kubeclient",
@@ -349,26 +348,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "support",
         ],
     ),
-    (
-        "chaos-engine",
-        &["api-faults", "duration", "kuberules", "support", "yaml"],
-    ),
-    ("chaos-oracles", &["quantity", "support"]),
     ("ioctls", &[]),
-    ("results", &[]),
-    ("xtask", &["disk", "results"]),
 ];
 /// The test programs, which may use anything.
-const ROOTS: &[&str] = &[
-    "chaos-tests",
-    "chaos-bench",
-    "chaos-store",
-    "chaos-processes",
-    "chaos-floods",
-    "chaos-fuzz",
-    "apiserver-tests",
-    "kvstore-tests",
-];
+const ROOTS: &[&str] = &["apiserver-tests", "kvstore-tests"];
 /// Crates that provide sockets, clocks, threads, disks or random numbers. Core crates must not use them.
 const EFFECTS: &[&str] = &[
     "tokio",
@@ -440,7 +423,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
                 .iter()
                 .map(|cycle| format!("{name} has a cycle of modules: {cycle}")),
         );
-        if ROOTS.contains(&name) || DEPLOY.contains(&name) {
+        if UPPER.contains(&members[name].directory) || ROOTS.contains(&name) {
             continue;
         }
         let Some((_, allowed)) = ALLOWED.iter().find(|(known, _)| *known == name) else {
@@ -474,6 +457,7 @@ fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option
     let is_inside = user.directory == used.directory;
     let is_shared = matches!(used.directory, "proto" | "lib");
     let rank = |member: Member<'_>| DEPLOY.iter().position(|name| *name == member.name);
+    let level = |member: Member<'_>| UPPER.iter().position(|name| *name == member.directory);
     let (is_allowed, rule) = match user.directory {
         "proto" => (is_inside, "wire contracts depend on no other crate"),
         "lib" => (is_shared, "libraries depend only on lib and proto"),
@@ -484,12 +468,14 @@ fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option
                 "a component depends only on itself, lib and proto",
             )
         }
-        // `None` is less than any rank, so the other crates of `deploy` can't use those of the binary.
-        "deploy" => (
+        "deploy" if is_inside => (
             rank(used) <= rank(user),
             "the crates of deploy depend only on lower ones",
         ),
-        "chaos-tests" => return None,
+        directory if UPPER.contains(&directory) => (
+            level(used) <= level(user),
+            "a directory depends only on lower ones",
+        ),
         _ => (false, "its top-level directory isn't part of the layout"),
     };
     (!is_allowed).then_some(rule)
@@ -542,6 +528,8 @@ mod tests {
             ("deploy/trireme-roles", "kvstore/kvstore-server"),
             ("deploy/trireme-machines", "deploy/trireme-roles"),
             ("deploy/trireme-local", "lib/ioctls"),
+            ("deploy/trireme-local", "chaos/chaos-engine"),
+            ("chaos-tests/test-harness", "deploy/trireme"),
         ] {
             assert!(is_allowed(upper, lower, false), "{upper} -> {lower}");
             assert!(!is_allowed(lower, upper, true), "{lower} -> {upper}");
