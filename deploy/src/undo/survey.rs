@@ -206,13 +206,18 @@ impl Survey<'_> {
             self.give_up(&stories, role, &reason);
             return Ok(());
         };
-        match self.read(resource, namespace, &stories, role).await {
-            Err(error) if api::is_status(&error, 410) => {
-                self.give_up(&stories, role, "the history doesn't have its values")
+        let mut open = vec![stories];
+        while let Some(stories) = open.pop() {
+            match self.read(resource, namespace, &stories, role).await {
+                // One missing value fails a whole list, but the other objects can still return.
+                Err(error) if api::is_status(&error, 410) => match &mut split(stories)[..] {
+                    [only] => self.give_up(only, role, "the history doesn't have its values"),
+                    parts => open.extend(parts.iter_mut().rev().map(std::mem::take)),
+                },
+                cases => self
+                    .cases
+                    .extend(cases.with_context(|| format!("failed to read the earlier {plural}"))?),
             }
-            cases => self
-                .cases
-                .extend(cases.with_context(|| format!("failed to read the earlier {plural}"))?),
         }
         Ok(())
     }
@@ -284,6 +289,16 @@ impl Survey<'_> {
         }
         Ok(cases)
     }
+}
+
+/// Returns a part for each object, and one for all records of Helm, which are judged together.
+fn split(stories: Stories) -> Vec<Stories> {
+    let mut parts: BTreeMap<Option<String>, Stories> = BTreeMap::new();
+    for (name, story) in stories {
+        let part = helm::release_of(&name).is_none().then(|| name.clone());
+        parts.entry(part).or_default().insert(name, story);
+    }
+    parts.into_values().collect()
 }
 
 /// Adds what has happened to an object beyond its two states.

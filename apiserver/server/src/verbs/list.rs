@@ -8,7 +8,7 @@ use crate::call::Call;
 use crate::http::Response;
 use crate::objects::all_to_served_version;
 use crate::state::State;
-use crate::store::{Pager, StoreError};
+use crate::store::{Defect, Pager, StoreError};
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{ReadAt, for_list};
@@ -238,8 +238,15 @@ async fn from_store(
             if !filter.could_match(&key) {
                 continue;
             }
-            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding, None)
-                .map_err(|defect| defect.at(&stored.key))?;
+            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding, None).map_err(
+                |defect| match defect {
+                    // A rotation rewrites only present values, and then drops the key of the earlier ones.
+                    Defect::Encrypted if revision > 0 && super::wants_history(call) => {
+                        ApiError::expired(defect.at(&stored.key).to_string())
+                    }
+                    _ => defect.at(&stored.key).into(),
+                },
+            )?;
             if filter.matches(&entry) {
                 list.add(&entry)?;
                 entries.push(Arc::new(entry));

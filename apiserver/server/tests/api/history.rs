@@ -230,3 +230,31 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     assert!(found["oldest"]["revision"].as_i64() > Some(now), "{found}");
     assert_eq!(client.get(&changes_of("changed")).await.0, 410);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_secret_expires_with_its_encryption_key() {
+    let with_keys = |names: &[&str]| {
+        let keys = names
+            .iter()
+            .map(|name| json!({"name": name, "secret": name.repeat(32)}));
+        let providers = json!([{"aesgcm": {"keys": Vec::from_iter(keys)}}]);
+        let configuration = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+            "resources": [{"resources": ["secrets"], "providers": providers}]});
+        EncryptionProviders::parse(&configuration.to_string()).expect("valid")
+    };
+    let mut cluster = Cluster::without_server().await;
+    let client = start(&mut cluster, with_keys(&["a"])).await;
+    client.create(SECRETS, json!({"metadata": {"name": "old"}})).await;
+    let client = start(&mut cluster, with_keys(&["b", "a"])).await;
+    let revision = revision_of(&client.create(SECRETS, json!({"metadata": {"name": "new"}})).await);
+    assert_eq!(client.delete(&format!("{SECRETS}/old")).await.0, 200);
+
+    let client = start(&mut cluster, with_keys(&["b"])).await;
+    let earlier = format!("{SECRETS}?history=objects&resourceVersionMatch=Exact&resourceVersion={revision}");
+    for (name, expected) in [("old", 410), ("new", 200)] {
+        let (code, body) = client
+            .get(&format!("{earlier}&fieldSelector=metadata.name%3D{name}"))
+            .await;
+        assert_eq!(code, expected, "{name}: {body}");
+    }
+}
