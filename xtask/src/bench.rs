@@ -1,11 +1,11 @@
-//! `cargo xtask bench`: builds and runs the client in `chaos-tests/bench`.
+//! `cargo xtask bench`: builds and runs the client in `chaos-tests/load`.
 
 use crate::platform::Platform;
 use crate::{package, rocksdb, shell};
 use std::path::Path;
 use std::process::Command;
 
-const CLIENT: &str = "chaos-bench";
+const CLIENT: &str = "chaos-load";
 
 /// Passes `arguments` to the client. Without a benchmark's name, measures the footprint of this
 /// clone's build.

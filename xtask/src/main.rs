@@ -23,6 +23,7 @@ mod privilege;
 mod python;
 mod release;
 mod rocksdb;
+#[path = "../../chaos-tests/load/src/scale/mod.rs"]
 mod scale;
 mod setup;
 mod shell;

@@ -2,7 +2,7 @@
 
 use crate::run::{Run, existing};
 use anyhow::{Context as _, ensure};
-use chaos_bench::{Parts, Plane, Programs, Setup};
+use chaos_load::{Parts, Plane, Programs, Setup};
 use clap::Args;
 use results::{Figures, Results, Round};
 use serde_json::{Value, json};

@@ -21,7 +21,7 @@ enum Task {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let task = Task::parse();
-    chaos_bench::isolate()?;
+    chaos_load::isolate()?;
     let work = async {
         match &task {
             Task::Apidiff(options) => apidiff::run(options).await,

@@ -2,7 +2,7 @@
 
 use super::suites::Suite;
 use anyhow::{Context as _, ensure};
-use chaos_bench::{ADDRESS, output};
+use chaos_load::{ADDRESS, output};
 use serde::Deserialize;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

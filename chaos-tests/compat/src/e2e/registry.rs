@@ -1,7 +1,7 @@
 //! Serves the tests' images. Loading them into the nodes isn't enough, because some tests always pull.
 
 use anyhow::Context as _;
-use chaos_bench::{ADDRESS, Servers, output};
+use chaos_load::{ADDRESS, Servers, output};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

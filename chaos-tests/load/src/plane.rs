@@ -1,8 +1,8 @@
 //! A control plane with one store member, of Trireme or of upstream's programs.
 
+use crate::bench::workers::until;
 use crate::client::Client;
 use crate::isolation::ADDRESS;
-use crate::load::until;
 use crate::servers::{Programs, Servers, Setup, output, url};
 use anyhow::Context as _;
 use serde_json::{Value, json};

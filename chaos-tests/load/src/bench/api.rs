@@ -1,12 +1,12 @@
 //! Requests for pods to an API server. No controllers run, because they would delete pods whose
 //! nodes don't exist.
 
+use crate::bench::objects;
+use crate::bench::workers::{Events, Length, Rows, Worker, drive, since, stamp};
 use crate::client::{Client, Connection, STRATEGIC};
-use crate::load::{Events, Length, Rows, Worker, drive, since, stamp};
-use crate::objects;
 use crate::plane::{PORT, Parts, Plane};
+use crate::process::Meter;
 use crate::servers::Setup;
-use crate::usage::Meter;
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use serde::de::IgnoredAny;

@@ -3,13 +3,13 @@
 //! A latency lasts from the request that creates a pod until a watch shows its node.
 //! A slow API server hides a fast scheduler: `created_per_second` then equals `per_second`.
 
-use crate::bound_pods;
+use crate::bench::bound_pods;
+use crate::bench::objects::{self, NODES, ZONE};
+use crate::bench::workers::{Events, Length, Rows, Worker, drive, since, stamp};
 use crate::client::{Connection, MERGE};
-use crate::load::{Events, Length, Rows, Worker, drive, since, stamp};
-use crate::objects::{self, NODES, ZONE};
 use crate::plane::{PORT, Parts, Plane};
+use crate::process::{Meter, figures};
 use crate::servers::Setup;
-use crate::usage::{Meter, figures};
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use serde::Serialize;

@@ -6,7 +6,7 @@ use clap::Parser as _;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> anyhow::Result<()> {
-    let options = chaos_bench::Options::parse();
-    chaos_bench::isolate()?;
+    let options = chaos_load::Options::parse();
+    chaos_load::isolate()?;
     tokio::runtime::Runtime::new()?.block_on(options.run())
 }

@@ -5,24 +5,15 @@
 //! - Every round starts new servers, and only one side runs at a time.
 //! - A failed request or a missing event fails the run, so that no figure counts errors as work.
 
-mod api;
-mod bound_pods;
+mod bench;
 mod client;
-mod cluster;
-mod command;
-mod footprint;
-mod instructions;
 mod isolation;
-mod load;
-mod objects;
 mod plane;
-mod scheduler;
+mod process;
 mod servers;
-mod store;
-mod usage;
 
+pub use bench::Options;
 pub use client::{Client, Connection};
-pub use command::Options;
 pub use isolation::{ADDRESS, isolate};
 pub use plane::{Parts, Plane};
 pub use servers::{Programs, Servers, Setup, output};

@@ -1,6 +1,6 @@
 //! Requests of the etcd v3 API.
 
-use crate::load::{Events, since, stamp};
+use crate::bench::workers::{Events, since, stamp};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};

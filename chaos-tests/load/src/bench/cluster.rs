@@ -3,13 +3,13 @@
 //! No agent or container runs. One watch stands for all agents, so the figures lack the cost of
 //! their watches.
 
-use crate::bound_pods::{self, Metadata};
+use crate::bench::bound_pods::{self, Metadata};
+use crate::bench::objects::{self, NODES};
+use crate::bench::workers::{EventLog, Events, PATIENCE, Rows};
 use crate::client::{Client, Connection, MERGE, STRATEGIC};
-use crate::load::{EventLog, Events, PATIENCE, Rows};
-use crate::objects::{self, NODES};
 use crate::plane::{PORT, Parts, Plane};
+use crate::process::{Memory, Meter, cpu_seconds, figures, memory_mib, percentile_ms};
 use crate::servers::Setup;
-use crate::usage::{Memory, Meter, cpu_seconds, figures, memory_mib, percentile_ms};
 use anyhow::ensure;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

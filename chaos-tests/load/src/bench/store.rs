@@ -4,9 +4,9 @@ pub mod catch_up;
 mod mixed;
 mod requests;
 
-use crate::load::{Events, Length, Rows, Worker, drive};
+use crate::bench::workers::{Events, Length, Rows, Worker, drive};
+use crate::process::{Memory, Meter, figures, memory_mib};
 use crate::servers::{Servers, Setup, url};
-use crate::usage::{Memory, Meter, figures, memory_mib};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};

@@ -3,8 +3,8 @@
 
 use super::Store;
 use super::requests::{self, Kv, PAGE};
-use crate::load::{Events, Worker, drive, stamp};
-use crate::usage::Meter;
+use crate::bench::workers::{Events, Worker, drive, stamp};
+use crate::process::Meter;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};

@@ -1,8 +1,8 @@
 //! A local cluster with one node as a user sees it: through `trireme` and `kubectl`.
 
-use crate::load::{Rows, until};
+use crate::bench::workers::{Rows, until};
+use crate::process::{Memory, cpu_seconds, figures, memory_mib, percentile_ms};
 use crate::servers::{Programs, Setup, output};
-use crate::usage::{Memory, cpu_seconds, figures, memory_mib, percentile_ms};
 use anyhow::{bail, ensure};
 use clap::Args;
 use results::Figures;

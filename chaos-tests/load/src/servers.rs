@@ -1,6 +1,6 @@
 //! The programs of a side, and their processes during a round.
 
-use crate::load::until;
+use crate::bench::workers::until;
 use anyhow::{Context as _, bail};
 use results::{Side, version_of};
 use std::fs::File;

@@ -1,8 +1,17 @@
 //! The command line, the order of the rounds, and the summary.
 
-use crate::load::Rows;
+mod api;
+mod bound_pods;
+mod cluster;
+mod footprint;
+mod instructions;
+mod objects;
+mod scheduler;
+mod store;
+pub mod workers;
+
+use crate::bench::workers::Rows;
 use crate::servers::{Programs, Setup};
-use crate::{api, cluster, footprint, instructions, scheduler, store};
 use anyhow::{Context as _, bail, ensure};
 use clap::{Parser, Subcommand};
 use results::{Results, Round};

@@ -2,9 +2,9 @@
 //! It then catches up over a narrow link, while clients write.
 
 use super::requests::{self, Kv};
-use crate::load::{Length, Rows, Worker, drive};
+use crate::bench::workers::{Length, Rows, Worker, drive};
+use crate::process::{Memory, cpu_seconds, figures, memory_mib};
 use crate::servers::{Servers, Setup, output, url};
-use crate::usage::{Memory, cpu_seconds, figures, memory_mib};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::Args;

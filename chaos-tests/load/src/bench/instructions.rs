@@ -1,12 +1,12 @@
 //! Counts the instructions of an API server for single requests, with valgrind's callgrind.
 //! Unlike times, these counts hardly depend on the machine or its load, so they have budgets.
 
+use crate::bench::objects;
+use crate::bench::workers::Rows;
 use crate::client::{Connection, MERGE, STRATEGIC};
-use crate::load::Rows;
-use crate::objects;
 use crate::plane::{PORT, Parts, Plane};
+use crate::process::figures;
 use crate::servers::{Setup, output};
-use crate::usage::figures;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use results::Round;
