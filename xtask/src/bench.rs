@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: builds and runs the client in `chaos-tests/load`.
+//! `cargo xtask bench` and `scale` build and run the client in `chaos-tests/load`.
 
 use crate::platform::Platform;
 use crate::{package, rocksdb, shell};
@@ -22,11 +22,17 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
             (built.join("trireme"), built.join(CLIENT))
         }
         ["--release"] => (release("trireme")?, release(CLIENT)?),
-        _ => return shell::run(Command::new(release(CLIENT)?).args(arguments)),
+        _ => return shell::run(Command::new(release(CLIENT)?).arg("bench").args(arguments)),
     };
     shell::run(
         Command::new(client)
-            .args(["footprint", "--rounds", "1", "--binary"])
+            .args(["bench", "footprint", "--rounds", "1", "--binary"])
             .arg(binary),
     )
+}
+
+/// The paths in `arguments` are relative to the caller's directory.
+pub fn scale(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    let run = ["run", "--locked", "-p", CLIENT, "--", "scale"];
+    shell::run(shell::cargo(root).current_dir(".").args(run).args(arguments))
 }

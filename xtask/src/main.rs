@@ -23,8 +23,6 @@ mod privilege;
 mod python;
 mod release;
 mod rocksdb;
-#[path = "../../chaos-tests/load/src/scale/mod.rs"]
-mod scale;
 mod setup;
 mod shell;
 mod sweep;
@@ -109,8 +107,8 @@ fn run() -> anyhow::Result<()> {
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
-        ["scale", rest @ ..] => scale::run(rest),
-        ["floods", rest @ ..] => run_crate(root, "chaos-floods", rest),
+        ["scale", rest @ ..] => bench::scale(root, rest),
+        all @ ["floods", ..] => run_crate(root, "chaos-load", all),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
         ["addons"] => addons::run(root, None),

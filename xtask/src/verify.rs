@@ -36,7 +36,7 @@ const STEPS: &[Step] = &[
 
 /// The other programs have the name of their library, and would overwrite its pages.
 const DOCUMENTED_PROGRAMS: &str =
-    "trireme xtask generators kvstore chaos-compat chaos-floods chaos-founding chaos-operations";
+    "trireme xtask generators kvstore chaos-compat chaos-founding chaos-operations";
 /// These tests often wait. The steps after them run at the same time, on the CPU that is left.
 const REAL_TIME: &str = "real-time";
 /// The steps that the name `test` stands for.

@@ -1,8 +1,8 @@
 //! Starts two API servers with the same settings, and lets the Python package `apidiff` compare them.
 
-use crate::run::{Run, existing};
+use crate::run::Run;
 use anyhow::{Context as _, ensure};
-use chaos_load::{Parts, Plane, Programs, Setup};
+use chaos_load::{Parts, Plane, Programs, Setup, existing};
 use clap::Args;
 use results::{Figures, Results, Round};
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 async fn minor_version(plane: &Plane) -> anyhow::Result<u32> {
-    let version: Value = serde_json::from_slice(&plane.admin.connect().await?.get("/version").await?)?;
+    let version: Value = plane.admin.get_json("/version").await?;
     let minor = version["minor"].as_str().context("/version has no minor")?;
     Ok(minor.trim_end_matches('+').parse()?)
 }

@@ -5,10 +5,10 @@ mod registry;
 mod report;
 mod suites;
 
-use crate::run::{Run, existing};
+use crate::run::Run;
 use anyhow::{Context as _, ensure};
+use chaos_load::{LocalCluster, existing};
 use clap::Args;
-use cluster::Cluster;
 use registry::Registry;
 use report::Outcome;
 use results::{Results, Round, Side};
@@ -54,7 +54,6 @@ pub struct Options {
 
 pub async fn run(options: &Options) -> anyhow::Result<()> {
     let parts = options.suite.select(options.part.as_deref())?;
-    cluster::enter_namespaces()?;
     let tests = Side {
         name: "e2e.test".to_owned(),
         version: results::version_of(&options.e2e_test)?,
@@ -66,7 +65,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         "focus": options.focus, "skip": options.skip, "procs": options.procs, "images": registry.digests,
     });
     let mut results = Results::begin(sides, parameters)?;
-    let cluster = Cluster::start(
+    let cluster = cluster::start(
         &options.run.binary,
         &directory,
         options.suite,
@@ -95,7 +94,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
 async fn test(
     options: &Options,
     part: &Part,
-    cluster: &Cluster,
+    cluster: &LocalCluster,
     directory: &Path,
 ) -> anyhow::Result<Outcome> {
     let report = format!("{}.report.json", part.name);

@@ -6,6 +6,8 @@ mod nodediff;
 mod run;
 
 use clap::Parser;
+use test_harness::isolation::Isolation;
+use test_harness::nonblocking::interruptible;
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
@@ -21,7 +23,11 @@ enum Task {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let task = Task::parse();
-    chaos_load::isolate()?;
+    match task {
+        // Storage tests enter the mounts of process 1, which must not be the machine's.
+        Task::E2e(_) => Isolation::Processes.enter()?,
+        _ => Isolation::Network.enter()?,
+    }
     let work = async {
         match &task {
             Task::Apidiff(options) => apidiff::run(options).await,
@@ -29,9 +35,5 @@ async fn main() -> anyhow::Result<()> {
             Task::Nodediff(options) => nodediff::run(options).await,
         }
     };
-    // Dropping the work ends its servers.
-    tokio::select! {
-        outcome = work => outcome,
-        _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
-    }
+    interruptible(work).await
 }

@@ -1,7 +1,8 @@
 //! Lets the Python package `nodediff` compare the agent with a kubelet, and records its figures.
 
-use crate::run::{Run, existing};
+use crate::run::Run;
 use anyhow::{Context as _, ensure};
+use chaos_load::existing;
 use clap::Args;
 use results::{Results, Side, version_of};
 use serde_json::json;

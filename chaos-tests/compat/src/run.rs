@@ -1,6 +1,7 @@
 //! What every run has: the build under test, a directory for logs, and a results file.
 
 use anyhow::Context as _;
+use chaos_load::existing;
 use clap::Args;
 use results::Results;
 use std::path::{Path, PathBuf};
@@ -43,9 +44,4 @@ impl Run {
         println!("results: {}", path.display());
         Ok(())
     }
-}
-
-/// Makes a path absolute, because the servers run in directories of their own.
-pub fn existing(path: &str) -> std::io::Result<PathBuf> {
-    std::fs::metadata(path).and_then(|_| std::path::absolute(path))
 }

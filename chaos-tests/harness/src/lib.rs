@@ -6,16 +6,22 @@
 //! which ends the test.
 
 mod booted;
+mod daemons;
 mod disk;
 mod host;
+pub mod isolation;
 mod lan;
 mod machine;
+pub mod nonblocking;
 pub mod operations;
 mod processes;
 pub mod s3;
+mod store_member;
 
 pub use booted::Booted;
+pub use daemons::Daemons;
 pub use disk::Disk;
 pub use host::run;
 pub use lan::Lan;
 pub use machine::{Machine, poll_interval, wait};
+pub use store_member::StoreMember;

@@ -1,42 +1,45 @@
-//! The command line, the order of the rounds, and the summary.
+//! `cargo xtask bench`: measures Trireme against etcd and Kubernetes, or against another build.
+//!
+//! - The client sends the same requests to both sides.
+//! - Every round starts new servers, and only one side runs at a time.
+//! - A failed request or a missing event fails the run, so that no figure counts errors as work.
 
 mod api;
 mod bound_pods;
 mod cluster;
 mod footprint;
 mod instructions;
+mod meter;
 mod objects;
 mod scheduler;
 mod store;
-pub mod workers;
+mod workers;
 
 use crate::bench::workers::Rows;
-use crate::servers::{Programs, Setup};
+use crate::programs::{Programs, Setup, existing};
 use anyhow::{Context as _, bail, ensure};
 use clap::{Parser, Subcommand};
 use results::{Results, Round};
 use serde::Serialize;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Measures a build of Trireme, alone or in turns with a peer. Needs root.
 #[derive(Parser)]
-#[command(bin_name = "cargo xtask bench")]
 pub struct Options {
     #[command(subcommand)]
     benchmark: Benchmark,
     /// The build of trireme to measure; required.
-    #[arg(long, global = true, value_name = "FILE", value_parser = program)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = existing)]
     binary: Option<PathBuf>,
     /// Another build of trireme as the peer.
-    #[arg(long, global = true, value_name = "FILE", value_parser = program, conflicts_with_all = ["etcd", "kube_apiserver"])]
+    #[arg(long, global = true, value_name = "FILE", value_parser = existing, conflicts_with_all = ["etcd", "kube_apiserver"])]
     baseline: Option<PathBuf>,
     /// etcd as the peer, or as the store of kube-apiserver.
-    #[arg(long, global = true, value_name = "FILE", value_parser = program)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = existing)]
     etcd: Option<PathBuf>,
     /// kube-apiserver as the peer. kube-scheduler and kube-controller-manager are taken from its directory.
-    #[arg(long, global = true, value_name = "FILE", value_parser = program, requires = "etcd")]
+    #[arg(long, global = true, value_name = "FILE", value_parser = existing, requires = "etcd")]
     kube_apiserver: Option<PathBuf>,
     /// How often each side is measured.
     #[arg(long, global = true, default_value = "3")]
@@ -69,15 +72,8 @@ enum Benchmark {
 }
 
 impl Options {
-    /// Runs the benchmark. A signal ends it, and removes its servers and their data.
     pub async fn run(&self) -> anyhow::Result<()> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        let results = tokio::select! {
-            results = self.measure() => results?,
-            _ = interrupt.recv() => bail!("interrupted"),
-            _ = terminate.recv() => bail!("terminated"),
-        };
+        let results = self.measure().await?;
         print_summary(&results);
         self.results.iter().try_for_each(|path| results.write(path))?;
         match self.benchmark {
@@ -161,11 +157,6 @@ impl Benchmark {
             Self::Footprint(options) => footprint::round(setup, options).await,
         }
     }
-}
-
-fn program(path: &str) -> std::io::Result<PathBuf> {
-    std::fs::metadata(path)?;
-    std::path::absolute(path)
 }
 
 /// Returns rounds and sides in the order A B B A, so that a steady drift of the machine favours neither side.

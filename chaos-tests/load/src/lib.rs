@@ -1,19 +1,18 @@
-//! Measures Trireme against etcd and Kubernetes, or against another build.
-//! `docs/performance.md` has the method.
-//!
-//! - The client speaks only the public protocols, and sends the same requests to both sides.
-//! - Every round starts new servers, and only one side runs at a time.
-//! - A failed request or a missing event fails the run, so that no figure counts errors as work.
+//! The load client: benchmarks against a peer, large clusters, and floods of one tenant.
+//! It speaks only the public protocols. `docs/performance.md` has the methods.
 
-mod bench;
+pub mod bench;
 mod client;
-mod isolation;
+pub mod floods;
+mod local_cluster;
+mod metrics;
 mod plane;
 mod process;
-mod servers;
+mod programs;
+pub mod scale;
+mod statistics;
 
-pub use bench::Options;
-pub use client::{Client, Connection};
-pub use isolation::{ADDRESS, isolate};
+pub use client::Client;
+pub use local_cluster::LocalCluster;
 pub use plane::{Parts, Plane};
-pub use servers::{Programs, Servers, Setup, output};
+pub use programs::{Programs, Setup, existing};

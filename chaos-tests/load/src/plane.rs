@@ -1,13 +1,14 @@
 //! A control plane with one store member, of Trireme or of upstream's programs.
 
-use crate::bench::workers::until;
-use crate::client::Client;
-use crate::isolation::ADDRESS;
-use crate::servers::{Programs, Servers, Setup, output, url};
+use crate::client::{Client, Protocol, User};
+use crate::programs::{Programs, Setup, url};
 use anyhow::Context as _;
-use serde_json::{Value, json};
+use serde_json::json;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use test_harness::Daemons;
+use test_harness::isolation::ADDRESS;
+use test_harness::nonblocking::{output, until};
 
 pub const PORT: u16 = 6443;
 
@@ -23,7 +24,7 @@ pub enum Parts {
 /// Dropping it kills its processes and removes their data.
 pub struct Plane {
     pub admin: Client,
-    pub(crate) servers: Servers,
+    pub(crate) servers: Daemons,
 }
 
 impl Plane {
@@ -41,7 +42,7 @@ impl Plane {
         port: u16,
         flags: &[&str],
     ) -> anyhow::Result<Self> {
-        let servers = Servers::new(setup.directory)?;
+        let servers = Daemons::temporary(setup.directory)?;
         let pki = servers.directory().join("pki");
         let mut keys = tokio::process::Command::new(match setup.side {
             Programs::Trireme(binary) => binary,
@@ -50,12 +51,12 @@ impl Plane {
         keys.args(["keys", "--address", "127.0.0.1", "--address", ADDRESS, "--pki"]);
         output(keys.arg(&pki)).await?;
         let mut plane = Self {
-            admin: Client::new(port, &pki, None)?,
+            admin: Client::new(&format!("127.0.0.1:{port}"), Protocol::Http2, &pki, User::Admin)?,
             servers,
         };
         plane.write_kubeconfig()?;
         if !matches!((setup.side, parts), (Programs::Trireme(_), Parts::All)) {
-            plane.servers.spawn_store(setup.side, &[port + 1])?;
+            setup.side.spawn_store(&mut plane.servers, &[port + 1])?;
         }
         match setup.side {
             Programs::Trireme(binary) => plane.start_trireme(tool, binary, parts, flags).await?,
@@ -68,7 +69,7 @@ impl Plane {
     }
 
     pub fn url(&self) -> String {
-        format!("https://127.0.0.1:{}", self.admin.port)
+        format!("https://{}", self.admin.address)
     }
 
     /// Returns the path of a file such as `kubeconfig` or `pki/ca.crt`.
@@ -79,10 +80,9 @@ impl Plane {
     /// Returns a client with the token of a service account, so that authentication and RBAC are measured
     /// too. It may do everything, and is exempt from flow control.
     pub(crate) async fn account(&self) -> anyhow::Result<Client> {
-        const ACCOUNTS: &str = "/api/v1/namespaces/kube-system/serviceaccounts";
-        let admin = self.admin.connect().await?;
+        let admin = self.admin.another();
+        let token = admin.create_account("kube-system", "bench").await?;
         let metadata = json!({"name": "bench"});
-        admin.ensure(ACCOUNTS, &json!({"metadata": metadata})).await?;
         let binding = json!({
             "metadata": metadata,
             "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
@@ -104,18 +104,10 @@ impl Plane {
         admin
             .ensure("/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas", &schema)
             .await?;
-        let request = json!({"spec": {"expirationSeconds": 86_400}});
-        let issued = admin
-            .post(&format!("{ACCOUNTS}/bench/token"), request.to_string())
-            .await?;
-        let issued: Value = serde_json::from_slice(&issued)?;
-        let token = issued["status"]["token"]
-            .as_str()
-            .context("no token was issued")?;
-        let client = Client::new(self.admin.port, &self.path("pki"), Some(token))?;
-        let connection = client.connect().await?;
+        let address = admin.address.to_string();
+        let client = Client::new(&address, Protocol::Http2, &self.path("pki"), User::Token(&token))?;
         until("the account's permissions", async || {
-            connection.get("/api/v1/pods").await
+            client.another().get("/api/v1/pods").await
         })
         .await?;
         Ok(client)
@@ -128,23 +120,21 @@ impl Plane {
         parts: Parts,
         flags: &[&str],
     ) -> anyhow::Result<()> {
-        let port = self.admin.port;
+        let port = self.admin.address.port();
         let role = match parts {
             // The default range of pods has no room for 5,000 nodes.
             Parts::All => "server --data store --pod-cidr 10.128.0.0/10".to_owned(),
             _ => format!("apiserver --plain-store --store 127.0.0.1:{}", port + 1),
         };
         let line = format!("{role} --pki pki --listen 0.0.0.0:{port} --address {ADDRESS} --cni none");
-        let mut server = Command::new(binary);
-        if let Some((program, arguments)) = tool.split_once(' ') {
-            server = command(Path::new(program), arguments);
-            server.arg(binary);
-        }
-        self.start_api(server.args(line.split_whitespace()).args(flags))
-            .await?;
+        let mut words = Vec::from_iter(tool.split_whitespace().map(OsStr::new));
+        words.push(binary.as_os_str());
+        words.extend(line.split(' ').chain(flags.iter().copied()).map(OsStr::new));
+        self.servers.spawn("apiserver", words[0], &words[1..])?;
+        self.wait_for_api().await?;
         if parts == Parts::ApiAndScheduler {
             let line = format!("scheduler --pki pki --server 127.0.0.1:{port}");
-            self.servers.spawn("scheduler", &mut command(binary, &line))?;
+            self.servers.spawn("scheduler", binary, line.split(' '))?;
         }
         Ok(())
     }
@@ -152,7 +142,7 @@ impl Plane {
     async fn start_upstream(&mut self, server: &Path, parts: Parts, flags: &[&str]) -> anyhow::Result<()> {
         // With their default rate limits, the figures would only show those limits.
         const UNLIMITED: &str = "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 5000 --kube-api-burst 5000";
-        let port = self.admin.port;
+        let port = self.admin.address.port();
         let line = format!(
             "--etcd-servers {} --secure-port {port} --advertise-address {ADDRESS} --authorization-mode Node,RBAC
              --tls-cert-file pki/apiserver.crt --tls-private-key-file pki/apiserver.key --client-ca-file pki/ca.crt
@@ -160,21 +150,22 @@ impl Plane {
              --service-account-issuer https://kubernetes.default.svc.cluster.local --service-cluster-ip-range 10.96.0.0/16",
             url(port + 1)
         );
-        self.start_api(command(server, &line).args(flags)).await?;
+        let args = line.split_whitespace().chain(flags.iter().copied());
+        self.servers.spawn("apiserver", server, args)?;
+        self.wait_for_api().await?;
         if parts != Parts::Api {
-            let mut scheduler = command(&server.with_file_name("kube-scheduler"), UNLIMITED);
-            self.servers.spawn("scheduler", &mut scheduler)?;
+            let scheduler = server.with_file_name("kube-scheduler");
+            self.servers.spawn("scheduler", scheduler, UNLIMITED.split(' '))?;
         }
         if parts == Parts::All {
-            let mut controllers = command(&server.with_file_name("kube-controller-manager"), UNLIMITED);
-            self.servers
-                .spawn("controllers", controllers.args(["--root-ca-file", "pki/ca.crt"]))?;
+            let controllers = server.with_file_name("kube-controller-manager");
+            let args = UNLIMITED.split(' ').chain(["--root-ca-file", "pki/ca.crt"]);
+            self.servers.spawn("controllers", controllers, args)?;
         }
         Ok(())
     }
 
-    async fn start_api(&mut self, command: &mut Command) -> anyhow::Result<()> {
-        self.servers.spawn("apiserver", command)?;
+    async fn wait_for_api(&mut self) -> anyhow::Result<()> {
         let probe = async || {
             let connection = self.admin.connect().await?;
             connection.get("/readyz").await?;
@@ -192,10 +183,4 @@ impl Plane {
         });
         std::fs::write(self.path("kubeconfig"), config.to_string())
     }
-}
-
-fn command(program: &Path, line: &str) -> Command {
-    let mut command = Command::new(program);
-    command.args(line.split_whitespace());
-    command
 }

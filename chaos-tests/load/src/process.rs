@@ -1,89 +1,18 @@
 //! What a load costs, from `/proc` and `/sys`.
 
-use crate::servers::Servers;
 use anyhow::Context as _;
-use results::Figures;
 use std::fs::{self, File};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Linux reports CPU time in hundredths of a second, so very short loads have coarse figures.
 const TICKS_PER_SECOND: f64 = 100.0;
+const ESTABLISHED: &str = "01";
 
-/// Measures from its start to its stop.
-pub struct Meter<'a> {
-    servers: &'a Servers,
-    written_bytes: Option<f64>,
-    cpu: CpuSeconds,
-    started: Instant,
-}
-
-struct CpuSeconds {
-    servers: f64,
-    client: f64,
-    machine: f64,
-}
-
-impl<'a> Meter<'a> {
-    pub fn start(servers: &'a Servers) -> anyhow::Result<Self> {
-        Ok(Self {
-            servers,
-            written_bytes: written_bytes(servers.directory()),
-            cpu: CpuSeconds::read(servers)?,
-            started: Instant::now(),
-        })
-    }
-
-    /// Returns the figures of the operations that had these latencies. Costs are those of one operation.
-    pub fn stop(self, mut latencies: Vec<Duration>) -> anyhow::Result<Figures> {
-        let seconds = self.started.elapsed().as_secs_f64();
-        let cpu = CpuSeconds::read(self.servers)?;
-        let servers = cpu.servers - self.cpu.servers;
-        let client = cpu.client - self.cpu.client;
-        let others = cpu.machine - self.cpu.machine - servers - client;
-        let count = latencies.len() as f64;
-        let mut measured = figures([
-            ("per_second", count / seconds),
-            ("p50_ms", percentile_ms(&mut latencies, 50)),
-            ("p99_ms", percentile_ms(&mut latencies, 99)),
-            ("cpu_us", servers * 1e6 / count),
-            ("client_cpu_us", client * 1e6 / count),
-            ("other_cores", others.max(0.0) / seconds),
-            ("peak_mib", memory_mib(&self.servers.pids(), Memory::Peak)?),
-        ]);
-        if let Some((before, after)) = self.written_bytes.zip(written_bytes(self.servers.directory())) {
-            measured.extend(figures([("written_kb", (after - before) / 1e3 / count)]));
-        }
-        Ok(measured)
-    }
-}
-
-impl CpuSeconds {
-    fn read(servers: &Servers) -> anyhow::Result<Self> {
-        let stat = fs::read_to_string("/proc/stat")?;
-        // All but idle and iowait: user, nice, system, irq, softirq and steal (proc_stat(5)).
-        let busy = sum_of_fields(&stat, &[1, 2, 3, 6, 7, 8]).context("failed to parse /proc/stat")?;
-        Ok(Self {
-            servers: cpu_seconds(&servers.pids())?,
-            client: cpu_seconds(&[std::process::id()])?,
-            machine: busy / TICKS_PER_SECOND,
-        })
-    }
-}
-
-/// Rounds the values to three decimals.
-pub fn figures<const N: usize>(values: [(&str, f64); N]) -> Figures {
-    values
-        .map(|(name, value)| (name.to_owned(), (value * 1e3).round() / 1e3))
-        .into()
-}
-
-/// Returns the percentile by nearest rank, or NaN if there are no latencies.
-pub fn percentile_ms(latencies: &mut [Duration], percent: usize) -> f64 {
-    match (latencies.len() * percent).div_ceil(100).checked_sub(1) {
-        Some(index) => latencies.select_nth_unstable(index).1.as_secs_f64() * 1e3,
-        None => f64::NAN,
-    }
+/// Returns how long the machine's cores have been busy.
+pub fn machine_cpu_seconds() -> anyhow::Result<f64> {
+    // All but idle and iowait: user, nice, system, irq, softirq and steal (proc_stat(5)).
+    let busy = sum_of_fields(&fs::read_to_string("/proc/stat")?, &[1, 2, 3, 6, 7, 8]);
+    Ok(busy.context("failed to parse /proc/stat")? / TICKS_PER_SECOND)
 }
 
 /// Returns the user and system time of the processes together.
@@ -104,21 +33,60 @@ pub enum Memory {
 
 pub fn memory_mib(pids: &[u32], kind: Memory) -> anyhow::Result<f64> {
     let (file, name) = match kind {
-        Memory::Resident => ("status", "\nVmRSS:"),
-        Memory::Peak => ("status", "\nVmHWM:"),
-        Memory::Proportional => ("smaps_rollup", "\nPss:"),
-        Memory::Anonymous => ("status", "\nRssAnon:"),
+        Memory::Resident => ("status", "VmRSS:"),
+        Memory::Peak => ("status", "VmHWM:"),
+        Memory::Proportional => ("smaps_rollup", "Pss:"),
+        Memory::Anonymous => ("status", "RssAnon:"),
     };
-    Ok(sum_of_processes(pids, file, |text| sum_of_fields(text.split_once(name)?.1, &[0]))? / 1024.0)
+    sum_of_processes(pids, file, |text| mib(text, name))
+}
+
+pub fn children(pid: u32) -> Vec<u32> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+    let listed: String = threads
+        .flat_map(|thread| fs::read_to_string(thread?.path().join("children")))
+        .collect();
+    listed.split_whitespace().flat_map(str::parse).collect()
+}
+
+/// Returns the child whose first argument is `command`.
+pub fn child(pid: u32, command: &str) -> Option<u32> {
+    let matches = |line: String| line.split('\0').nth(1) == Some(command);
+    children(pid)
+        .into_iter()
+        .find(|child| read(*child, "cmdline").is_ok_and(matches))
+}
+
+/// Counts the TCP connections to a port in the process's network namespace.
+pub fn connections_to(pid: u32, port: u16) -> anyhow::Result<usize> {
+    let ipv6 = read(pid, "net/tcp6").unwrap_or_default();
+    Ok(connections(&read(pid, "net/tcp")?, port) + connections(&ipv6, port))
+}
+
+fn read(pid: u32, file: &str) -> anyhow::Result<String> {
+    let path = format!("/proc/{pid}/{file}");
+    fs::read_to_string(&path).with_context(|| format!("failed to read {path}"))
 }
 
 fn sum_of_processes(pids: &[u32], file: &str, parse: impl Fn(&str) -> Option<f64>) -> anyhow::Result<f64> {
-    let of_process = |pid| {
-        let path = format!("/proc/{pid}/{file}");
-        let text = fs::read_to_string(&path).with_context(|| format!("failed to read {path}"))?;
-        parse(&text).with_context(|| format!("failed to parse {path}"))
+    let value = |pid: &u32| parse(&read(*pid, file)?).with_context(|| format!("process {pid} has ended"));
+    pids.iter().map(value).sum()
+}
+
+fn mib(text: &str, name: &str) -> Option<f64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(sum_of_fields(rest, &[0])? / 1024.0)
+}
+
+fn connections(sockets: &str, port: u16) -> usize {
+    let port = format!(":{port:04X}");
+    let is_connection = |line: &&str| {
+        let mut fields = line.split_whitespace();
+        let local = fields.nth(1);
+        let state = fields.nth(1);
+        local.is_some_and(|local| local.ends_with(&port)) && state == Some(ESTABLISHED)
     };
-    pids.iter().map(of_process).sum()
+    sockets.lines().filter(is_connection).count()
 }
 
 /// Adds utime and stime (proc_pid_stat(5)). The name before them may contain anything.
@@ -128,7 +96,7 @@ fn cpu_ticks(stat: &str) -> Option<f64> {
 
 /// Returns all bytes that were written to the disk of `directory`, or `None` if it has no block device.
 /// A process's own counter would also count the unchanged parts of large pages.
-fn written_bytes(directory: &Path) -> Option<f64> {
+pub fn written_bytes(directory: &Path) -> Option<f64> {
     let directory = File::open(directory).ok()?;
     rustix::fs::syncfs(&directory).ok()?;
     let device = rustix::fs::fstat(&directory).ok()?.st_dev;
@@ -153,19 +121,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_by_nearest_rank() {
-        let mut latencies = Vec::from_iter((1..=101).rev().map(Duration::from_secs));
-        let found = [50, 99, 100].map(|percent| percentile_ms(&mut latencies, percent));
-        assert_eq!(found, [51_000.0, 100_000.0, 101_000.0]);
-        assert!(percentile_ms(&mut [], 50).is_nan());
-    }
-
-    #[test]
     fn cpu_time_is_that_of_the_process_without_its_children() {
         assert_eq!(
             cpu_ticks("7 (a) b) S 1 7 7 0 -1 4194560 90 0 3 0 200 31 5000 6000 20"),
             Some(231.0)
         );
         assert_eq!(cpu_ticks("7 (a) S 1"), None);
+    }
+
+    #[test]
+    fn usage_leaves_out_the_children() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 10 20 30 40 150 50 900 900 20 0";
+        assert_eq!(cpu_ticks(stat), Some(2.0 * TICKS_PER_SECOND));
+        let status = "VmHWM:\t 3072 kB\nVmRSS:\t 1024 kB\n";
+        assert_eq!(mib(status, "VmRSS:"), Some(1.0));
+        assert_eq!(mib(status, "VmHWM:"), Some(3.0));
+        assert_eq!(mib("State:\tZ (zombie)\n", "VmRSS:"), None);
+    }
+
+    #[test]
+    fn listeners_and_outgoing_connections_are_not_counted() {
+        let sockets = "sl local_address rem_address st
+            0: 00000000:192B 00000000:0000 0A
+            1: 0200C80A:192B E800C80A:9C40 01
+            2: 0200C80A:9C41 0300C80A:192B 01";
+        assert_eq!(connections(sockets, 6443), 1);
     }
 }

@@ -1,11 +1,13 @@
 //! Serves the tests' images. Loading them into the nodes isn't enough, because some tests always pull.
 
 use anyhow::Context as _;
-use chaos_load::{ADDRESS, Servers, output};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use test_harness::Daemons;
+use test_harness::isolation::ADDRESS;
+use test_harness::nonblocking::output;
 use tokio::process::Command;
 
 const PORT: u16 = 5000;
@@ -14,7 +16,7 @@ const PORT: u16 = 5000;
 pub struct Registry {
     /// The digest of each image, by its name.
     pub digests: BTreeMap<String, String>,
-    server: Servers,
+    server: Daemons,
 }
 
 /// An entry in the `manifest.json` of an archive.
@@ -26,17 +28,14 @@ struct Image {
 
 impl Registry {
     pub async fn start(parent: &Path, archives: &[PathBuf]) -> anyhow::Result<Self> {
-        let mut server = Servers::new(parent)?;
+        let mut server = Daemons::temporary(parent)?;
         let config = json!({
             "version": "0.1",
             "storage": {"filesystem": {"rootdirectory": server.directory()}},
             "http": {"addr": format!("{ADDRESS}:{PORT}")},
         });
         std::fs::write(server.directory().join("config.yml"), config.to_string())?;
-        server.spawn(
-            "registry",
-            std::process::Command::new("docker-registry").args(["serve", "config.yml"]),
-        )?;
+        server.spawn("registry", "docker-registry", ["serve", "config.yml"])?;
         server
             .ready(async || Ok(tokio::net::TcpStream::connect((ADDRESS, PORT)).await?))
             .await?;

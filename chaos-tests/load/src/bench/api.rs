@@ -1,12 +1,12 @@
 //! Requests for pods to an API server. No controllers run, because they would delete pods whose
 //! nodes don't exist.
 
+use crate::bench::meter::Meter;
 use crate::bench::objects;
 use crate::bench::workers::{Events, Length, Rows, Worker, drive, since, stamp};
-use crate::client::{Client, Connection, STRATEGIC};
+use crate::client::{Client, STRATEGIC};
 use crate::plane::{PORT, Parts, Plane};
-use crate::process::Meter;
-use crate::servers::Setup;
+use crate::programs::Setup;
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use serde::de::IgnoredAny;
@@ -103,7 +103,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
 
 struct Requester {
     load: Load,
-    connection: Connection,
+    connection: Client,
     pods: usize,
     nodes: usize,
 }
@@ -168,10 +168,8 @@ struct ListMeta {
 }
 
 impl List {
-    async fn get(connection: &Connection, query: &str) -> anyhow::Result<Self> {
-        Ok(serde_json::from_slice(
-            &connection.get(&format!("/api/v1/pods?{query}")).await?,
-        )?)
+    async fn get(connection: &Client, query: &str) -> anyhow::Result<Self> {
+        connection.get_json(&format!("/api/v1/pods?{query}")).await
     }
 }
 
@@ -205,9 +203,8 @@ async fn watch_nodes(client: &Client, nodes: usize, events: &mut Events) -> anyh
         let log = events.log();
         events.spawn(async move {
             loop {
-                let lines = watch.next().await?.context("a watch has ended")?;
-                for event in serde_json::Deserializer::from_slice(&lines).into_iter::<Event>() {
-                    log.record([since(event?.object.status.message.parse()?)]);
+                for event in watch.next::<Event>().await?.context("a watch has ended")? {
+                    log.record([since(event.object.status.message.parse()?)]);
                 }
             }
         });

@@ -1,6 +1,6 @@
 //! One watch that reports each pod once, when it has got a node.
 
-use crate::client::Connection;
+use crate::client::Client;
 use anyhow::ensure;
 use serde::Deserialize;
 use std::collections::HashSet;
@@ -31,7 +31,7 @@ struct Object {
 
 /// Calls `report` for every bound pod. Fails if one is deleted, which no load asks for.
 pub async fn follow(
-    connection: Connection,
+    connection: Client,
     mut report: impl FnMut(Metadata) -> anyhow::Result<()>,
 ) -> anyhow::Result<Infallible> {
     const FROM_ALL_PODS: &str = "0";
@@ -41,9 +41,8 @@ pub async fn follow(
     loop {
         let path = format!("/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D&resourceVersion={version}");
         let mut watch = connection.watch(&path).await?;
-        while let Some(lines) = watch.next().await? {
-            for event in serde_json::Deserializer::from_slice(&lines).into_iter::<Event>() {
-                let event = event?;
+        while let Some(events) = watch.next::<Event>().await? {
+            for event in events {
                 if event.kind == "ERROR" {
                     FROM_ALL_PODS.clone_into(&mut version);
                     continue;

@@ -4,12 +4,14 @@
 //! their watches.
 
 use crate::bench::bound_pods::{self, Metadata};
+use crate::bench::meter::Meter;
 use crate::bench::objects::{self, NODES};
 use crate::bench::workers::{EventLog, Events, PATIENCE, Rows};
-use crate::client::{Client, Connection, MERGE, STRATEGIC};
+use crate::client::{Client, MERGE, STRATEGIC};
 use crate::plane::{PORT, Parts, Plane};
-use crate::process::{Memory, Meter, cpu_seconds, figures, memory_mib, percentile_ms};
-use crate::servers::Setup;
+use crate::process::{Memory, cpu_seconds, memory_mib};
+use crate::programs::Setup;
+use crate::statistics::{figures, percentile_ms};
 use anyhow::ensure;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -26,13 +28,16 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 const RENEWAL: Duration = Duration::from_secs(10);
 /// How long no Node may change before the measurement. It is the period of upstream's node controller.
 const QUIET: Duration = Duration::from_secs(5);
+/// kube-apiserver closes a connection after 90 s without a request (`pkg/server/secure_serving.go` in
+/// `k8s.io/apiserver`).
+const MAX_IDLE: Duration = Duration::from_secs(30);
 const NODE_CORES: u32 = 32;
 const NODES_PER_CONNECTION: usize = 250;
 const PODS_PER_NODE: usize = 110;
 const REPLICAS: usize = 30;
 const DEPLOYMENTS_PER_NAMESPACE: usize = 100;
 /// The next Deployment waits while this many pods don't run yet.
-const MOST_STARTING: usize = 3000;
+const MAX_STARTING: usize = 3000;
 /// The registrations or status reports that are sent at a time.
 const CONCURRENT: usize = 50;
 
@@ -69,16 +74,16 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     let client = plane.account().await?;
     let connection = client.connect().await?;
     let mut running = Events::default();
-    running.spawn(connection.clone().keep_open());
+    running.spawn(keep_open(connection.clone()));
     let renewals = start_nodes(&client, options.nodes.get(), &mut running).await?;
     settle(&connection, &mut running).await?;
     // The queue is full, and the run fails, only if there are more pods than were asked for.
-    let (bound, to_start) = mpsc::channel(MOST_STARTING + REPLICAS);
+    let (bound, to_start) = mpsc::channel(MAX_STARTING + REPLICAS);
     running.spawn(bound_pods::follow(client.connect().await?, move |pod| {
         Ok(bound.try_send(pod)?)
     }));
     let reporter = client.connect().await?;
-    running.spawn(reporter.clone().keep_open());
+    running.spawn(keep_open(reporter.clone()));
     running.spawn(start_pods(reporter, to_start, running.log()));
 
     let mut rows = Rows::new();
@@ -88,7 +93,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         renewals.take();
         for (new, number) in (deployments..step).enumerate() {
             running
-                .reach((new * REPLICAS).saturating_sub(MOST_STARTING))
+                .reach((new * REPLICAS).saturating_sub(MAX_STARTING))
                 .await?;
             create_application(&connection, number).await?;
         }
@@ -107,6 +112,14 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         deployments = step;
     }
     Ok(rows)
+}
+
+/// Sends a small request now and then, so that the server doesn't close the connection as idle.
+async fn keep_open(connection: Client) -> anyhow::Result<Infallible> {
+    loop {
+        sleep(MAX_IDLE).await;
+        connection.get("/api/v1/namespaces/kube-system").await?;
+    }
 }
 
 async fn idle_cores(plane: &Plane, interval: Duration) -> anyhow::Result<f64> {
@@ -137,14 +150,14 @@ async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyho
 
 /// Waits until all nodes take pods and the controllers have stopped changing them, so that their registration
 /// doesn't count as the cost of pods.
-async fn settle(connection: &Connection, tasks: &mut Events) -> anyhow::Result<()> {
+async fn settle(connection: &Client, tasks: &mut Events) -> anyhow::Result<()> {
     let mut before = Vec::new();
     let mut fewest = usize::MAX;
     let mut progressed = Instant::now();
     loop {
         // Fails if a renewal has failed.
         tasks.reach(0).await?;
-        let list: NodeList = serde_json::from_slice(&connection.get(NODES).await?)?;
+        let list: NodeList = connection.get_json(NODES).await?;
         let left = unsettled(&before, &list.items);
         if left == 0 {
             return Ok(());
@@ -181,7 +194,7 @@ fn unsettled(before: &[Node], now: &[Node]) -> usize {
         .count()
 }
 
-async fn renew(connection: Connection, number: usize, log: EventLog) -> anyhow::Result<Infallible> {
+async fn renew(connection: Client, number: usize, log: EventLog) -> anyhow::Result<Infallible> {
     let path = format!("{LEASES}/{}", objects::node_name(number));
     sleep(RENEWAL.mul_f64(rand::random())).await;
     loop {
@@ -200,7 +213,7 @@ fn lease(number: usize) -> Value {
 
 /// Reports bound pods as running, and logs the latency of each report.
 async fn start_pods(
-    connection: Connection,
+    connection: Client,
     mut pods: mpsc::Receiver<Metadata>,
     log: EventLog,
 ) -> anyhow::Result<Infallible> {
@@ -215,7 +228,7 @@ async fn start_pods(
     std::future::pending().await
 }
 
-async fn report_running(connection: &Connection, number: usize, pod: Metadata) -> anyhow::Result<Duration> {
+async fn report_running(connection: &Client, number: usize, pod: Metadata) -> anyhow::Result<Duration> {
     let path = format!("/api/v1/namespaces/{}/pods/{}/status", pod.namespace, pod.name);
     let sent = Instant::now();
     connection
@@ -225,7 +238,7 @@ async fn report_running(connection: &Connection, number: usize, pod: Metadata) -
 }
 
 /// Creates a Deployment and its Service.
-async fn create_application(connection: &Connection, number: usize) -> anyhow::Result<()> {
+async fn create_application(connection: &Client, number: usize) -> anyhow::Result<()> {
     let namespace = format!("team-{}", number / DEPLOYMENTS_PER_NAMESPACE);
     if number.is_multiple_of(DEPLOYMENTS_PER_NAMESPACE) {
         objects::create_namespace(connection, &namespace).await?;

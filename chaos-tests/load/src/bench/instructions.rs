@@ -3,10 +3,10 @@
 
 use crate::bench::objects;
 use crate::bench::workers::Rows;
-use crate::client::{Connection, MERGE, STRATEGIC};
+use crate::client::{Client, MERGE, STRATEGIC};
 use crate::plane::{PORT, Parts, Plane};
-use crate::process::figures;
-use crate::servers::{Setup, output};
+use crate::programs::Setup;
+use crate::statistics::figures;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use results::Round;
@@ -16,6 +16,7 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use test_harness::nonblocking::output;
 use tokio::process::Command;
 
 /// The server starts faster without instrumentation.
@@ -129,7 +130,7 @@ pub fn check_budgets(rounds: &[Round]) -> anyhow::Result<()> {
 impl Request {
     /// Sends this request for each of the `objects` in turn, and waits until the watch cache has
     /// their changes.
-    async fn send(self, connection: &Connection, objects: Range<usize>) -> anyhow::Result<()> {
+    async fn send(self, connection: &Client, objects: Range<usize>) -> anyhow::Result<()> {
         const CONFIG_MAPS: &str = "/api/v1/namespaces/bench/configmaps";
         for number in objects {
             let name = format!("pod-{number:06}");

@@ -1,6 +1,6 @@
 //! The Kubernetes objects that the loads create.
 
-use crate::client::Connection;
+use crate::client::Client;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::sync::LazyLock;
@@ -93,7 +93,7 @@ pub fn node_name(number: usize) -> String {
 }
 
 /// Creates a namespace with the service account that admission asks for, so that no controller needs to run.
-pub async fn create_namespace(connection: &Connection, name: &str) -> anyhow::Result<()> {
+pub async fn create_namespace(connection: &Client, name: &str) -> anyhow::Result<()> {
     let named = |name: &str| json!({"metadata": {"name": name}});
     connection.ensure("/api/v1/namespaces", &named(name)).await?;
     let accounts = format!("/api/v1/namespaces/{name}/serviceaccounts");

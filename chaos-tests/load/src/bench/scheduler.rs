@@ -4,12 +4,13 @@
 //! A slow API server hides a fast scheduler: `created_per_second` then equals `per_second`.
 
 use crate::bench::bound_pods;
+use crate::bench::meter::Meter;
 use crate::bench::objects::{self, NODES, ZONE};
 use crate::bench::workers::{Events, Length, Rows, Worker, drive, since, stamp};
-use crate::client::{Connection, MERGE};
+use crate::client::{Client, MERGE};
 use crate::plane::{PORT, Parts, Plane};
-use crate::process::{Meter, figures};
-use crate::servers::Setup;
+use crate::programs::Setup;
+use crate::statistics::figures;
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -99,7 +100,7 @@ enum Kind {
 struct Creator {
     kind: Kind,
     shape: Shape,
-    connection: Connection,
+    connection: Client,
 }
 
 impl Worker for Creator {

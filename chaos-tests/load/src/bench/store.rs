@@ -4,9 +4,11 @@ pub mod catch_up;
 mod mixed;
 mod requests;
 
+use crate::bench::meter::Meter;
 use crate::bench::workers::{Events, Length, Rows, Worker, drive};
-use crate::process::{Memory, Meter, figures, memory_mib};
-use crate::servers::{Servers, Setup, url};
+use crate::process::{Memory, memory_mib};
+use crate::programs::{Setup, url};
+use crate::statistics::figures;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -18,6 +20,7 @@ use results::Figures;
 use serde::Serialize;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Instant;
+use test_harness::Daemons;
 use tonic::transport::Channel;
 
 const PREFIX: &str = "bench/";
@@ -84,7 +87,7 @@ enum Load {
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
     let mut store = Store {
         options,
-        servers: Servers::new(setup.directory)?,
+        servers: Daemons::temporary(setup.directory)?,
         channels: Vec::new(),
     };
     store.start(setup).await?;
@@ -113,7 +116,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
 
 struct Store<'a> {
     options: &'a Options,
-    servers: Servers,
+    servers: Daemons,
     /// The first goes to the leader, so that no figure depends on who won the election.
     channels: Vec<Channel>,
 }
@@ -123,7 +126,7 @@ impl Store<'_> {
     async fn start(&mut self, setup: &Setup<'_>) -> anyhow::Result<()> {
         let members = 0..u16::from(self.options.members.get());
         let ports = Vec::from_iter(members.map(|member| 2379 + 2 * member));
-        self.servers.spawn_store(setup.side, &ports)?;
+        setup.side.spawn_store(&mut self.servers, &ports)?;
         let leader = self.servers.ready(async || leader(&ports).await).await?;
         self.channels.clear();
         for port in ports

@@ -1,6 +1,6 @@
 //! Clients in a closed loop, and the events that their writes cause.
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use results::Figures;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How long a run waits without any progress before it fails.
 pub const PATIENCE: Duration = Duration::from_secs(120);
@@ -137,22 +137,6 @@ pub fn since(earlier: u64) -> Duration {
     Duration::from_nanos(stamp().saturating_sub(earlier))
 }
 
-/// Repeats `probe` until it succeeds.
-pub async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut last = anyhow!("no response");
-    let attempts = async {
-        loop {
-            match probe().await {
-                Ok(value) => return value,
-                Err(error) => last = error,
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let outcome = timeout(PATIENCE, attempts).await;
-    outcome.map_err(|_| last.context(format!("timed out waiting for {what}")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,7 +164,7 @@ mod tests {
         assert_eq!(events.take(2).await.unwrap().len(), 2);
         events.log().record([Duration::ZERO; 2]);
         assert!(events.take(1).await.is_err());
-        events.spawn(async { Err(anyhow!("ended")) });
+        events.spawn(async { Err(anyhow::anyhow!("ended")) });
         assert_eq!(events.take(1).await.unwrap_err().to_string(), "ended");
     }
 }

@@ -1,17 +1,19 @@
 //! What the tenant does. It has the role `edit` in the namespace `a`, and no ResourceQuota.
 
-use crate::client::{Client, ENDPOINT};
+use crate::client::{Client, JSON, MERGE, Stream, TIMEOUT};
+use anyhow::Context as _;
 use base64::Engine as _;
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use support::BoxedIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/a/configmaps";
 const EVENTS: &str = "/api/v1/namespaces/a/events";
@@ -69,7 +71,7 @@ fn pod_spec(node: &str) -> Value {
 /// Starts the flood, which lasts until the tasks are dropped. Its pods may fill `node`.
 pub async fn start(
     kind: Kind,
-    mut tenant: Client,
+    tenant: Client,
     node: &str,
     responses: &Responses,
 ) -> anyhow::Result<JoinSet<()>> {
@@ -141,12 +143,13 @@ pub async fn start(
     Ok(tasks)
 }
 
-async fn repeat(mut client: Client, actions: Vec<Action>, responses: Responses) {
+async fn repeat(client: Client, actions: Vec<Action>, responses: Responses) {
     let mut held = VecDeque::new();
     for action in actions.iter().cycle() {
-        let code = act(&mut client, action, &mut held)
-            .await
-            .map_or(0, |status| status.as_u16());
+        let code = match timeout(TIMEOUT, act(&client, action, &mut held)).await {
+            Ok(Ok(status)) => status.as_u16(),
+            _ => 0,
+        };
         *responses.lock().entry(code).or_default() += 1;
         if !(100..300).contains(&code) {
             tokio::time::sleep(PAUSE).await;
@@ -155,9 +158,9 @@ async fn repeat(mut client: Client, actions: Vec<Action>, responses: Responses) 
 }
 
 async fn act(
-    client: &mut Client,
+    client: &Client,
     action: &Action,
-    held: &mut VecDeque<BoxedIo>,
+    held: &mut VecDeque<Box<dyn Stream>>,
 ) -> anyhow::Result<StatusCode> {
     let (method, path, body) = match action {
         Action::Create(path, body) => (Method::POST, (*path).to_owned(), body.clone()),
@@ -168,11 +171,11 @@ async fn act(
         ),
         Action::List(path) => (Method::GET, format!("{path}?limit=500"), Bytes::new()),
         Action::Hold(target, headers) => {
-            let mut stream = client.connect().await?;
-            let token = client.token.as_deref().unwrap_or_default();
-            let head = format!(
-                "GET {target} HTTP/1.1\r\nHost: {ENDPOINT}\r\nAuthorization: Bearer {token}\r\n{headers}\r\n"
-            );
+            let mut stream = client.dial().await?;
+            let token = client.authorization.as_ref().context("no token")?.to_str()?;
+            let host = client.address;
+            let head =
+                format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nAuthorization: {token}\r\n{headers}\r\n");
             stream.write_all(head.as_bytes()).await?;
             stream.flush().await?;
             let mut line = [0; "HTTP/1.1 200".len()];
@@ -182,7 +185,11 @@ async fn act(
             return Ok(StatusCode::from_bytes(&line["HTTP/1.1 ".len()..])?);
         }
     };
-    Ok(client.send(method, &path, body).await?.0)
+    let kind = if method == Method::PATCH { MERGE } else { JSON };
+    let mut response = client.send(method, &path, kind, body).await?;
+    // A list can have hundreds of megabytes, so it isn't kept.
+    while response.frame().await.transpose()?.is_some() {}
+    Ok(response.status())
 }
 
 /// Plays the tenant's pod.
@@ -202,7 +209,7 @@ async fn accept_upgrades(listener: tokio::net::TcpListener) {
 
 /// Returns text that doesn't compress.
 fn noise(length: usize) -> String {
-    let mut bytes = vec![0; length / 4 * 3];
-    support::Random::from_os().fill(&mut bytes);
+    let mut bytes = vec![0_u8; length / 4 * 3];
+    rand::fill(&mut bytes[..]);
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }

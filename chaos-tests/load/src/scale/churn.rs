@@ -5,11 +5,10 @@ use super::latencies::{self, Timing};
 use super::report::{Report, note};
 use super::starts::Starts;
 use super::workload;
-use anyhow::Context as _;
-use serde_json::json;
-use std::hash::{BuildHasher as _, RandomState};
-use std::sync::mpsc;
+use rand::seq::SliceRandom as _;
 use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 /// How long the last replacements get to start.
 const LAST_START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,56 +28,54 @@ pub struct Outcome {
 
 impl Churn {
     /// Lists the pods, which shouldn't count as a cost of the churn.
-    pub fn prepare(api: &Api) -> anyhow::Result<Self> {
-        let mut pods = Vec::from_iter(workload::running_pods(api)?);
-        let order = RandomState::new();
-        pods.sort_by_cached_key(|pod| order.hash_one(pod));
-        let version = workload::version(api)?;
+    pub async fn prepare(api: &Api) -> anyhow::Result<Self> {
+        let mut pods = Vec::from_iter(workload::running_pods(api).await?);
+        pods.shuffle(&mut rand::rng());
+        let version = workload::version(api).await?;
         Ok(Self { pods, version })
     }
 
     /// Causes `rate` changes in a second. A deletion and the creation that follows it are two changes.
-    pub fn run(self, api: &Api, rate: u32, duration: Duration) -> anyhow::Result<Outcome> {
-        let Self { pods, version } = self;
-        let (ready, replacements) = mpsc::channel();
-        let (written, writes) = mpsc::channel();
+    pub async fn run(self, api: Api, rate: u32, duration: Duration) -> anyhow::Result<Outcome> {
+        // The queue never has more entries than the cluster has pods.
+        let (ready, mut pods) = mpsc::unbounded_channel();
+        self.pods.into_iter().try_for_each(|pod| ready.send(pod))?;
         let origin = Instant::now();
-        let starts = std::thread::scope(|scope| {
-            let watching = scope
-                .spawn(move || Starts::watch(api, version, origin, duration + LAST_START_TIMEOUT, &ready));
-            let times = (0..).map(|number| Duration::from_secs(2) * number / rate);
-            for (time, pod) in times
-                .take_while(|time| origin.elapsed().max(*time) < duration)
-                .zip(pods.into_iter().chain(&replacements))
-            {
-                std::thread::sleep(time.saturating_sub(origin.elapsed()));
-                // Each write has its own thread, so that a slow one doesn't lower the rate. Without a handle,
-                // a thread is freed when it ends, so the timeout of a request bounds their number.
-                let written = written.clone();
-                scope.spawn(move || {
-                    let _received = written.send(delete(api, &pod, origin));
-                });
+        let watcher = api.clone();
+        let starts = tokio::spawn(async move {
+            Starts::watch(
+                &watcher,
+                self.version,
+                origin,
+                duration + LAST_START_TIMEOUT,
+                &ready,
+            )
+            .await
+        });
+        let mut writes = JoinSet::new();
+        for time in (0..).map(|number| Duration::from_secs(2) * number / rate) {
+            if origin.elapsed().max(time) >= duration {
+                break;
             }
-            watching.join().ok().context("failed to watch the pods")
-        })?;
-        let writes: Vec<_> = writes.try_iter().collect();
+            let Some(pod) = pods.recv().await else { break };
+            tokio::time::sleep(time.saturating_sub(origin.elapsed())).await;
+            // Each write has its own task, so that a slow one doesn't lower the rate.
+            writes.spawn(delete(api.clone(), pod, origin));
+        }
+        let writes = writes.join_all().await;
         Ok(Outcome {
             duration,
             succeeded: writes.iter().filter(|(_, is_ok)| *is_ok).count(),
             writes: writes.into_iter().map(|(timing, _)| timing).collect(),
-            starts,
+            starts: starts.await?,
         })
     }
 }
 
 /// Returns the timing of the deletion, and whether it succeeded.
-fn delete(api: &Api, pod: &str, origin: Instant) -> (Timing, bool) {
+async fn delete(api: Api, pod: String, origin: Instant) -> (Timing, bool) {
     let began = origin.elapsed();
-    let result = api.send_once(
-        "DELETE",
-        pod,
-        &json!({"apiVersion": "v1", "kind": "DeleteOptions"}),
-    );
+    let result = api.client.delete(&pod).await;
     let took = origin.elapsed().saturating_sub(began);
     if let Err(error) = &result {
         eprintln!("failed to delete a pod: {error:#}");

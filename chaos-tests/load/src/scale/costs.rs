@@ -2,15 +2,16 @@
 //!
 //! A figure named `server_*` is that of the server that uses most. `servers_*` and `simulators_*` are sums.
 
-use super::items;
-use super::metrics::{API_SERVER, Endpoint, Metrics, STORE};
-use super::process::{Process, Usage};
+use super::cluster::pki;
 use super::report::{Report, note};
+use crate::client::{Client, Protocol, User};
+use crate::local_cluster::Status;
+use crate::metrics::Metrics;
+use crate::plane::PORT;
+use crate::process::{self, Memory, cpu_seconds, memory_mib};
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
-use std::path::PathBuf;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// Into how many intervals the samples divide the churn.
 const INTERVALS: u32 = 12;
@@ -26,16 +27,19 @@ const STORE_BYTES: &str = "etcd_mvcc_db_total_size_in_bytes";
 const COMPACTIONS: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
 const LONG_RUNNING: &str = "apiserver_longrunning_requests";
 
-struct Server {
-    /// `trireme server`, without the machine's supervisor, agent and runtime.
-    process: Process,
-    address: String,
-    pki: PathBuf,
+#[derive(Default)]
+pub struct Meter {
+    /// Each `trireme server`, without the machine's supervisor, agent and runtime.
+    servers: Vec<u32>,
+    simulators: Vec<u32>,
+    api_servers: Vec<Client>,
+    stores: Vec<Client>,
 }
 
-pub struct Meter {
-    servers: Vec<Server>,
-    simulators: Vec<Process>,
+struct Usage {
+    cpu_seconds: f64,
+    resident_mib: f64,
+    peak_mib: f64,
 }
 
 struct Sample {
@@ -46,56 +50,53 @@ struct Sample {
 
 impl Meter {
     /// Finds the processes in the output of `trireme status`.
-    pub fn new(profile: &str, status: &Value) -> anyhow::Result<Self> {
-        let mut servers = Vec::new();
-        let mut simulators = Vec::new();
-        for component in items(&status["components"]) {
-            let text = |field: &str| component[field].as_str().unwrap_or_default();
-            let name = text("name");
-            let process = component["pid"].as_u64().map(Process);
+    pub fn new(profile: &str, status: Status) -> anyhow::Result<Self> {
+        let mut meter = Self::default();
+        for component in status.components {
+            let name = component.name;
             let stopped = || format!("{name} isn't running");
             if name.starts_with(&format!("{profile}-sim-")) {
-                simulators.push(process.with_context(stopped)?);
+                meter.simulators.push(component.pid.with_context(stopped)?);
             } else if name.starts_with(&format!("{profile}-server-")) {
-                let process = process.and_then(|supervisor| supervisor.child("server"));
-                servers.push(Server {
-                    process: process.with_context(stopped)?,
-                    address: text("address").to_owned(),
-                    pki: format!("/var/lib/trireme/{profile}/nodes/{name}/root/etc/trireme").into(),
-                });
+                let pid = component
+                    .pid
+                    .and_then(|supervisor| process::child(supervisor, "server"));
+                meter.servers.push(pid.with_context(stopped)?);
+                let host = component.address.with_context(stopped)?;
+                let pki = pki(profile, &name);
+                let client = |port, user| Client::new(&format!("{host}:{port}"), Protocol::Http1, &pki, user);
+                meter.api_servers.push(client(PORT, User::Admin)?);
+                meter.stores.push(client(2379, User::StoreClient)?);
             }
         }
-        ensure!(!servers.is_empty(), "the cluster's status names no server");
-        Ok(Self { servers, simulators })
+        ensure!(!meter.servers.is_empty(), "the cluster's status names no server");
+        Ok(meter)
     }
 
     /// Records the costs of a cluster in which nothing changes for `duration`.
-    pub fn idle(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
+    pub async fn idle(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
         let first = self.sample()?;
-        sleep(duration);
+        sleep(duration).await;
         let last = self.sample()?;
         last.record_cores(&first, "idle", report)?;
         last.record_memory("idle", report)?;
         last.record_peaks(report)?;
-        let connections = self
-            .servers
-            .iter()
-            .map(|server| server.process.connections(API_SERVER.port));
+        let connections = self.servers.iter().map(|pid| process::connections_to(*pid, PORT));
         report.count("connections", connections.sum::<anyhow::Result<_>>()?)?;
-        if let Some(requests) = self.metric(&API_SERVER, LONG_RUNNING) {
+        if let Some(requests) = metric(&self.api_servers, LONG_RUNNING).await {
             report.record("long_running_requests", requests.iter().sum::<f64>())?;
         }
         Ok(())
     }
 
     /// Records the costs of a churn that begins now.
-    pub fn churn(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
+    pub async fn churn(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
         let first = self.sample()?;
-        let compactions = self.metric(&STORE, COMPACTIONS);
+        let compactions = metric(&self.stores, COMPACTIONS).await;
         for number in 0..=INTERVALS {
-            sleep((duration * number / INTERVALS).saturating_sub(first.time.elapsed()));
+            sleep((duration * number / INTERVALS).saturating_sub(first.time.elapsed())).await;
             let sample = self.sample()?;
-            let bytes = self.metric(&STORE, STORE_BYTES).unwrap_or_default();
+            let bytes = metric(&self.stores, STORE_BYTES).await.unwrap_or_default();
             let store: Vec<_> = bytes.iter().map(|bytes| bytes / MIB).collect();
             note(
                 &format!("MiB after {} s of churn", first.time.elapsed().as_secs()),
@@ -113,7 +114,7 @@ impl Meter {
         let last = self.sample()?;
         last.record_cores(&first, "churn", report)?;
         last.record_peaks(report)?;
-        if let Some((before, after)) = compactions.zip(self.metric(&STORE, COMPACTIONS)) {
+        if let Some((before, after)) = compactions.zip(metric(&self.stores, COMPACTIONS).await) {
             let counts = after.iter().zip(before).map(|(after, before)| after - before);
             report.record("compactions", largest(counts))?;
         }
@@ -121,25 +122,35 @@ impl Meter {
     }
 
     fn sample(&self) -> anyhow::Result<Sample> {
-        let servers = self.servers.iter().map(|server| server.process.usage());
-        let simulators = self.simulators.iter().copied().map(Process::usage);
         Ok(Sample {
             time: Instant::now(),
-            servers: servers
-                .collect::<Result<_, _>>()
-                .context("failed to measure a server")?,
-            simulators: simulators
-                .collect::<Result<_, _>>()
-                .context("failed to measure a simulator")?,
+            servers: usage(&self.servers).context("failed to measure a server")?,
+            simulators: usage(&self.simulators).context("failed to measure a simulator")?,
         })
     }
+}
 
-    /// Returns a metric of each server. A failure costs a figure, but not a run of hours.
-    fn metric(&self, endpoint: &Endpoint, name: &str) -> Option<Vec<f64>> {
-        let read = |server: &Server| Metrics::scrape(&server.address, endpoint, &server.pki)?.sum(name);
-        let values: anyhow::Result<_> = self.servers.iter().map(read).collect();
-        values.inspect_err(|error| eprintln!("{error:#}")).ok()
+fn usage(pids: &[u32]) -> anyhow::Result<Vec<Usage>> {
+    let read = |&pid| {
+        Ok(Usage {
+            cpu_seconds: cpu_seconds(&[pid])?,
+            resident_mib: memory_mib(&[pid], Memory::Resident)?,
+            peak_mib: memory_mib(&[pid], Memory::Peak)?,
+        })
+    };
+    pids.iter().map(read).collect()
+}
+
+/// Returns a metric of each server. A failure costs a figure, but not a run of hours.
+async fn metric(servers: &[Client], name: &str) -> Option<Vec<f64>> {
+    let mut values = Vec::new();
+    for server in servers {
+        let value = Metrics::scrape(server)
+            .await
+            .and_then(|metrics| metrics.sum(name));
+        values.push(value.inspect_err(|error| eprintln!("{error:#}")).ok()?);
     }
+    Some(values)
 }
 
 impl Sample {

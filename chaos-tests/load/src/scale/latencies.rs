@@ -1,5 +1,6 @@
 //! Percentiles of the whole churn, and of its worst minute.
 
+use crate::statistics::percentile;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -39,12 +40,6 @@ pub fn text(timings: &[Timing]) -> String {
         [50, 99, 100].map(|percent| percentile(&mut times, percent).unwrap_or_default().as_millis());
     let count = times.len();
     format!("p50 {median} ms, p99 {tail} ms, longest {longest} ms of {count}")
-}
-
-fn percentile(times: &mut [Duration], percent: usize) -> Option<Duration> {
-    times.sort_unstable();
-    let rank = (times.len() * percent).div_ceil(100);
-    times.get(rank.checked_sub(1)?).copied()
 }
 
 #[cfg(test)]

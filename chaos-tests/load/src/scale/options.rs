@@ -1,17 +1,22 @@
 //! The flags of `cargo xtask scale`.
 
 use super::workload::REPLICAS;
-use anyhow::{Context as _, bail, ensure};
+use crate::programs::existing;
+use anyhow::ensure;
+use clap::{ArgAction, Parser, ValueEnum, value_parser};
 use serde_json::{Value, json};
+use std::num::{NonZeroU32, ParseIntError};
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// One Deployment for each node, so that a cluster grows by whole Deployments.
 const PODS_FOR_EACH_NODE: u32 = REPLICAS;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Servers {
+    #[value(name = "1")]
     One,
+    #[value(name = "3")]
     Three,
 }
 
@@ -37,130 +42,93 @@ pub struct Size {
     pub pods: u32,
 }
 
-#[derive(Debug)]
+/// Measures a cluster with simulated nodes under churn and faults. Needs root.
+#[derive(Debug, Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
+    /// A build of trireme.
+    #[arg(long, value_name = "FILE", value_parser = existing)]
     pub binary: PathBuf,
+    /// The name of the cluster, which must not exist.
+    #[arg(long, default_value = "scale")]
     pub profile: String,
+    #[arg(long, default_value = "3")]
     pub servers: Servers,
-    /// In ascending order.
-    pub sizes: Vec<Size>,
+    /// Rising numbers of nodes at which to measure. Each of the three zones needs one.
+    #[arg(long, default_value = "1000", value_delimiter = ',', action = ArgAction::Set, value_parser = value_parser!(u16).range(3..))]
+    nodes: Vec<u16>,
+    /// The default is 30 for each node.
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    pods: Option<u32>,
     /// The percentage of Deployments that have a Service.
+    #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(..=100))]
     pub services: u32,
     /// Creations and deletions of pods in a second.
-    pub rate: u32,
+    #[arg(long, default_value = "20")]
+    pub rate: NonZeroU32,
     /// Whether the cluster loses a server and a zone at its last size.
+    #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub losses: bool,
     /// The servers' `node-eviction-rate`.
-    pub eviction_rate: u32,
+    #[arg(long, default_value = "1")]
+    pub eviction_rate: NonZeroU32,
+    /// The length of the churn.
+    #[arg(long = "seconds", value_name = "SECONDS", default_value = "300", value_parser = seconds)]
     pub churn: Duration,
+    /// How long to wait for pods and nodes.
+    #[arg(long, value_name = "SECONDS", default_value = "1800", value_parser = seconds)]
     pub patience: Duration,
+    /// Write the figures to this file, such as docs/results/scale.json.
+    #[arg(long, value_name = "FILE")]
     pub results: Option<PathBuf>,
 }
 
 impl Options {
-    pub fn parse(arguments: &[&str]) -> anyhow::Result<Self> {
-        let mut options = Self {
-            binary: PathBuf::new(),
-            profile: "scale".to_owned(),
-            servers: Servers::Three,
-            sizes: Vec::new(),
-            services: 50,
-            rate: 20,
-            losses: true,
-            eviction_rate: 1,
-            churn: Duration::from_secs(300),
-            patience: Duration::from_secs(1800),
-            results: None,
+    pub fn sizes(&self) -> anyhow::Result<Vec<Size>> {
+        ensure!(
+            self.nodes.is_sorted_by(|earlier, later| earlier < later),
+            "--nodes must ascend, because the cluster only grows"
+        );
+        ensure!(
+            self.pods.is_none() || self.nodes.len() == 1,
+            "--pods needs a single number of --nodes"
+        );
+        let size = |&nodes| Size {
+            nodes,
+            pods: self.pods.unwrap_or(u32::from(nodes) * PODS_FOR_EACH_NODE),
         };
-        let mut nodes = "1000";
-        let mut pods = None;
-        for pair in arguments.chunks(2) {
-            let [flag, value] = *pair else {
-                bail!("{} needs a value", pair[0]);
-            };
-            let number = || {
-                let number = value.parse::<u32>().ok().filter(|number| *number > 0);
-                number.with_context(|| format!("{flag} needs a positive number"))
-            };
-            match flag {
-                "--binary" => options.binary = std::path::absolute(value)?,
-                "--profile" => value.clone_into(&mut options.profile),
-                "--servers" => {
-                    options.servers = match value {
-                        "1" => Servers::One,
-                        "3" => Servers::Three,
-                        _ => bail!("--servers needs 1 or 3"),
-                    };
-                }
-                "--nodes" => nodes = value,
-                "--pods" => pods = Some(number()?),
-                "--services" => {
-                    let percent = value.parse().ok().filter(|percent| *percent <= 100);
-                    options.services = percent.context("--services needs a percentage from 0 to 100")?;
-                }
-                "--rate" => options.rate = number()?,
-                "--losses" => options.losses = value.parse().ok().context("--losses needs true or false")?,
-                "--eviction-rate" => options.eviction_rate = number()?,
-                "--seconds" => options.churn = Duration::from_secs(number()?.into()),
-                "--patience" => options.patience = Duration::from_secs(number()?.into()),
-                "--results" => options.results = Some(std::path::absolute(value)?),
-                _ => bail!("unknown flag {flag}"),
-            }
-        }
-        options.sizes = sizes(nodes, pods)?;
-        Ok(options)
+        Ok(self.nodes.iter().map(size).collect())
     }
 
     /// Returns the parameters for the results file.
-    pub fn parameters(&self) -> Value {
-        let (nodes, pods): (Vec<_>, Vec<_>) = self.sizes.iter().map(|size| (size.nodes, size.pods)).unzip();
-        json!({
-            "servers": self.servers.count(), "nodes": nodes, "pods": pods, "services": self.services,
+    pub fn parameters(&self) -> anyhow::Result<Value> {
+        let pods = Vec::from_iter(self.sizes()?.iter().map(|size| size.pods));
+        Ok(json!({
+            "servers": self.servers.count(), "nodes": self.nodes, "pods": pods, "services": self.services,
             "rate": self.rate, "seconds": self.churn.as_secs(), "losses": self.losses,
             "eviction_rate": self.losses.then_some(self.eviction_rate), "rounds": 1,
-        })
+        }))
     }
 }
 
-fn sizes(nodes: &str, pods: Option<u32>) -> anyhow::Result<Vec<Size>> {
-    let nodes: Result<Vec<u16>, _> = nodes.split(',').map(str::parse).collect();
-    let nodes = nodes.context("--nodes needs numbers with commas between them")?;
-    ensure!(
-        nodes.iter().all(|count| *count >= 3),
-        "--nodes must be at least 3, one for each zone"
-    );
-    ensure!(
-        nodes.is_sorted_by(|earlier, later| earlier < later),
-        "--nodes must ascend, because the cluster only grows"
-    );
-    ensure!(
-        pods.is_none() || nodes.len() == 1,
-        "--pods needs a single number of --nodes"
-    );
-    let size = |nodes| Size {
-        nodes,
-        pods: pods.unwrap_or(u32::from(nodes) * PODS_FOR_EACH_NODE),
-    };
-    Ok(nodes.into_iter().map(size).collect())
+fn seconds(text: &str) -> Result<Duration, ParseIntError> {
+    Ok(Duration::from_secs(text.parse::<NonZeroU32>()?.get().into()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Options, Size};
+    use super::{Options, Parser as _, Size};
 
-    fn parse(line: &str) -> anyhow::Result<Options> {
-        Options::parse(&line.split_whitespace().collect::<Vec<_>>())
+    fn parse(line: &str) -> anyhow::Result<Vec<Size>> {
+        Options::try_parse_from(format!("scale --binary / {line}").split_whitespace())?.sizes()
     }
 
     #[test]
     fn pods_follow_the_nodes_unless_they_are_given() {
         let size = |nodes, pods| Size { nodes, pods };
-        assert_eq!(parse("").unwrap().sizes, [size(1000, 30_000)]);
-        assert_eq!(
-            parse("--nodes 5,10").unwrap().sizes,
-            [size(5, 150), size(10, 300)]
-        );
-        assert_eq!(parse("--pods 7 --nodes 5").unwrap().sizes, [size(5, 7)]);
+        assert_eq!(parse("").unwrap(), [size(1000, 30_000)]);
+        assert_eq!(parse("--nodes 5,10").unwrap(), [size(5, 150), size(10, 300)]);
+        assert_eq!(parse("--pods 7 --nodes 5").unwrap(), [size(5, 7)]);
     }
 
     #[test]
@@ -174,7 +142,8 @@ mod tests {
             "--losses no",
         ] {
             let (flag, _) = line.split_once(' ').unwrap();
-            assert!(parse(line).unwrap_err().to_string().starts_with(flag), "{line}");
+            let error = parse(line).unwrap_err().to_string();
+            assert!(error[error.find("--").unwrap()..].starts_with(flag), "{line}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Prints each figure and saves it at once, so that an aborted run keeps what it has measured.
 
 use super::options::{Options, Size};
-use crate::shell;
+use crate::statistics;
 use anyhow::Context as _;
 use results::{Figures, Results, Round, Side};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub struct Report {
 impl Report {
     pub fn new(options: &Options) -> anyhow::Result<Self> {
         Ok(Self {
-            results: Results::begin(vec![Side::trireme(&options.binary)?], options.parameters())?,
+            results: Results::begin(vec![Side::trireme(&options.binary)?], options.parameters()?)?,
             file: options.results.clone(),
         })
     }
@@ -39,7 +39,7 @@ impl Report {
 
     /// Sets a figure of the current row. Leaves out one that is undefined, because JSON can't hold it.
     pub fn record(&mut self, name: &str, value: impl Into<f64>) -> anyhow::Result<()> {
-        let value = (value.into() * 1e3).round() / 1e3;
+        let value = statistics::round(value.into());
         println!("| {name} | {value} |");
         if value.is_finite() {
             let round = self.results.rounds.last_mut().context("no row has begun")?;
@@ -50,7 +50,7 @@ impl Report {
 
     /// Records a time, and [notes](note) it as `released`.
     pub fn time(&mut self, name: &str, released: &str, time: Duration) -> anyhow::Result<()> {
-        note(released, shell::seconds(time));
+        note(released, format!("{:.1} s", time.as_secs_f64()));
         self.record(name, time.as_secs_f64())
     }
 

@@ -1,6 +1,7 @@
 //! Repeats requests after transient errors, so that one of them doesn't end a run of hours.
 
-use std::fmt;
+use crate::client::{StatusError, has_status};
+use http::StatusCode;
 use std::time::{Duration, Instant};
 
 /// As in client-go.
@@ -10,31 +11,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// No attempt begins later than this.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A response that isn't a success.
-#[derive(Debug)]
-pub struct Refusal {
-    pub status: u16,
-    pub retry_after: Option<Duration>,
-    pub body: String,
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.status, self.body.trim())
-    }
-}
-
-impl std::error::Error for Refusal {}
-
 /// Repeats `attempt` after 429, 5xx, or a missing or broken response.
-pub fn request<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub async fn request<T, F: Future<Output = anyhow::Result<T>>>(
+    mut attempt: impl FnMut() -> F,
+) -> anyhow::Result<T> {
     let start = Instant::now();
     for _ in 0..RETRIES {
-        let error = match attempt() {
+        let error = match attempt().await {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        let pause = match error.downcast_ref::<Refusal>() {
+        let pause = match error.downcast_ref::<StatusError>() {
             Some(refusal) if matches!(refusal.status, 429 | 500..) => {
                 refusal.retry_after.unwrap_or(RETRY_DELAY)
             }
@@ -45,30 +32,33 @@ pub fn request<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Res
             return Err(error);
         }
         eprintln!("{error:#}; retrying");
-        std::thread::sleep(pause);
+        tokio::time::sleep(pause).await;
     }
-    attempt()
+    attempt().await
 }
 
 /// Like [`request`]. A conflict of a repeated POST means that an earlier attempt has created the object.
-pub fn write(method: &str, mut attempt: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub async fn write<T, F: Future<Output = anyhow::Result<T>>>(
+    method: &str,
+    mut attempt: impl FnMut() -> F,
+) -> anyhow::Result<()> {
     let mut attempts = 0;
     let result = request(|| {
         attempts += 1;
         attempt()
     });
-    result.or_else(|error| match error.downcast_ref::<Refusal>() {
-        Some(Refusal { status: 409, .. }) if method == "POST" && attempts > 1 => Ok(()),
-        _ => Err(error),
-    })
+    match result.await {
+        Err(error) if method == "POST" && attempts > 1 && has_status(&error, StatusCode::CONFLICT) => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Refusal, write};
+    use super::{Duration, StatusError, write};
 
-    #[test]
-    fn transient_errors_are_retried_and_only_a_repeated_post_may_conflict() {
+    #[tokio::test]
+    async fn transient_errors_are_retried_and_only_a_repeated_post_may_conflict() {
         for (method, statuses, is_ok) in [
             ("POST", vec![429, 503, 409], true),
             ("POST", vec![409], false),
@@ -77,13 +67,14 @@ mod tests {
         ] {
             let mut left = statuses.iter();
             let result = write(method, || {
-                let refusal = Refusal {
+                let refusal = StatusError {
                     status: *left.next().unwrap(),
                     retry_after: Some(Duration::ZERO),
                     body: String::new(),
                 };
-                Err(anyhow::Error::new(refusal).context(method))
-            });
+                async move { Err::<(), _>(anyhow::Error::new(refusal).context(method)) }
+            })
+            .await;
             assert_eq!((result.is_ok(), left.len()), (is_ok, 0), "{statuses:?}");
         }
     }

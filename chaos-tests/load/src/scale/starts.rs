@@ -1,14 +1,15 @@
 //! Times the starts of pods, from their creation to Ready as a watch sees them.
 
-use super::api::{Api, JSON};
+use super::api::Api;
 use super::latencies::Timing;
 use super::{items, workload};
+use crate::client::TIMEOUT;
 use anyhow::bail;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::io::BufRead as _;
-use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::{sleep, timeout};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -31,19 +32,19 @@ pub struct Starts {
 impl Starts {
     /// Watches from `version` until `duration` after `start`.
     /// Sends the path of each started pod to `started`.
-    pub fn watch(
+    pub async fn watch(
         api: &Api,
         version: String,
         start: Instant,
         duration: Duration,
-        started: &Sender<String>,
+        started: &UnboundedSender<String>,
     ) -> Self {
         let mut starts = Self {
             version: Some(version),
             ..Self::default()
         };
         loop {
-            if let Err(error) = starts.follow(api, start, duration, started) {
+            if let Err(error) = starts.follow(api, start, duration, started).await {
                 eprintln!("failed to watch the pods: {error:#}");
             }
             if start.elapsed() >= duration {
@@ -51,7 +52,7 @@ impl Starts {
                 return starts;
             }
             starts.resumptions += 1;
-            std::thread::sleep(RETRY_DELAY);
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -63,22 +64,28 @@ impl Starts {
     }
 
     /// Reads one watch to its end.
-    fn follow(
+    async fn follow(
         &mut self,
         api: &Api,
         start: Instant,
         duration: Duration,
-        started: &Sender<String>,
+        started: &UnboundedSender<String>,
     ) -> anyhow::Result<()> {
-        let version = self.version.clone().map_or_else(|| workload::version(api), Ok)?;
+        let version = match &self.version {
+            Some(version) => version.clone(),
+            None => workload::version(api).await?,
+        };
         let seconds = duration.saturating_sub(start.elapsed()).as_secs() + 1;
         let path = format!(
             "{}&watch=true&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={seconds}",
             workload::PODS
         );
-        for line in api.request("GET", &path, JSON, "")?.lines() {
-            if let Some(pod) = self.observe(&serde_json::from_str(&line?)?, start.elapsed())? {
-                let _received = started.send(pod);
+        let mut watch = api.client.watch(&path).await?;
+        while let Some(events) = timeout(TIMEOUT, watch.next()).await?? {
+            for event in events {
+                if let Some(pod) = self.observe(&event, start.elapsed())? {
+                    let _received = started.send(pod);
+                }
             }
         }
         Ok(())
@@ -96,7 +103,7 @@ impl Starts {
             bail!("{object}");
         }
         self.version = object["metadata"]["resourceVersion"].as_str().map(str::to_owned);
-        let path = workload::path_of(object);
+        let path = workload::pod_path(object);
         if event["type"] == "ADDED" {
             self.created += 1;
             self.pending.insert(path.clone(), now);

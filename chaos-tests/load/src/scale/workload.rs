@@ -3,6 +3,7 @@
 use super::api::Api;
 use super::items;
 use anyhow::Context as _;
+use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,9 +24,9 @@ fn pod_spec() -> Value {
     })
 }
 
-fn post(api: &Api, path: &str, version: &str, kind: &str, name: &str, spec: Value) -> anyhow::Result<()> {
-    let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
-    api.send("POST", path, &object)
+async fn post(api: &Api, path: &str, name: &str, spec: Value) -> anyhow::Result<()> {
+    let object = json!({"metadata": {"name": name}, "spec": spec});
+    api.write(Method::POST, path, &object).await
 }
 
 /// Returns the namespace and the name of a Deployment.
@@ -45,58 +46,52 @@ fn number_in(name: &str) -> Option<u32> {
 }
 
 /// Creates the namespaces, a NetworkPolicy for each Deployment, and a Service for `percent` of them.
-pub fn create_policies_and_services(api: &Api, pods: &Range<u32>, percent: u32) -> anyhow::Result<()> {
+pub async fn create_policies_and_services(api: &Api, pods: &Range<u32>, percent: u32) -> anyhow::Result<()> {
     for number in deployments(pods) {
         let (namespace, name) = place(number);
         if number.is_multiple_of(DEPLOYMENTS_IN_NAMESPACE) {
-            post(
-                api,
-                "/api/v1/namespaces",
-                "v1",
-                "Namespace",
-                &namespace,
-                json!({}),
-            )?;
+            post(api, "/api/v1/namespaces", &namespace, json!({})).await?;
         }
         let own = json!({"matchLabels": {"scale": name}});
         let policy = json!({"podSelector": own, "ingress": [{"from": [{"podSelector": own}]}]});
         let path = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
-        post(api, &path, "networking.k8s.io/v1", "NetworkPolicy", &name, policy)?;
+        post(api, &path, &name, policy).await?;
         if number * percent % 100 >= percent {
             continue;
         }
         let service = json!({"selector": {"scale": name}, "ports": [{"port": 80}]});
         let path = format!("/api/v1/namespaces/{namespace}/services");
-        post(api, &path, "v1", "Service", &name, service)?;
+        post(api, &path, &name, service).await?;
     }
     Ok(())
 }
 
-pub fn create_deployments(api: &Api, pods: &Range<u32>) -> anyhow::Result<()> {
+pub async fn create_deployments(api: &Api, pods: &Range<u32>) -> anyhow::Result<()> {
     for number in deployments(pods) {
         let (namespace, name) = place(number);
         let labels = json!({"scale": name});
         let deployment = json!({"replicas": REPLICAS.min(pods.end - number * REPLICAS), "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod_spec()}});
         let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-        post(api, &path, "apps/v1", "Deployment", &name, deployment)?;
+        post(api, &path, &name, deployment).await?;
     }
     Ok(())
 }
 
 /// Creates a pod on `node` that nothing selects, and returns its path.
-pub fn create_unrelated(api: &Api, name: &str, node: &str) -> anyhow::Result<String> {
+pub async fn create_unrelated(api: &Api, name: &str, node: &str) -> anyhow::Result<String> {
     const PATH: &str = "/api/v1/namespaces/default/pods";
     let mut spec = pod_spec();
     spec["nodeName"] = node.into();
-    post(api, PATH, "v1", "Pod", name, spec)?;
+    post(api, PATH, name, spec).await?;
     Ok(format!("{PATH}/{name}"))
 }
 
 /// Counts the ready pods of the Deployments.
-pub fn ready(api: &Api) -> anyhow::Result<u32> {
+pub async fn ready(api: &Api) -> anyhow::Result<u32> {
     Ok(api
-        .rows("/apis/apps/v1/deployments", ready_replicas)?
+        .rows("/apis/apps/v1/deployments", ready_replicas)
+        .await?
         .iter()
         .sum())
 }
@@ -108,8 +103,8 @@ fn ready_replicas(cells: &Value) -> Option<u32> {
 }
 
 /// Returns the paths of the pods that run and aren't being deleted.
-pub fn running_pods(api: &Api) -> anyhow::Result<BTreeSet<String>> {
-    Ok(api.rows(PODS, path_if_running)?.into_iter().collect())
+pub async fn running_pods(api: &Api) -> anyhow::Result<BTreeSet<String>> {
+    Ok(api.rows(PODS, path_if_running).await?.into_iter().collect())
 }
 
 /// Reads the columns Name and Status of a pod.
@@ -120,24 +115,26 @@ fn path_if_running(cells: &Value) -> Option<String> {
 }
 
 /// Returns the current resource version of the pods.
-pub fn version(api: &Api) -> anyhow::Result<String> {
-    let list = api.get("/api/v1/namespaces/default/pods", METADATA)?;
+pub async fn version(api: &Api) -> anyhow::Result<String> {
+    let list = api.get("/api/v1/namespaces/default/pods", METADATA).await?;
     let version = list["metadata"]["resourceVersion"].as_str();
     Ok(version.context("the list of pods has no version")?.to_owned())
 }
 
 /// Counts the ready nodes whose names begin with `prefix`.
-pub fn ready_nodes(api: &Api, prefix: &str) -> anyhow::Result<usize> {
+pub async fn ready_nodes(api: &Api, prefix: &str) -> anyhow::Result<usize> {
     let ready = |cells: &Value| (cells[0].as_str()?.starts_with(prefix) && cells[1] == "Ready").then_some(());
-    Ok(api.rows("/api/v1/nodes", ready)?.len())
+    Ok(api.rows("/api/v1/nodes", ready).await?.len())
 }
 
 /// Whether a node whose name begins with `prefix` has a pod of the Deployments that isn't being deleted.
-pub fn has_pods_on(api: &Api, prefix: &str) -> anyhow::Result<bool> {
-    let nodes = api.get("/api/v1/nodes", METADATA)?;
+pub async fn has_pods_on(api: &Api, prefix: &str) -> anyhow::Result<bool> {
+    let nodes = api.get("/api/v1/nodes", METADATA).await?;
     let names = items(&nodes["items"]).filter_map(|node| node["metadata"]["name"].as_str());
     for name in names.filter(|name| name.starts_with(prefix)) {
-        let pods = api.get(&format!("{PODS}&fieldSelector=spec.nodeName%3D{name}"), METADATA)?;
+        let pods = api
+            .get(&format!("{PODS}&fieldSelector=spec.nodeName%3D{name}"), METADATA)
+            .await?;
         if items(&pods["items"]).any(is_alive) {
             return Ok(true);
         }
@@ -149,7 +146,7 @@ fn is_alive(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_null()
 }
 
-pub fn path_of(pod: &Value) -> String {
+pub fn pod_path(pod: &Value) -> String {
     let field = |name: &str| pod["metadata"][name].as_str().unwrap_or_default();
     format!("/api/v1/namespaces/{}/pods/{}", field("namespace"), field("name"))
 }

@@ -3,9 +3,12 @@
 
 use super::requests::{self, Kv};
 use crate::bench::workers::{Length, Rows, Worker, drive};
-use crate::process::{Memory, cpu_seconds, figures, memory_mib};
-use crate::servers::{Servers, Setup, output, url};
-use anyhow::{Context as _, ensure};
+use crate::client::Client;
+use crate::metrics::Metrics;
+use crate::process::{Memory, cpu_seconds, memory_mib};
+use crate::programs::{Setup, url};
+use crate::statistics::figures;
+use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -15,8 +18,8 @@ use serde::Serialize;
 use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use test_harness::Daemons;
+use test_harness::nonblocking::output;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
@@ -51,8 +54,8 @@ pub struct Options {
 }
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
-    let mut servers = Servers::new(setup.directory)?;
-    servers.spawn_store(setup.side, &PORTS)?;
+    let mut servers = Daemons::temporary(setup.directory)?;
+    setup.side.spawn_store(&mut servers, &PORTS)?;
     for port in PORTS {
         servers
             .ready(async || revision(&mut connect(port)?, false).await)
@@ -60,7 +63,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     }
     servers.kill();
     for port in &PORTS[..2] {
-        servers.spawn_member(setup.side, &PORTS, *port)?;
+        setup.side.spawn_member(&mut servers, &PORTS, *port)?;
     }
     let kv = connect(PORTS[0])?;
     servers
@@ -77,7 +80,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     narrow_link(options.megabits).await?;
     let cpu_before = cpu_seconds(&servers.pids())?;
     let begun = Instant::now();
-    servers.spawn_member(setup.side, &PORTS, LATE)?;
+    setup.side.spawn_member(&mut servers, &PORTS, LATE)?;
     let written = Cell::new(0);
     tokio::select! {
         failed = write(&kv, options.writes, &written) => failed?,
@@ -155,7 +158,7 @@ async fn write(kv: &Kv, rate: NonZeroU32, written: &Cell<u32>) -> anyhow::Result
 }
 
 /// Returns when the late member is less than a second behind.
-async fn level(servers: &mut Servers, mut other: Kv) -> anyhow::Result<()> {
+async fn level(servers: &mut Daemons, mut other: Kv) -> anyhow::Result<()> {
     let mut late = connect(LATE)?;
     loop {
         let ahead = revision(&mut other, false).await?;
@@ -170,22 +173,11 @@ async fn level(servers: &mut Servers, mut other: Kv) -> anyhow::Result<()> {
 
 /// The number of snapshots that the late member has begun to receive, from etcd's metrics.
 async fn snapshots() -> anyhow::Result<f64> {
-    let mut connection = TcpStream::connect(("127.0.0.1", LATE)).await?;
-    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let mut metrics = String::new();
-    connection.read_to_string(&mut metrics).await?;
-    ensure!(
-        metrics.contains("etcd_server_has_leader"),
-        "failed to read the metrics: {metrics}"
-    );
-    let counts = metrics.lines().filter_map(|line| {
-        let (outcome, rest) = line
-            .strip_prefix("etcd_network_snapshot_receive_")?
-            .split_once('{')?;
-        let count = rest.rsplit(' ').next()?.parse::<u32>().ok()?;
-        matches!(outcome, "success" | "failures").then_some(count)
-    });
-    Ok(counts.sum::<u32>().into())
+    let metrics = Metrics::scrape(&Client::plain(&format!("127.0.0.1:{LATE}"))?).await?;
+    // A counter is missing until its first snapshot, so another metric shows that these are a store's.
+    metrics.sum("etcd_server_has_leader")?;
+    let count = |outcome| metrics.sum(&format!("etcd_network_snapshot_receive_{outcome}"));
+    Ok(count("success").unwrap_or(0.0) + count("failures").unwrap_or(0.0))
 }
 
 /// Limits the packets to the late member's peer port, with a queue of 20 ms and two of loopback's

@@ -3,8 +3,8 @@
 
 use super::Store;
 use super::requests::{self, Kv, PAGE};
+use crate::bench::meter::Meter;
 use crate::bench::workers::{Events, Worker, drive, stamp};
-use crate::process::Meter;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -20,7 +20,7 @@ const NAMESPACES: usize = 10;
 const POD_BYTES: usize = 1536;
 const LEASE_BYTES: usize = 300;
 /// A client with this many pods deletes its oldest instead of creating one.
-const MOST_PODS: usize = 64;
+const MAX_PODS: usize = 64;
 
 pub(super) async fn measure(store: &Store<'_>) -> anyhow::Result<Figures> {
     let channels = store.channels.iter().cycle();
@@ -87,7 +87,7 @@ impl Worker for Controller {
 impl Controller {
     async fn create_or_delete(&mut self, number: usize) -> anyhow::Result<()> {
         self.pod_writes.fetch_add(1, Ordering::Relaxed);
-        if self.pods.len() == MOST_PODS {
+        if self.pods.len() == MAX_PODS {
             let mut oldest = self.pods.remove(0);
             let delete = DeleteRangeRequest {
                 key: oldest.key.clone(),

@@ -3,25 +3,25 @@
 //! Each flood has a new server in network and mount namespaces of its own. At the end the server is killed
 //! and started again, while the flood goes on. Then the flood ends, and its namespace is deleted.
 
-mod client;
 mod flood;
 mod server;
 
+use crate::client::{Client, JSON, TIMEOUT, User};
+use crate::programs::existing;
+use crate::statistics::percentile;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::{Parser, ValueEnum as _};
-use client::Client;
 use flood::{Kind, Responses};
+use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use serde_json::json;
+use serde_json::{Value, json};
 use server::Server;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use test_harness::isolation::Isolation;
+use tokio::time::{Instant, sleep, timeout};
 
 const GOAL: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -30,9 +30,9 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Floods a server that has 2 GiB of memory and 1 GiB of disk. Needs root.
 #[derive(Parser)]
-struct Options {
+pub struct Options {
     /// A build of trireme.
-    #[arg(long)]
+    #[arg(long, value_parser = existing)]
     binary: PathBuf,
     /// The length of each flood.
     #[arg(long, default_value_t = 600)]
@@ -43,48 +43,32 @@ struct Options {
     /// The floods to run. The default is all.
     #[arg(default_values_t = Kind::value_variants().to_vec(), value_enum)]
     kinds: Vec<Kind>,
-    /// The index of the one flood to run, in the namespaces that this process already has.
+    /// The index of the one flood that this process runs.
     #[arg(long, hide = true)]
     inside: Option<usize>,
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub async fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(&kind) = options.inside.and_then(|index| options.kinds.get(index)) {
-        let maximum = getrlimit(Resource::Nofile).maximum;
-        setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        )?;
+        Isolation::Mounts.enter()?;
+        trireme_host::process::allow_many_open_files();
         let mut server = Server::create(&options.binary)?;
         let measured = measure(&mut server, kind, Duration::from_secs(options.seconds)).await;
         if measured.is_err() {
-            server.print_log()?;
+            server.print_log();
         }
         return measured.with_context(|| format!("the flood {kind:?} failed"));
     }
-    let slots = Arc::new(Semaphore::new(options.jobs.get().into()));
-    let mut floods = Vec::new();
-    for (index, kind) in options.kinds.iter().enumerate() {
-        let slot = Arc::clone(&slots).acquire_owned().await?;
-        let mut unshare = tokio::process::Command::new("unshare");
-        unshare.args(["--net", "--mount"]).arg(std::env::current_exe()?);
-        unshare
-            .arg(format!("--inside={index}"))
-            .args(std::env::args_os().skip(1));
-        let flood = tokio::spawn(async move {
-            let _slot = slot;
-            unshare.status().await
-        });
-        floods.push((kind, flood));
-    }
+    let program = std::env::current_exe()?;
+    let floods = options.kinds.iter().enumerate().map(|(index, kind)| {
+        let mut child = tokio::process::Command::new(&program);
+        child.args(["floods", &format!("--inside={index}")]);
+        async move { (kind, child.args(std::env::args_os().skip(2)).status().await) }
+    });
+    let mut floods = stream::iter(floods).buffer_unordered(options.jobs.get().into());
     let mut failed = Vec::new();
-    for (kind, flood) in floods {
-        if !flood.await??.success() {
+    while let Some((kind, status)) = floods.next().await {
+        if !status?.success() {
             failed.push(kind);
         }
     }
@@ -93,18 +77,18 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::Result<()> {
-    let admin = &mut server.client(None)?;
+    let admin = &server.client(User::Admin)?;
     start(server).await?;
     server.start_nodes()?;
     // Each namespace has a node, because a full node is a matter for quotas and priorities.
     let (theirs, ours) = until(server, "two nodes", async || {
-        let nodes = admin.get("/api/v1/nodes").await?;
+        let nodes: Value = admin.get_json("/api/v1/nodes").await?;
         let name = |index: usize| Some(nodes["items"][index]["metadata"]["name"].as_str()?.to_owned());
         Ok(name(0).zip(name(1)))
     })
     .await?;
-    let tenant = server.client(Some(editor(admin, "a").await?))?;
-    let neighbour = &mut server.client(Some(editor(admin, "b").await?))?;
+    let tenant = server.client(User::Token(&editor(admin, "a").await?))?;
+    let neighbour = &server.client(User::Token(&editor(admin, "b").await?))?;
     until(server, "the role edit", async || {
         Ok(neighbour.get("/apis/apps/v1/namespaces/b/deployments").await.ok())
     })
@@ -121,9 +105,7 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
         rollouts.push(roll_out(server, neighbour, &format!("web{}", rollouts.len()), &ours).await?);
         free = free.min(server.free_disk()?);
     }
-    rollouts.sort();
-    let median = rollouts[rollouts.len() / 2];
-    let slowest = rollouts[rollouts.len() - 1];
+    let [median, slowest] = [50, 100].map(|percent| percentile(&mut rollouts, percent).unwrap_or_default());
     println!(
         "{kind:?}: {} rollouts, median {median:.1?}, slowest {slowest:.1?}; peak {} MiB; at least {free} MiB of disk free; responses {:?}",
         rollouts.len(),
@@ -135,7 +117,7 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
         "the flood had no effect"
     );
     let ready = start(server).await?;
-    let after = roll_out(server, &mut neighbour.another(), "after", &ours).await?;
+    let after = roll_out(server, &neighbour.another(), "after", &ours).await?;
     println!(
         "{kind:?}: restart {ready:.1?}, then a rollout in {after:.1?}; peak {} MiB",
         server.peak_memory()?
@@ -144,12 +126,10 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
     drop(flood);
     let began = Instant::now();
     let namespace = "/api/v1/namespaces/a";
-    admin.require(Method::DELETE, namespace, Bytes::new()).await?;
+    admin.delete(namespace).await?;
     until(server, "the namespace's deletion", async || {
-        Ok(
-            (admin.send(Method::GET, namespace, Bytes::new()).await?.0 == StatusCode::NOT_FOUND)
-                .then_some(()),
-        )
+        let response = admin.send(Method::GET, namespace, JSON, Bytes::new());
+        Ok((timeout(TIMEOUT, response).await??.status() == StatusCode::NOT_FOUND).then_some(()))
     })
     .await?;
     println!(
@@ -165,7 +145,10 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
 async fn had_effect(admin: &Client, kind: Kind, responses: &Responses) -> anyhow::Result<bool> {
     let code = match kind {
         Kind::Replicas => {
-            let pods = admin.another().get("/api/v1/namespaces/a/pods?limit=1").await?;
+            let pods: Value = admin
+                .another()
+                .get_json("/api/v1/namespaces/a/pods?limit=1")
+                .await?;
             return Ok(pods["metadata"]["remainingItemCount"].as_u64() >= Some(1000));
         }
         Kind::Sessions => 101,
@@ -177,48 +160,28 @@ async fn had_effect(admin: &Client, kind: Kind, responses: &Responses) -> anyhow
 
 async fn start(server: &mut Server) -> anyhow::Result<Duration> {
     let began = Instant::now();
-    let mut admin = server.client(None)?;
+    let admin = server.client(User::Admin)?;
     server.start()?;
-    until(server, "readiness", async || {
-        Ok(admin.require(Method::GET, "/readyz", Bytes::new()).await.ok())
-    })
-    .await?;
+    until(server, "readiness", async || Ok(admin.get("/readyz").await.ok())).await?;
     Ok(began.elapsed())
 }
 
 /// Creates a namespace, and returns a token with the role `edit` in it.
-async fn editor(admin: &mut Client, namespace: &str) -> anyhow::Result<String> {
+async fn editor(admin: &Client, namespace: &str) -> anyhow::Result<String> {
     admin
         .create("/api/v1/namespaces", json!({"metadata": {"name": namespace}}))
         .await?;
-    let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
-    admin
-        .create(&accounts, json!({"metadata": {"name": "edit"}}))
-        .await?;
     let binding = json!({"metadata": {"name": "edit"}, "roleRef": {"kind": "ClusterRole", "name": "edit"},
         "subjects": [{"kind": "ServiceAccount", "name": "edit", "namespace": namespace}]});
-    admin
-        .create(
-            &format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings"),
-            binding,
-        )
-        .await?;
-    let issued = admin
-        .create(
-            &format!("{accounts}/edit/token"),
-            json!({"spec": {"expirationSeconds": 86_400}}),
-        )
-        .await?;
-    Ok(issued["status"]["token"]
-        .as_str()
-        .context("no token was issued")?
-        .to_owned())
+    let bindings = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings");
+    admin.create(&bindings, binding).await?;
+    admin.create_account(namespace, "edit").await
 }
 
 /// Returns how long a new Deployment takes to become available. No request of the neighbour may be refused.
 async fn roll_out(
     server: &mut Server,
-    neighbour: &mut Client,
+    neighbour: &Client,
     name: &str,
     node: &str,
 ) -> anyhow::Result<Duration> {
@@ -231,11 +194,11 @@ async fn roll_out(
         created["metadata"]["name"].as_str().context("no name")?
     );
     until(server, "a rollout", async || {
-        Ok((neighbour.get(&path).await?["status"]["availableReplicas"] == 2).then_some(()))
+        Ok((neighbour.get_json::<Value>(&path).await?["status"]["availableReplicas"] == 2).then_some(()))
     })
     .await?;
     let took = began.elapsed();
-    neighbour.require(Method::DELETE, &path, Bytes::new()).await?;
+    neighbour.delete(&path).await?;
     Ok(took)
 }
 
