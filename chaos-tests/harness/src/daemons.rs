@@ -1,12 +1,12 @@
 //! Child processes with names and logs.
 
+use crate::host::Daemon;
 use crate::nonblocking::until;
 use anyhow::{Context as _, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use tempfile::TempDir;
 
 const LOG_TAIL_BYTES: usize = 2000;
@@ -15,7 +15,7 @@ const LOG_TAIL_BYTES: usize = 2000;
 pub struct Daemons {
     directory: PathBuf,
     temporary: Option<TempDir>,
-    children: Vec<(String, Child)>,
+    children: Vec<(String, Daemon)>,
 }
 
 impl Daemons {
@@ -42,13 +42,13 @@ impl Daemons {
 
     /// In the order of their starts.
     pub fn pids(&self) -> Vec<u32> {
-        self.children.iter().map(|(_, child)| child.id()).collect()
+        self.children.iter().map(|(_, child)| child.0.id()).collect()
     }
 
     /// A process counts until it is killed, or its exit has been reported.
     pub fn pid(&self, name: &str) -> Option<u32> {
         let (_, child) = self.children.iter().find(|(known, _)| known == name)?;
-        Some(child.id())
+        Some(child.0.id())
     }
 
     /// Starts a process. One of the same name is killed first.
@@ -58,15 +58,13 @@ impl Daemons {
         program: impl AsRef<OsStr>,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
     ) -> anyhow::Result<()> {
-        kill(self.children.extract_if(.., |(known, _)| known == name).collect());
-        let log = File::options().create(true).append(true).open(self.log(name))?;
+        self.children.retain(|(known, _)| known != name);
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(program).args(args);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if let Some(directory) = &self.temporary {
             command.current_dir(directory);
         }
-        let child = command.spawn().context("failed to start setpriv")?;
+        let child = Daemon::spawn(&mut command, &self.log(name))?;
         self.children.push((name.to_owned(), child));
         Ok(())
     }
@@ -83,7 +81,7 @@ impl Daemons {
     /// Fails with the end of its log if a process has exited. Each exit is reported once.
     pub fn check(&mut self) -> anyhow::Result<()> {
         for index in 0..self.children.len() {
-            if let Some(status) = self.children[index].1.try_wait()? {
+            if let Some(status) = self.children[index].1.0.try_wait()? {
                 let (name, _) = self.children.remove(index);
                 bail!("{name} has exited ({status}):\n{}", self.log_tail(&name));
             }
@@ -93,13 +91,25 @@ impl Daemons {
 
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         self.children.iter().try_for_each(|(name, child)| {
-            kill_process(Pid::from_child(child), signal).with_context(|| format!("failed to signal {name}"))
+            kill_process(Pid::from_child(&child.0), signal)
+                .with_context(|| format!("failed to signal {name}"))
         })
+    }
+
+    /// Asks all to stop, and waits until they have.
+    pub async fn stop(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::TERM)?;
+        for (name, child) in &mut self.children {
+            until(name, async || child.0.try_wait()?.context("it doesn't stop")).await?;
+        }
+        self.children.clear();
+        Ok(())
     }
 
     /// Kills all at once, and waits until they have ended.
     pub fn kill(&mut self) {
-        kill(std::mem::take(&mut self.children));
+        let _repeated_by_the_drop = self.signal(Signal::KILL);
+        self.children.clear();
     }
 
     pub fn log(&self, name: &str) -> PathBuf {
@@ -119,12 +129,5 @@ impl Drop for Daemons {
             eprintln!("{exited:#}");
         }
         self.kill();
-    }
-}
-
-fn kill(mut children: Vec<(String, Child)>) {
-    children.retain_mut(|(_, child)| child.kill().is_ok());
-    for (_, mut child) in children {
-        let _status = child.wait();
     }
 }

@@ -1,18 +1,23 @@
 //! Lets the engine of `trireme chaos` inject faults into these machines, and detects processes
 //! that exit unexpectedly.
 
-use crate::places::Places;
-use crate::processes::Processes;
+use crate::places::{Launch, Places};
+use crate::report::Report;
 use anyhow::bail;
 use chaos_engine::{
-    Draw, Effect, Incident, Journal, Kind, Layout, Leaders, Machines, Overlap, Plan, Tempo, conduct,
+    Draw, Duty, Effect, Journal, Kind, Layout, Leaders, Machines, Overlap, Period, Plan, Tempo, conduct,
 };
 use chaos_store::Violation;
 use chaos_store::history::now;
+use chaos_store::stage::{Board, Stage};
+use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
+use test_harness::Daemons;
 use tokio::time::{Instant, sleep};
 
 /// How long a fault lasts. The longest ones outlast a leader's lease.
@@ -22,7 +27,8 @@ const AFTER_FULL: Duration = Duration::from_secs(2);
 /// A process that doesn't stop within this time is killed.
 /// systemd waits for 90 s (`TimeoutStopSec`); a control plane gives each of its four roles 4 s.
 const STOPS: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(20);
+/// How often the processes are polled.
+pub const POLL: Duration = Duration::from_millis(20);
 
 /// The fault schedule of a run.
 #[derive(Debug, Clone)]
@@ -85,54 +91,110 @@ pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
     }
 }
 
-/// The machines of a run under faults.
+/// The machines of a run under faults. Their processes end when this is dropped.
 pub struct Faults<'a> {
     places: &'a Places,
-    processes: RefCell<Processes<'a>>,
-    leaders: &'a dyn Fn() -> Leaders,
-    journal: Journal,
+    /// Every boot uses the same commands.
+    launches: Vec<Launch>,
+    /// The processes of each machine.
+    daemons: Vec<RefCell<Daemons>>,
+    /// It knows the leader of the store.
+    board: Board,
+    /// The leaders of the other components.
+    pub leaders: Arc<Mutex<Leaders>>,
     effects: RefCell<BTreeSet<Effect>>,
     /// When each full disk was freed again.
     cleared: RefCell<BTreeMap<usize, Duration>>,
 }
 
 impl<'a> Faults<'a> {
-    pub fn new(places: &'a Places, processes: Processes<'a>, leaders: &'a dyn Fn() -> Leaders) -> Self {
-        Self {
+    /// Starts all processes.
+    pub fn start(places: &'a Places, launches: Vec<Launch>, board: &Board) -> anyhow::Result<Self> {
+        let daemons = places.names().iter().map(|_| Daemons::new(&places.base).into());
+        let faults = Self {
             places,
-            processes: RefCell::new(processes),
-            leaders,
-            // Use the same clock as the history.
-            journal: Journal::new(Instant::now() - now(), |_| {}),
+            launches,
+            daemons: daemons.collect(),
+            board: board.clone(),
+            leaders: Arc::default(),
             effects: RefCell::default(),
             cleared: RefCell::default(),
-        }
+        };
+        (0..faults.daemons.len()).try_for_each(|place| faults.boot(place))?;
+        Ok(faults)
     }
 
-    /// Causes the faults of the plan, and heals the machines.
+    /// Causes the faults of the plan, heals the machines, and lets the clients work for `aftermath`.
+    /// Ends when `observer` does, or when a process crashes.
     ///
     /// # Errors
     /// When a system command fails.
-    pub async fn cause(&self, plan: &Plan, layout: &Layout) -> anyhow::Result<()> {
-        let never = std::future::pending();
-        conduct(plan, layout, self, &self.journal, STOPS, never)
-            .await
-            .map(drop)
+    pub async fn run(
+        &self,
+        plan: &Plan,
+        layout: &Layout,
+        aftermath: Duration,
+        observer: impl Future<Output = Option<Violation>>,
+    ) -> anyhow::Result<Report> {
+        // Use the same clock as the history.
+        let journal = Journal::new(Instant::now() - now(), |_| {});
+        let mut causing = pin!(conduct(
+            plan,
+            layout,
+            self,
+            &journal,
+            STOPS,
+            std::future::pending()
+        ));
+        let mut observer = pin!(observer);
+        let mut trouble = Period {
+            from: now(),
+            to: now(),
+        };
+        let violation = loop {
+            match self.board.stage() {
+                Stage::Trouble => trouble.to = now(),
+                Stage::Healed if now() >= trouble.to + aftermath => self.board.enter(Stage::Quiet),
+                _ => {}
+            }
+            tokio::select! {
+                observed = &mut observer => break self.crash()?.or(observed),
+                caused = &mut causing, if self.board.stage() == Stage::Trouble => {
+                    caused?;
+                    self.board.enter(Stage::Healed);
+                }
+                () = sleep(POLL) => {}
+            }
+            if let Some(crash) = self.crash()? {
+                break Some(crash);
+            }
+        };
+        Ok(Report {
+            violation,
+            past: journal.record().incidents,
+            trouble,
+            took: now(),
+            figures: String::new(),
+            summary: String::new(),
+        })
     }
 
-    pub fn past(&self) -> Vec<Incident> {
-        self.journal.record().incidents
+    /// Starts all processes of a machine that aren't running.
+    fn boot(&self, place: usize) -> anyhow::Result<()> {
+        let mut own = self.launches.iter().filter(|launch| launch.place == place);
+        own.try_for_each(|launch| self.places.start(launch, &mut self.daemons[place].borrow_mut()))
     }
 
     /// Finds a process that has exited although no fault explains it.
     ///
     /// # Errors
     /// Fails if a system call fails.
-    pub fn crash(&self) -> anyhow::Result<Option<Violation>> {
-        let mut processes = self.processes.borrow_mut();
+    fn crash(&self) -> anyhow::Result<Option<Violation>> {
         let effects = self.effects.borrow();
-        for ended in processes.ended()? {
-            let place = ended.place;
+        for (place, daemons) in self.daemons.iter().enumerate() {
+            let Err(exit) = daemons.borrow_mut().check() else {
+                continue;
+            };
             if effects.contains(&Effect::Stop(place)) || effects.contains(&Effect::FullDisk(place)) {
                 continue;
             }
@@ -145,39 +207,44 @@ impl<'a> Faults<'a> {
                 let promise = "a process stops only on request or when its disk is full";
                 return Ok(Some(Violation::crash(
                     promise,
-                    format!("{} at {:.3?}", ended.what, now()),
+                    format!("at {:.3?}, {exit}", now()),
                 )));
             }
             // The process exited because a write failed while its disk was full, so restart it.
-            processes.boot(place)?;
+            self.boot(place)?;
         }
         Ok(None)
     }
 
     fn begin(&self, effect: Effect) -> anyhow::Result<()> {
-        let mut processes = self.processes.borrow_mut();
         match effect {
-            Effect::Kill(place) => processes.kill(place),
-            Effect::Stop(place) => processes.signal(place, Signal::TERM),
-            Effect::Pause(place) => processes.signal(place, Signal::STOP),
-            Effect::Wipe(place) => processes.kill(place).and_then(|()| self.places.wipe(place)),
-            Effect::FullDisk(place) => self.places.fill(place),
-            Effect::Drop(_) | Effect::Loss(..) => Ok(()),
+            Effect::Kill(place) => self.daemons[place].borrow_mut().kill(),
+            Effect::Stop(place) => self.daemons[place].borrow().signal(Signal::TERM)?,
+            Effect::Pause(place) => self.daemons[place].borrow().signal(Signal::STOP)?,
+            Effect::Wipe(place) => {
+                self.daemons[place].borrow_mut().kill();
+                self.places.wipe(place)?;
+            }
+            Effect::FullDisk(place) => self.places.fill(place)?,
+            Effect::Drop(_) | Effect::Loss(..) => {}
             _ => bail!("these machines can't do {effect:?}"),
         }
+        Ok(())
     }
 
     fn end(&self, effect: Effect) -> anyhow::Result<()> {
-        let mut processes = self.processes.borrow_mut();
         match effect {
-            Effect::Kill(place) | Effect::Wipe(place) => processes.boot(place),
+            Effect::Kill(place) | Effect::Wipe(place) => self.boot(place),
             // A supervisor, too, kills processes that don't stop in time.
-            Effect::Stop(place) => processes.kill(place).and_then(|()| processes.boot(place)),
-            Effect::Pause(place) => processes.signal(place, Signal::CONT),
+            Effect::Stop(place) => {
+                self.daemons[place].borrow_mut().kill();
+                self.boot(place)
+            }
+            Effect::Pause(place) => self.daemons[place].borrow().signal(Signal::CONT),
             Effect::FullDisk(place) => {
                 self.places.clear(place)?;
                 self.cleared.borrow_mut().insert(place, now());
-                processes.boot(place)
+                self.boot(place)
             }
             _ => Ok(()),
         }
@@ -201,8 +268,10 @@ impl Machines for Faults<'_> {
             .difference(before)
             .try_for_each(|effect| self.begin(*effect))?;
         // [`Faults::crash`] collects the processes that have stopped.
-        let is_stopping =
-            |effect: &Effect| matches!(effect, Effect::Stop(place) if self.processes.borrow().has(*place));
+        let is_stopping = |effect: &Effect| match effect {
+            Effect::Stop(place) => !self.daemons[*place].borrow().pids().is_empty(),
+            _ => false,
+        };
         let deadline = now() + STOPS;
         while after.difference(before).any(is_stopping) && now() < deadline {
             sleep(POLL).await;
@@ -216,7 +285,11 @@ impl Machines for Faults<'_> {
     }
 
     fn leaders(&self) -> Leaders {
-        (self.leaders)()
+        let mut leaders = self.leaders.lock().clone();
+        let leader = self.board.leader();
+        let place = self.places.names().iter().position(|name| Some(*name) == leader);
+        leaders.extend(place.map(|place| (Duty::Store, place)));
+        leaders
     }
 
     /// Always succeeds: faults don't wait for the cluster here. The oracles check its recovery.

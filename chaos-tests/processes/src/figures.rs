@@ -21,7 +21,7 @@ pub struct Figures {
 
 impl Figures {
     /// Computes the figures for the period `trouble`, during which faults were injected.
-    pub fn of(operations: &[Operation], past: &[Incident], layout: &Layout, trouble: Period) -> Self {
+    pub fn new(operations: &[Operation], past: &[Incident], layout: &Layout, trouble: Period) -> Self {
         let writes = operations
             .iter()
             .filter(|operation| is_acknowledged_write(operation));

@@ -5,17 +5,16 @@
 //! These tests can't repeat a run: a seed determines what is done and when, but not the outcome.
 //!
 //! The modules in order: [`Plan`] → [`run`] (starts, steps, heals) → [`places`] (namespaces, links, disks)
-//! and [`processes`] → [`faults`] (planned and conducted by `chaos-engine`) → the oracles of `chaos-store` →
+//! → [`faults`] (planned and conducted by `chaos-engine`) → the oracles of `chaos-store` →
 //! [`Report`] with [`figures`]. [`planes`] has all of this for control planes.
 
 pub mod faults;
 pub mod figures;
-pub mod members;
 pub mod network;
 pub mod places;
 pub mod planes;
-pub mod processes;
-mod shell;
+mod report;
 mod world;
 
-pub use world::{Plan, Report, run};
+pub use report::Report;
+pub use world::{Plan, run};

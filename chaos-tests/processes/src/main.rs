@@ -4,18 +4,15 @@
 //! Exits with 0 if every guarantee held, 1 after a safety violation, 2 after a liveness violation, 3 after a
 //! crash and 4 if the run wasn't possible.
 
-use anyhow::Context as _;
 use chaos_processes::faults::Trouble;
-use chaos_processes::members::Program;
-use chaos_processes::{Plan, places, planes, run};
-use chaos_store::{Options, Recheck, Violation, runner};
+use chaos_processes::{Plan, Report, planes, run};
+use chaos_store::{Options, Recheck, runner};
 use chaos_tests::Topology;
 use clap::Parser;
-use std::ffi::OsString;
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+use test_harness::isolation::Isolation;
 
 /// The same allocator as in the `trireme` binary.
 #[global_allocator]
@@ -88,7 +85,7 @@ fn main() -> ExitCode {
         return kvstore_cli::main(MEMBER, &words[1..]);
     }
     let arguments = Arguments::parse();
-    let run = || places::enter().and_then(|()| dispatch(&arguments));
+    let run = || Isolation::Mounts.enter().and_then(|()| dispatch(&arguments));
     match arguments.recheck.run().unwrap_or_else(run) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
@@ -116,24 +113,14 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         members: usize::from(arguments.members),
         trouble: trouble(arguments, 2_500)?,
         workload,
+        failures: arguments.failures.clone(),
         base: directory.path().to_owned(),
     };
     println!(
         "seed {}, {} members, {:?} of trouble, workload [{}]",
         plan.seed, plan.members, plan.trouble.duration, plan.workload
     );
-    let violation = |report: &chaos_processes::Report| report.violation.clone();
-    let running = async {
-        let report = run(plan).await?;
-        if let Some(history) = &report.history {
-            history.save(&arguments.failures.join(format!(
-                "processes-{}-seed-{}.history",
-                arguments.members, arguments.seed
-            )));
-        }
-        Ok(report)
-    };
-    conclude(arguments, directory.path(), running, violation)
+    conclude(arguments, directory.path(), run(plan))
 }
 
 fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
@@ -156,16 +143,14 @@ fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
         "seed {}, {topology} with {} nodes, {:?} of trouble, workload [{}]",
         plan.seed, plan.nodes, plan.trouble.duration, plan.workload
     );
-    let violation = |report: &planes::Report| report.violation.clone();
-    conclude(arguments, directory.path(), planes::run(plan), violation)
+    conclude(arguments, directory.path(), planes::run(plan))
 }
 
 /// Runs to the end and prints the report. Returns the exit code.
-fn conclude<R: Display>(
+fn conclude(
     arguments: &Arguments,
     directory: &Path,
-    running: impl Future<Output = anyhow::Result<R>>,
-    violation: impl Fn(&R) -> Option<Violation>,
+    running: impl Future<Output = anyhow::Result<Report>>,
 ) -> anyhow::Result<u8> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let local = tokio::task::LocalSet::new();
@@ -178,23 +163,18 @@ fn conclude<R: Display>(
     // Watchers of an aborted run still hold their connections.
     drop(local);
     runtime.shutdown_background();
-    Ok(violation(&report).map_or(0, |found| found.class.exit_code()))
+    Ok(report.violation.map_or(0, |found| found.class.exit_code()))
 }
 
-fn program(text: Option<&str>) -> anyhow::Result<Program> {
-    let own = std::env::current_exe().context("the program's own path")?;
-    let own = own.into_os_string();
+fn program(text: Option<&str>) -> anyhow::Result<Vec<String>> {
     let Some(text) = text else {
-        return Ok(Program {
-            path: own,
-            before: vec![MEMBER.to_owned()],
-        });
+        return Ok(vec![
+            std::env::current_exe()?.display().to_string(),
+            MEMBER.to_owned(),
+        ]);
     };
-    let mut words = text.split_whitespace().map(str::to_owned);
-    Ok(Program {
-        path: OsString::from(words.next().context("an empty program")?),
-        before: words.collect(),
-    })
+    anyhow::ensure!(!text.trim().is_empty(), "an empty program");
+    Ok(text.split_whitespace().map(str::to_owned).collect())
 }
 
 fn trouble(arguments: &Arguments, usual_pace_ms: u64) -> anyhow::Result<Trouble> {

@@ -4,19 +4,32 @@ use crate::places::address;
 use async_trait::async_trait;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use support::tls::ClientTls;
-use support::{BoxedIo, Listener, Network, TokioNetwork};
+use support::{BoxedIo, Env, Listener, Network, Random, TokioNetwork};
 
 /// The port on which the store listens for clients.
 const STORE: &str = "2379";
 
+/// Returns a source of environments for clients.
+pub fn environments(seed: u64, names: &[&'static str], store_tls: Option<ClientTls>) -> impl Fn() -> Env {
+    let names = names.to_vec();
+    let net = Arc::new(Named { names, store_tls });
+    let random = Random::seeded(seed);
+    move || Env {
+        net: net.clone(),
+        random: random.fork(),
+        ..Env::production()
+    }
+}
+
 /// Resolves `store-2:2379` to the address of the namespace. Addresses stay unchanged.
-pub struct Named {
+struct Named {
     /// The names of the machines, by number.
-    pub names: Vec<&'static str>,
+    names: Vec<&'static str>,
     /// The certificates for a store that requires TLS.
     /// The recorders use plain connections and know nothing about it.
-    pub store_tls: Option<ClientTls>,
+    store_tls: Option<ClientTls>,
 }
 
 #[async_trait]

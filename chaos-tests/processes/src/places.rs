@@ -1,101 +1,113 @@
-//! The machines. Each one is a network namespace on a common bridge, with a small disk.
+//! The machines. Each one is a network namespace on a common switch, with a small disk.
+//! This program and its clients have a port of their own.
 //!
-//! ```text
-//!   clients, bridge `stores` (10.213.0.254) ── vN ═ veth ═ eth0 (10.213.0.N) in its own namespace
-//! ```
-//!
-//! Everything is created in the network and mount namespaces in which the program was started,
-//! and disappears with them: see [`enter`]. The disks are in memory and limited in size, so they
-//! can fill up, and a sync costs nothing.
+//! The disks are in memory and limited in size, so they can fill up, and a sync costs nothing.
+//! They disappear with the program's mount namespace.
 
-use crate::shell::run;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use chaos_engine::{Effect, End};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::process::CommandExt as _;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use test_harness::host::output;
+use test_harness::switch::{BRIDGE, Namespace, Switch};
+use test_harness::{Daemons, StoreMember};
 
-/// Set when the program is already in its own namespaces.
-const INSIDE: &str = "TRIREME_CHAOS_INSIDE";
+/// The name of both ends of this program's link.
+const CLIENTS: &str = "clients";
+/// Sets the host name of the machine and then runs the program.
+const WITH_HOST_NAME: &str = r#"echo "$0" > /proc/sys/kernel/hostname && exec "$@""#;
 /// The size of each machine's disk in MiB.
 const DISK_MIB: usize = 256;
 /// The name of the file that fills a disk.
 const FILLER: &str = "filler";
 
-/// Starts this program again in its own network and mount namespaces. Returns if it is already there.
-///
-/// # Errors
-/// When the system doesn't allow it. Root is required.
-pub fn enter() -> anyhow::Result<()> {
-    if std::env::var_os(INSIDE).is_some() {
-        return Ok(());
-    }
-    if !rustix::process::geteuid().is_root() {
-        bail!("network namespaces need root");
-    }
-    let program = std::env::current_exe().context("the program's own path")?;
-    let error = Command::new("unshare")
-        .args(["--net", "--mount", "--propagation", "private", "--"])
-        .arg(program)
-        .args(std::env::args_os().skip(1))
-        .env(INSIDE, "1")
-        .exec();
-    Err(error).context("starting in namespaces: is unshare installed?")
-}
-
 /// The address of a machine, by its number from 0.
-pub fn address(place: usize) -> String {
-    format!("10.213.0.{}", place + 1)
+pub fn address(place: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 213, 0, place as u8 + 1)
 }
 
-/// All machines. They disappear with the namespaces.
+/// Gives this program the address that ends in `number`.
+pub fn add_own_address(number: u8) -> anyhow::Result<Ipv4Addr> {
+    let address = Ipv4Addr::new(10, 213, 0, number);
+    ip(&format!("address add {address}/24 dev {CLIENTS}"))?;
+    Ok(address)
+}
+
+/// A process of a machine.
+pub struct Launch {
+    pub place: usize,
+    /// The name of the log file.
+    pub name: String,
+    /// The program and its arguments.
+    pub words: Vec<String>,
+}
+
+/// All machines.
 pub struct Places {
-    base: PathBuf,
+    /// It has the logs, which aren't on the disk of a machine.
+    pub base: PathBuf,
     names: Vec<&'static str>,
+    switch: Switch,
+    namespaces: Vec<Namespace>,
 }
 
 impl Places {
     /// # Errors
     /// When a command of the system fails.
-    pub fn make(base: &Path, names: &[&'static str]) -> anyhow::Result<Self> {
-        fs::create_dir_all("/run/netns")?;
-        // This mount is only visible in the current mount namespace.
-        run("mount -t tmpfs none /run/netns")?;
-        run("ip link set lo up")?;
-        run("ip link add stores type bridge")?;
-        run("ip addr add 10.213.0.254/24 dev stores")?;
-        run("ip link set stores up")?;
-        run("nft add table bridge chaos")?;
-        for hook in ["forward", "input", "output"] {
-            run(&format!(
-                "nft add chain bridge chaos {hook} {{ type filter hook {hook} priority 0 ; }}"
-            ))?;
-        }
+    pub fn create(base: &Path, names: &[&'static str]) -> anyhow::Result<Self> {
+        let switch = Switch::create("switch")?;
+        ip(&format!(
+            "link add {CLIENTS} up type veth peer name {CLIENTS} netns switch"
+        ))?;
+        switch
+            .namespace
+            .ip(&format!("link set {CLIENTS} master {BRIDGE} up"))?;
+        add_own_address(254)?;
+        let mut namespaces = Vec::new();
         for (place, name) in names.iter().enumerate() {
-            let address = address(place);
-            let port = port(place);
-            run(&format!("ip netns add {name}"))?;
-            run(&format!(
-                "ip link add {port} type veth peer name eth0 netns {name}"
-            ))?;
-            run(&format!("ip link set {port} master stores up"))?;
-            run(&format!("ip -n {name} link set lo up"))?;
-            run(&format!("ip -n {name} addr add {address}/24 dev eth0"))?;
-            run(&format!("ip -n {name} link set eth0 up"))?;
-            let disk = base.join(name);
-            fs::create_dir_all(&disk)?;
-            run(&format!(
-                "mount -t tmpfs -o size={DISK_MIB}m none {}",
-                disk.display()
-            ))?;
+            let namespace = Namespace::create(name)?;
+            switch.plug_in(name, &namespace, "eth0")?;
+            namespace.ip(&format!("address add {}/24 dev eth0", address(place)))?;
+            namespace.ip("link set eth0 up")?;
+            namespaces.push(namespace);
+            let options = format!("--mkdir -t tmpfs -o size={DISK_MIB}m none");
+            output(
+                Command::new("mount")
+                    .args(options.split(' '))
+                    .arg(base.join(name)),
+            )?;
         }
         Ok(Self {
             base: base.to_owned(),
             names: names.to_vec(),
+            switch,
+            namespaces,
         })
+    }
+
+    /// Starts a process on its machine, unless it runs.
+    pub fn start(&self, launch: &Launch, daemons: &mut Daemons) -> anyhow::Result<()> {
+        if daemons.pid(&launch.name).is_some() {
+            return Ok(());
+        }
+        let mut command = self.namespaces[launch.place].command("unshare");
+        command.args(["--uts", "sh", "-c", WITH_HOST_NAME, self.names[launch.place]]);
+        command.args(&launch.words);
+        daemons.spawn(&launch.name, command.get_program(), command.get_args())
+    }
+
+    /// Returns etcd's flags for a machine's member of a store that is on the machines `all`.
+    pub fn store_flags(&self, place: usize, scheme: &str, all: &[usize]) -> Vec<String> {
+        let member = |&place: &usize| StoreMember {
+            name: self.names[place].to_owned(),
+            address: (address(place), 2379).into(),
+            data: self.data(place).display().to_string(),
+        };
+        member(&place).flags(scheme, &Vec::from_iter(all.iter().map(member)))
     }
 
     pub fn names(&self) -> &[&'static str] {
@@ -111,38 +123,33 @@ impl Places {
         self.disk(place).join("data")
     }
 
-    /// The log file of a process. It isn't on the disk of a machine.
-    pub fn log(&self, process: &str) -> PathBuf {
-        self.base.join(format!("{process}.log"))
-    }
-
     /// Drops the packets that these effects name, and no others.
     ///
     /// # Errors
     /// When a command of the system fails.
     pub fn drop_packets(&self, effects: &BTreeSet<Effect>) -> anyhow::Result<()> {
-        let mut rules = String::from("nft flush table bridge chaos");
+        let port = |end| match end {
+            End::Machine(place) => self.names[place],
+            End::Clients => CLIENTS,
+        };
+        let mut rules = String::from(
+            "add table bridge chaos; flush table bridge chaos;
+             add chain bridge chaos forward { type filter hook forward priority 0; }",
+        );
         for effect in effects {
             let (link, percent) = match *effect {
                 Effect::Drop(link) => (link, 100),
                 Effect::Loss(link, percent) => (link, percent),
                 _ => continue,
             };
-            // The clients are at the bridge itself.
-            let passage = match (link.from, link.to) {
-                (End::Machine(from), End::Machine(to)) => {
-                    format!("forward iifname {} oifname {}", port(from), port(to))
-                }
-                (End::Machine(from), End::Clients) => format!("input iifname {}", port(from)),
-                (End::Clients, End::Machine(to)) => format!("output oifname {}", port(to)),
-                (End::Clients, End::Clients) => continue,
-            };
             rules += &format!(
-                " ; add rule bridge chaos {passage} numgen random mod 100 <= {} drop",
+                " ; add rule bridge chaos forward iifname {:?} oifname {:?} numgen random mod 100 <= {} drop",
+                port(link.from),
+                port(link.to),
                 percent - 1
             );
         }
-        run(&rules)
+        output(self.switch.namespace.command("nft").arg(rules)).map(drop)
     }
 
     /// Fills the disk of a machine.
@@ -187,6 +194,6 @@ impl Places {
     }
 }
 
-fn port(place: usize) -> String {
-    format!("v{}", place + 1)
+fn ip(line: &str) -> anyhow::Result<String> {
+    output(Command::new("ip").args(line.split(' ')))
 }

@@ -8,7 +8,6 @@
 //! the control plane.
 
 mod acting;
-mod balancer;
 mod beats;
 mod checks;
 mod figures;
@@ -21,7 +20,12 @@ mod prepare;
 mod world;
 mod writers;
 
-pub use world::{Plan, Report, run};
+pub use world::{Plan, run};
 
 /// The namespace of the probe workloads (see `beats`). The observer ignores it.
 const NAMESPACE: &str = "beats";
+/// The address of `trireme balancer`, through which `kubectl` reaches several API servers.
+const BALANCER: &str = "127.0.0.1:6443";
+
+/// What users record during a run, and the checks read afterwards.
+type Shared<T> = std::sync::Arc<parking_lot::Mutex<T>>;

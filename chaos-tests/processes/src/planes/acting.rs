@@ -1,12 +1,11 @@
 //! Tracks the leaders of the scheduler and the controllers by reading their leases.
 
+use super::Shared;
 use chaos_engine::{Duty, Leaders};
 use chaos_store::stage::{Board, Stage};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::Api;
-use parking_lot::Mutex;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -18,31 +17,8 @@ const LEASES: [(&str, Duty); 2] = [
     ("kube-controller-manager", Duty::Controllers),
 ];
 
-/// The current leaders. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Seen(Arc<Mutex<Leaders>>);
-
-impl Seen {
-    /// Adds the leader of the store, which the board knows.
-    pub fn with(&self, board: &Board, names: &[&'static str]) -> Leaders {
-        let mut acting = self.0.lock().clone();
-        let leader = board.leader();
-        let place = leader.and_then(|leader| names.iter().position(|name| *name == leader));
-        acting.extend(place.map(|place| (Duty::Store, place)));
-        acting
-    }
-
-    fn note(&self, duty: Duty, place: Option<usize>) {
-        let mut acting = self.0.lock();
-        match place {
-            Some(place) => acting.insert(duty, place),
-            None => acting.remove(&duty),
-        };
-    }
-}
-
 /// Reads the leases until the run ends. A lease that can't be read keeps its last known holder.
-pub async fn look(client: Client, names: Vec<&'static str>, board: Board, seen: Seen) {
+pub async fn look(client: Client, names: Vec<&'static str>, board: Board, leaders: Shared<Leaders>) {
     let leases: Api<Lease> = Api::namespaced(client, "kube-system");
     while board.stage() < Stage::Done {
         for (name, duty) in LEASES {
@@ -53,7 +29,10 @@ pub async fn look(client: Client, names: Vec<&'static str>, board: Board, seen: 
                     .unwrap_or_default();
                 // A candidate's identity consists of the host name and a unique suffix.
                 let host = holder.rsplit_once('_').map_or("", |(host, _)| host);
-                seen.note(duty, names.iter().position(|name| *name == host));
+                match names.iter().position(|name| *name == host) {
+                    Some(place) => leaders.lock().insert(duty, place),
+                    None => leaders.lock().remove(&duty),
+                };
             }
         }
         sleep(LOOK).await;

@@ -3,16 +3,14 @@
 //! A beat is a pod, which the scheduler binds, and a ReplicaSet with one gated pod, which the controllers
 //! create and nobody binds.
 
-use super::NAMESPACE;
+use super::{NAMESPACE, Shared};
 use chaos_store::history::now;
 use chaos_store::stage::Board;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, DeleteParams, PostParams};
-use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -28,10 +26,6 @@ pub struct Beat {
     pub called: Duration,
 }
 
-/// All requests by kind. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Beats(Arc<Mutex<Asked>>);
-
 /// All requests for work.
 #[derive(Debug, Clone, Default)]
 pub struct Asked {
@@ -39,18 +33,8 @@ pub struct Asked {
     pub sets: Vec<Beat>,
 }
 
-impl Beats {
-    pub fn take(&self) -> Asked {
-        std::mem::take(&mut self.0.lock())
-    }
-
-    fn note(&self, note: impl FnOnce(&mut Asked)) {
-        note(&mut self.0.lock());
-    }
-}
-
 /// Creates beats until the faults are over. Others check whether they are completed.
-pub async fn beat(client: Client, board: Board, beats: Beats) {
+pub async fn beat(client: Client, board: Board, asked: Shared<Asked>) {
     let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let sets: Api<ReplicaSet> = Api::namespaced(client, NAMESPACE);
     let mut kept: Vec<String> = Vec::new();
@@ -70,14 +54,12 @@ pub async fn beat(client: Client, board: Board, beats: Beats) {
             timeout(CALL, pods.create(&post, &pod)),
             timeout(CALL, sets.create(&post, &set))
         );
-        beats.note(|asked| {
-            if matches!(pod, Ok(Ok(_))) {
-                asked.pods.push(beat.clone());
-            }
-            if matches!(set, Ok(Ok(_))) {
-                asked.sets.push(beat);
-            }
-        });
+        if matches!(pod, Ok(Ok(_))) {
+            asked.lock().pods.push(beat.clone());
+        }
+        if matches!(set, Ok(Ok(_))) {
+            asked.lock().sets.push(beat);
+        }
         kept.push(name);
         if kept.len() > KEPT {
             let oldest = kept.remove(0);

@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+/// The label with the ReplicaSet of a beat's pod.
+const SET: &str = "/metadata/labels/set";
+
 /// A time that is measured after a fault that hit a machine while nothing else was wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Figure {
@@ -63,15 +66,15 @@ pub struct Material<'a> {
 }
 
 impl Figures {
-    pub fn of(material: &Material<'_>) -> Self {
+    pub fn new(material: &Material<'_>) -> Self {
         let mut figures = Self {
             acknowledged: material.writes.len(),
             longest_refusal: longest_refusal(material),
             kubectl: material.kubectl.to_vec(),
             ..Self::default()
         };
-        let bound = bound_at(material.changes);
-        let made = made_at(material.changes);
+        let bound = first_seen(material.changes, "/spec/nodeName", "/metadata/name");
+        let made = first_seen(material.changes, SET, SET);
         for fault in material.past.iter().filter(|fault| fault.alone) {
             figures.time(fault, Figure::Write, first_write(material.writes, fault));
             figures.time(fault, Figure::AllWrite, all_write(material.writes, fault));
@@ -141,37 +144,18 @@ fn done(asked: &[Beat], done: &BTreeMap<String, Duration>, fault: &Incident) -> 
     later.filter_map(|beat| done.get(&beat.name).copied()).min()
 }
 
-/// When the pod of each beat was bound.
-fn bound_at(changes: &[Change]) -> BTreeMap<String, Duration> {
-    let mut bound = BTreeMap::new();
-    for change in changes
-        .iter()
-        .filter(|change| change.is_of("/registry/pods/beats/"))
-    {
-        let Some(pod) = &change.after else { continue };
-        if !text(pod, "/spec/nodeName").is_empty() {
-            bound
-                .entry(text(pod, "/metadata/name").to_owned())
-                .or_insert(change.at);
+/// When a pod of each beat first had `field`. The field `beat` has the beat's name.
+fn first_seen(changes: &[Change], field: &str, beat: &str) -> BTreeMap<String, Duration> {
+    let mut seen = BTreeMap::new();
+    for change in changes {
+        if change.is_of("/registry/pods/beats/")
+            && let Some(pod) = &change.after
+            && !text(pod, field).is_empty()
+        {
+            seen.entry(text(pod, beat).to_owned()).or_insert(change.at);
         }
     }
-    bound
-}
-
-/// When the ReplicaSet of each beat got its pod.
-fn made_at(changes: &[Change]) -> BTreeMap<String, Duration> {
-    let mut made = BTreeMap::new();
-    for change in changes
-        .iter()
-        .filter(|change| change.is_of("/registry/pods/beats/"))
-    {
-        let Some(pod) = &change.after else { continue };
-        let set = text(pod, "/metadata/labels/set");
-        if !set.is_empty() {
-            made.entry(set.to_owned()).or_insert(change.at);
-        }
-    }
-    made
+    seen
 }
 
 /// The longest time without an acknowledged write while a majority of the store and an API server

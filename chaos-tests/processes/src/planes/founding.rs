@@ -3,19 +3,13 @@
 //! the configuration that these commands wrote.
 
 use super::machines::Machines;
-use crate::places::{Places, address};
-use crate::processes::{Launch, Processes};
-use anyhow::{Context as _, bail, ensure};
+use crate::places::{Launch, Places, address};
+use anyhow::{Context as _, ensure};
 use chaos_tests::Role;
-use rustix::process::Signal;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// The startup timeout. It allows for a first start on a slow, busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
-const LOOK: Duration = Duration::from_millis(50);
+use test_harness::Daemons;
+use test_harness::nonblocking::{output, until};
+use tokio::process::Command;
 
 /// The directory with a machine's keys and configuration. It is on the machine's disk, but not in the data
 /// directory that the fault `wipe` removes.
@@ -27,25 +21,33 @@ pub fn keys(places: &Places, place: usize) -> PathBuf {
 ///
 /// # Errors
 /// When a machine doesn't become ready.
-pub async fn make(machines: &Machines, program: &Path, places: &Places) -> anyhow::Result<Vec<Vec<Launch>>> {
+pub async fn create(machines: &Machines, program: &Path, places: &Places) -> anyhow::Result<Vec<Launch>> {
     let apis = machines.places_of(Role::Api);
     let founder = *apis.first().context("a control plane has an API server")?;
-    let launch = |place: usize, first: &[&str]| {
-        let path = |path: PathBuf| path.display().to_string();
-        let address = address(place);
-        let directory = path(keys(places, place));
-        let mut words = first.to_vec();
-        words.extend(["--name", places.names()[place], "--address", &address]);
-        words.extend(["--foreground", "--no-node", "--pki", &directory]);
-        let data = path(places.data(place));
-        words.extend(["--server-data", &data]);
-        Launch {
-            name: format!("{}-{}", places.names()[place], first[0]),
-            program: program.into(),
-            words: words.into_iter().map(Into::into).collect(),
-        }
+    let path = |path: PathBuf| path.display().to_string();
+    let trireme = |place: usize, args: &[&str]| {
+        let name = format!("{}-{}", places.names()[place], args[0]);
+        let mut words = vec![path(program.into())];
+        words.extend(args.iter().map(ToString::to_string));
+        Launch { place, name, words }
     };
-    let mut running = vec![start(places, vec![(founder, launch(founder, &["init"]))]).await?];
+    let launch = |place: usize, first: &[&str]| {
+        let address = address(place).to_string();
+        let directory = path(keys(places, place));
+        let data = path(places.data(place));
+        let mut args = first.to_vec();
+        args.extend(["--name", places.names()[place], "--address", &address]);
+        args.extend([
+            "--foreground",
+            "--no-node",
+            "--pki",
+            &directory,
+            "--server-data",
+            &data,
+        ]);
+        trireme(place, &args)
+    };
+    let mut running = vec![start(places, vec![launch(founder, &["init"])]).await?];
     // The members of an external store come first, so that servers that join later don't get their own.
     let stores: Vec<usize> = machines.places_of(Role::Store);
     let stores = stores.into_iter().filter(|place| !apis.contains(place)).collect();
@@ -55,100 +57,58 @@ pub async fn make(machines: &Machines, program: &Path, places: &Places) -> anyho
         if places_of.is_empty() {
             continue;
         }
-        let token = token(program, &keys(places, founder), kind)?;
-        let first = address(founder);
-        let words = ["join", &first, kind, "--token", &token];
-        let joining = places_of.iter().map(|place| (*place, launch(*place, &words)));
+        let token = ask(program, &["token", "create", kind], &keys(places, founder)).await?;
+        let first = address(founder).to_string();
+        let words = ["join", &first, kind, "--token", token.trim()];
+        let joining = places_of.iter().map(|place| launch(*place, &words));
         running.push(start(places, joining.collect()).await?);
         if kind == "--store" {
-            moved(program, &keys(places, founder), places_of.len()).await?;
+            let keys = keys(places, founder);
+            until("the store to move", async || {
+                moved(program, &keys, places_of.len()).await
+            })
+            .await?;
         }
     }
-    for processes in &mut running {
-        stop(processes, places).await?;
+    for daemons in &mut running {
+        daemons.stop().await?;
     }
-    let part = |place: usize| Launch {
-        name: format!("{}-server", places.names()[place]),
-        program: program.into(),
-        words: vec![
-            "server".into(),
-            "--config".into(),
-            keys(places, place).join("server.yaml").into(),
-        ],
+    let part = |place: usize| {
+        let config = path(keys(places, place).join("server.yaml"));
+        trireme(place, &["server", "--config", &config])
     };
-    Ok((0..places.names().len()).map(|place| vec![part(place)]).collect())
+    Ok((0..places.names().len()).map(part).collect())
 }
 
 /// Starts these processes, and waits until all of them report to be ready.
-async fn start(places: &Places, launches: Vec<(usize, Launch)>) -> anyhow::Result<Processes<'_>> {
-    let mut all: Vec<Vec<Launch>> = places.names().iter().map(|_| Vec::new()).collect();
-    let logs: Vec<PathBuf> = launches
-        .iter()
-        .map(|(_, launch)| places.log(&launch.name))
-        .collect();
-    for (place, launch) in launches {
-        all[place].push(launch);
+async fn start(places: &Places, launches: Vec<Launch>) -> anyhow::Result<Daemons> {
+    let mut daemons = Daemons::new(&places.base);
+    for launch in &launches {
+        places.start(launch, &mut daemons)?;
     }
-    let mut processes = Processes::start(places, all)?;
-    let until = Instant::now() + PATIENCE;
-    for log in logs {
-        loop {
-            let said = std::fs::read_to_string(&log).unwrap_or_default();
-            if said.lines().any(|line| line.starts_with("ready")) {
-                break;
-            }
-            let ended = processes.ended()?;
-            ensure!(
-                ended.is_empty() && Instant::now() < until,
-                "{} doesn't become ready: {ended:?}\n{said}",
-                log.display()
-            );
-            sleep(LOOK).await;
-        }
+    for Launch { name, .. } in launches {
+        let log = daemons.log(&name);
+        let probe = async || {
+            let said = std::fs::read_to_string(&log)?;
+            let is_ready = said.lines().any(|line| line.starts_with("ready"));
+            ensure!(is_ready, "{name} isn't ready:\n{said}");
+            Ok(())
+        };
+        daemons.ready(probe).await?;
     }
-    Ok(processes)
+    Ok(daemons)
 }
 
-/// Asks all processes to stop, and waits until they have.
-async fn stop(processes: &mut Processes<'_>, places: &Places) -> anyhow::Result<()> {
-    let running: Vec<usize> = (0..places.names().len())
-        .filter(|place| processes.has(*place))
-        .collect();
-    for place in &running {
-        processes.signal(*place, Signal::TERM)?;
-    }
-    let until = Instant::now() + PATIENCE;
-    while running.iter().any(|place| processes.has(*place)) {
-        processes.ended()?;
-        ensure!(Instant::now() < until, "the machines didn't stop");
-        sleep(LOOK).await;
-    }
+/// Fails unless the store has only members on its own machines.
+async fn moved(program: &Path, keys: &Path, members: usize) -> anyhow::Result<()> {
+    let listed = ask(program, &["server", "list"], keys).await?;
+    let count = |word: &str| listed.lines().filter(|line| line.contains(word)).count();
+    let voters = count("leader") + count("voter");
+    ensure!(count("store/") == members && voters == members, "{listed}");
     Ok(())
 }
 
-fn token(program: &Path, keys: &Path, kind: &str) -> anyhow::Result<String> {
-    ask(program, &["token", "create", kind, "--pki"], keys).map(|token| token.trim().to_owned())
-}
-
-/// Waits until the store has only members on these machines.
-async fn moved(program: &Path, keys: &Path, members: usize) -> anyhow::Result<()> {
-    let until = Instant::now() + PATIENCE;
-    loop {
-        let listed = ask(program, &["server", "list", "--pki"], keys).unwrap_or_default();
-        let count = |word: &str| listed.lines().filter(|line| line.contains(word)).count();
-        if count("store/") == members && count("leader") + count("voter") == members {
-            return Ok(());
-        }
-        ensure!(Instant::now() < until, "the store hasn't moved: {listed}");
-        sleep(LOOK * 4).await;
-    }
-}
-
 /// Runs a command as an administrator on the machine with these keys. Returns its output.
-fn ask(program: &Path, words: &[&str], keys: &Path) -> anyhow::Result<String> {
-    let output = Command::new(program).args(words).arg(keys).output()?;
-    if !output.status.success() {
-        bail!("{words:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(String::from_utf8(output.stdout)?)
+async fn ask(program: &Path, words: &[&str], keys: &Path) -> anyhow::Result<String> {
+    output(Command::new(program).args(words).arg("--pki").arg(keys)).await
 }

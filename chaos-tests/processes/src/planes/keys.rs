@@ -1,12 +1,13 @@
 //! The cluster's keys, created by `trireme keys` and used by all clients.
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use kubeclient::{ClientConfig, Credentials};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use support::Env;
 use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
+use test_harness::host::output;
 
 /// The validity of certificates, which is longer than any run.
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
@@ -21,30 +22,18 @@ impl Keys {
     ///
     /// # Errors
     /// When the program can't be started or fails.
-    pub fn make(program: &Path, directory: &Path, addresses: &[String]) -> anyhow::Result<Self> {
+    pub fn create(program: &Path, directory: &Path, addresses: &[String]) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
         command.arg("keys").arg("--pki").arg(directory);
         for address in addresses {
             command.args(["--address", address]);
         }
-        let output = command.output().with_context(|| {
-            format!(
-                "{}: is it built (`cargo build --workspace --bins`)?",
-                program.display()
-            )
-        })?;
-        ensure!(
-            output.status.success(),
-            "{command:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        Ok(Self {
-            directory: directory.to_owned(),
-        })
+        output(&mut command)?;
+        Ok(Self::open(directory))
     }
 
     /// The keys of a machine that is a server.
-    pub fn of_server(directory: &Path) -> Self {
+    pub fn open(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
         }

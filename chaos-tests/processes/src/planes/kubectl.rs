@@ -1,13 +1,11 @@
 //! A user of stock `kubectl` who creates, reads and deletes objects, one command after the other.
 
-use super::balancer;
 use super::keys::Keys;
+use super::{BALANCER, Shared};
 use chaos_store::history::now;
 use chaos_store::stage::Board;
-use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -25,27 +23,17 @@ pub struct Call {
     pub error: Option<String>,
 }
 
-/// All commands of a run. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Calls(Arc<Mutex<Vec<Call>>>);
-
-impl Calls {
-    pub fn take(&self) -> Vec<Call> {
-        std::mem::take(&mut self.0.lock())
-    }
-}
-
 /// Runs `kubectl`.
 #[derive(Debug, Clone)]
 pub struct Kubectl {
     kubeconfig: PathBuf,
     /// The directory for kubectl's cache.
     home: PathBuf,
-    calls: Calls,
+    calls: Shared<Vec<Call>>,
 }
 
 impl Kubectl {
-    pub fn new(keys: &Keys, home: &Path, calls: Calls) -> Self {
+    pub fn new(keys: &Keys, home: &Path, calls: Shared<Vec<Call>>) -> Self {
         Self {
             kubeconfig: keys.kubeconfig(),
             home: home.to_owned(),
@@ -76,7 +64,7 @@ impl Kubectl {
         command
             .arg("--kubeconfig")
             .arg(&self.kubeconfig)
-            .args(["--server", &format!("https://{}", balancer::ADDRESS)])
+            .args(["--server", &format!("https://{BALANCER}")])
             .args(words)
             .env("HOME", &self.home)
             // Collecting garbage takes a third of the CPU time of its start.
@@ -96,7 +84,7 @@ impl Kubectl {
             returned: now(),
             error,
         };
-        self.calls.0.lock().push(call);
+        self.calls.lock().push(call);
         succeeded
     }
 }

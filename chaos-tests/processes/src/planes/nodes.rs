@@ -1,12 +1,11 @@
 //! Simulated nodes: real agents inside this program, on the bridge, with a simulated container runtime.
 
 use super::keys::Keys;
-use crate::shell::run;
+use crate::places::add_own_address;
 use chaos_store::Violation;
 use chaos_store::history::now;
 use chaos_tests::invariants::once_each;
 use nodeagent_server::{FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig};
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use support::Env;
@@ -39,8 +38,7 @@ impl Nodes {
             agents: JoinSet::new(),
         };
         for (number, name) in (1_u8..).zip(names.iter().copied()) {
-            let address = Ipv4Addr::new(10, 213, 0, FIRST + number);
-            run(&format!("ip addr add {address}/24 dev stores"))?;
+            let address = add_own_address(FIRST + number)?;
             let env = env();
             let runtime = FakeRuntime::new(Arc::clone(&env.clock), &format!("10.244.{number}"));
             let runtime = Arc::new(runtime);

@@ -1,38 +1,35 @@
 //! A run of a whole cluster: its control plane starts, users work, machines fail and return, all faults end,
 //! and the history is checked.
 
-use super::acting::{self, Seen};
-use super::balancer::Balancer;
-use super::beats::{self, Beats};
+use super::beats::{self, Asked};
 use super::figures::{Figures, Material};
 use super::keys::Keys;
-use super::kubectl::{Calls, Kubectl};
-use super::machines::Machines;
+use super::kubectl::{Call, Kubectl};
+use super::machines::{Machines, repeated};
 use super::nodes::Nodes;
-use super::writers::{self, Records};
-use super::{checks, founding, prepare};
-use crate::faults::{self, Faults, Trouble};
-use crate::network::Named;
+use super::writers::{self, Written};
+use super::{BALANCER, Shared, acting, checks, founding, prepare};
+use crate::faults::{self, Faults, POLL, Trouble};
+use crate::network::environments;
 use crate::places::{Places, address};
-use crate::processes::Processes;
-use chaos_engine::{Incident, Period};
+use crate::report::Report;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::Report as Findings;
 use chaos_store::revision_history::RevisionHistory;
 use chaos_store::stage::{Board, Stage};
-use chaos_store::{Class, Violation, verdict};
+use chaos_store::{Class, Violation};
 use chaos_tests::invariants::{Change, Excuses};
 use chaos_tests::observer::{Endpoints, Observer};
 use chaos_tests::users::{self, DesiredStates, Identity, Sessions};
 use chaos_tests::{Role, Topology, Workload, invariants};
 use serde_json::Value;
-use std::fmt;
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Random};
+use support::Env;
+use test_harness::Daemons;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// The parameters of a run.
@@ -53,47 +50,8 @@ pub struct Plan {
     pub base: PathBuf,
 }
 
-/// The result of a run.
-#[derive(Debug)]
-pub struct Report {
-    pub violation: Option<Violation>,
-    pub watches: usize,
-    /// The store's last revision.
-    pub revision: i64,
-    pub past: Vec<Incident>,
-    pub up_after: Duration,
-    pub healed_in: Duration,
-    pub took: Duration,
-    pub figures: Figures,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for fault in &self.past {
-            writeln!(f, "{fault}")?;
-        }
-        write!(f, "{}", self.figures)?;
-        if let Some(violation) = &self.violation {
-            writeln!(f, "VIOLATION {violation}")?;
-        }
-        write!(
-            f,
-            "{} after {:.1?} (up after {:.1?}, {:.1?} to heal): {} watches, revision {}, {} faults",
-            verdict(self.violation.as_ref()),
-            self.took,
-            self.up_after,
-            self.healed_in,
-            self.watches,
-            self.revision,
-            self.past.len()
-        )
-    }
-}
-
 /// Users continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// How often the processes are polled.
-const STEP: Duration = Duration::from_millis(20);
 /// How often to compare the pods of all nodes.
 const COMPARE: Duration = Duration::from_millis(500);
 /// A healthy control plane that accepts no write for this long is stuck.
@@ -109,7 +67,7 @@ const COMES_UP: Duration = Duration::from_secs(300);
 /// The report contains everything that goes wrong later.
 pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     history::count_real_time();
-    let machines = Machines::of(plan.topology, plan.nodes);
+    let machines = Machines::new(plan.topology, plan.nodes);
     let names = machines.names();
     let apis = machines.apis();
     let layout = faults::layout(
@@ -118,37 +76,27 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         &machines.places_of(Role::Api),
     );
     let steps = plan.trouble.plan(plan.seed, &layout)?;
-    let places = Places::make(&plan.base, &names)?;
+    let places = Places::create(&plan.base, &names)?;
     let (keys, launches) = if plan.topology == Topology::Apart {
-        let addresses: Vec<String> = (0..names.len()).map(address).collect();
-        let keys = Keys::make(&plan.program, &plan.base.join("pki"), &addresses)?;
+        let addresses: Vec<String> = (0..names.len()).map(|place| address(place).to_string()).collect();
+        let keys = Keys::create(&plan.program, &plan.base.join("pki"), &addresses)?;
         let launches = machines.launches(&plan.program, &keys, &places);
         (keys, launches)
     } else {
-        let launches = founding::make(&machines, &plan.program, &places).await?;
+        let launches = founding::create(&machines, &plan.program, &places).await?;
         let founder = machines.places_of(Role::Api)[0];
-        (Keys::of_server(&founding::keys(&places, founder)), launches)
+        (Keys::open(&founding::keys(&places, founder)), launches)
     };
-    let random = Random::seeded(plan.seed);
-    let store_tls = keys.store_client()?;
-    let env = || Env {
-        net: Arc::new(Named {
-            names: names.clone(),
-            store_tls: Some(store_tls.clone()),
-        }),
-        random: random.fork(),
-        ..Env::production()
-    };
-    let processes = Processes::start(&places, launches)?;
+    let env = environments(plan.seed, &names, Some(keys.store_client()?));
+    let board = Board::default();
+    let faults = Faults::start(&places, launches, &board)?;
     let admin = kubeclient::client(&env(), &keys.admin(&apis)?)?;
     prepare::prepare(&admin).await?;
     let mut nodes = Nodes::start(&machines.nodes, &apis, &keys, &plan.base, &env)?;
 
     let history = History::default();
-    let board = Board::default();
     let findings = Findings::default();
-    let desired = DesiredStates::default();
-    let seen = Seen::default();
+    let records = Recorded::default();
     let endpoints = endpoints(&machines, &keys)?;
     let observer = Observer {
         env: env(),
@@ -157,74 +105,50 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         history: history.clone(),
         board: board.clone(),
         report: findings.clone(),
-        desired: desired.clone(),
+        desired: records.desired.clone(),
     };
     tokio::task::spawn_local(observer.observe());
-    tokio::spawn(acting::look(admin, names.clone(), board.clone(), seen.clone()));
+    tokio::spawn(acting::look(
+        admin,
+        names.clone(),
+        board.clone(),
+        faults.leaders.clone(),
+    ));
     while !board.is_up() {
         anyhow::ensure!(
             now() < COMES_UP && board.stage() < Stage::Done,
             "the nodes don't become ready"
         );
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL).await;
     }
     let up_after = now();
-    let balancer = Balancer::start(&plan.program, &keys, &apis, &places).await?;
-    let records = Recorded::default();
-    let mut users = working(
-        &plan,
-        &env,
-        &keys,
-        &apis,
-        &endpoints,
-        UserState {
-            board: &board,
-            desired: &desired,
-            recorded: &records,
-        },
-    )?;
-
-    let leaders = || seen.with(&board, &names);
-    let faults = Faults::new(&places, processes, &leaders);
-    let mut causing = std::pin::pin!(faults.cause(&steps, &layout));
-    let mut trouble = Period {
-        from: now(),
-        to: now(),
-    };
-    let mut violation = None;
-    let mut compare_at = now();
-    while violation.is_none() && board.stage() < Stage::Done {
-        match board.stage() {
-            Stage::Trouble => trouble.to = now(),
-            Stage::Healed if now() >= trouble.to + AFTERMATH => board.enter(Stage::Quiet),
-            _ => {}
-        }
-        tokio::select! {
-            caused = &mut causing, if board.stage() == Stage::Trouble => {
-                caused?;
-                board.enter(Stage::Healed);
+    let balancer = start_balancer(&plan, &keys, &apis).await?;
+    let mut users = working(&plan, &env, &keys, &apis, &endpoints, &board, &records)?;
+    let observed = async {
+        let mut compare_at = now();
+        while board.stage() < Stage::Done {
+            if now() >= compare_at {
+                compare_at = now() + COMPARE;
+                if let Err(violation) = nodes.look() {
+                    return Some(violation);
+                }
             }
-            () = tokio::time::sleep(STEP) => {}
+            tokio::time::sleep(POLL).await;
         }
-        violation = faults.crash()?;
-        if now() >= compare_at {
-            compare_at = now() + COMPARE;
-            violation = violation.or(nodes.look().err());
-        }
-    }
-    let took = now();
-    let past = faults.past();
+        None
+    };
+    let mut report = faults.run(&steps, &layout, AFTERMATH, observed).await?;
     // Watchers and recorders end with the board. Later requests fail.
     board.enter(Stage::Done);
     users.abort_all();
     drop(balancer);
     let (_, recorded) = history.take();
     let (observed, healed_in) = findings.with(|found| (found.violation.take(), found.healed_in));
-    violation = violation.or(observed);
+    report.violation = report.violation.or(observed);
     let sessions = records.sessions.take();
-    let writes = records.writes.take();
-    let asked = records.beats.take();
-    let calls = records.kubectl.take();
+    let writes = records.writes.lock().clone();
+    let asked = records.beats.lock().clone();
+    let calls = records.kubectl.lock().clone();
     let mut revision = 0;
     let mut changes = Vec::new();
     let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
@@ -233,45 +157,52 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         invariants::check(&changes, &sessions, Excuses::default())?;
         checks::read_own_writes(&calls)?;
         // After an aborted run, the recorders may have missed the end.
-        if violation.is_none() {
+        if report.violation.is_none() {
             checks::acknowledged(&changes, &writes)?;
         }
         Ok(())
     });
     // A safety violation explains more than a liveness violation that follows from it.
     let weaker = |found: &Violation| found.class == Class::Liveness;
-    if violation.as_ref().is_none_or(weaker) {
-        violation = judged.err().or(violation);
+    if report.violation.as_ref().is_none_or(weaker) {
+        report.violation = judged.err().or(report.violation);
     }
-    let figures = Figures::of(&Material {
+    let figures = Figures::new(&Material {
         changes: &changes,
         writes: &writes,
         asked: &asked,
         kubectl: &calls,
-        past: &past,
+        past: &report.past,
         layout: &layout,
-        trouble,
+        trouble: report.trouble,
     });
-    let (refusal, from) = figures.longest_refusal;
-    if violation.is_none() && refusal > BOUND {
-        violation = Some(Violation::liveness(
-            "a healthy control plane accepts writes",
-            format!("no write was acknowledged for {refusal:.1?} from {from:.1?} on"),
-        ));
-    }
-    if violation.is_some() {
+    report.check_progress(
+        "a healthy control plane accepts writes",
+        figures.longest_refusal,
+        BOUND,
+    );
+    if report.violation.is_some() {
         write_history(&plan.base.join("history.log"), &changes)?;
     }
-    Ok(Report {
-        violation,
-        watches: sessions.len(),
-        revision,
-        past,
-        up_after,
-        healed_in,
-        took,
-        figures,
-    })
+    report.figures = figures.to_string();
+    report.summary = format!(
+        "(up after {up_after:.1?}, {healed_in:.1?} to heal): {} watches, revision {revision}",
+        sessions.len()
+    );
+    Ok(report)
+}
+
+/// Waits until the balancer listens, because earlier connections would be refused.
+async fn start_balancer(plan: &Plan, keys: &Keys, servers: &[String]) -> anyhow::Result<Daemons> {
+    let mut args = Vec::from(["balancer", "--listen", BALANCER].map(String::from));
+    args.push(format!("--ca={}", keys.ca_file().display()));
+    args.extend(repeated("--server", servers));
+    let mut balancer = Daemons::new(&plan.base);
+    balancer.spawn("balancer", &plan.program, args)?;
+    balancer
+        .ready(async || Ok(TcpStream::connect(BALANCER).await?))
+        .await?;
+    Ok(balancer)
 }
 
 /// Writes every change of every object to a file beside the logs, one line for each.
@@ -295,9 +226,10 @@ fn write_history(path: &Path, changes: &[Change]) -> anyhow::Result<()> {
 #[derive(Default)]
 struct Recorded {
     sessions: Sessions,
-    writes: Records,
-    beats: Beats,
-    kubectl: Calls,
+    desired: DesiredStates,
+    writes: Shared<Vec<Written>>,
+    beats: Shared<Asked>,
+    kubectl: Shared<Vec<Call>>,
 }
 
 fn endpoints(machines: &Machines, keys: &Keys) -> anyhow::Result<Endpoints> {
@@ -312,13 +244,6 @@ fn endpoints(machines: &Machines, keys: &Keys) -> anyhow::Result<Endpoints> {
     })
 }
 
-/// The state that the users share with the checks.
-struct UserState<'a> {
-    board: &'a Board,
-    desired: &'a DesiredStates,
-    recorded: &'a Recorded,
-}
-
 /// All users.
 fn working(
     plan: &Plan,
@@ -326,13 +251,9 @@ fn working(
     keys: &Keys,
     servers: &[String],
     endpoints: &Endpoints,
-    state: UserState<'_>,
+    board: &Board,
+    recorded: &Recorded,
 ) -> anyhow::Result<JoinSet<()>> {
-    let UserState {
-        board,
-        desired,
-        recorded,
-    } = state;
     let mut working = JoinSet::new();
     let admin = keys.admin(servers)?;
     let identity = |name: String, config: &kubeclient::ClientConfig| {
@@ -343,7 +264,7 @@ fn working(
             env,
             config: config.clone(),
             board: board.clone(),
-            desired: desired.clone(),
+            desired: recorded.desired.clone(),
         }
     };
     for number in 0..plan.workload.deployments {

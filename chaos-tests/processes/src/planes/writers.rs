@@ -1,13 +1,12 @@
 //! Users who write unique values and remember which ones were acknowledged, and at which version.
 
+use super::Shared;
 use chaos_store::history::now;
 use chaos_store::stage::Board;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
-use parking_lot::Mutex;
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::time::{sleep, timeout};
@@ -27,20 +26,6 @@ pub struct Written {
     pub version: i64,
 }
 
-/// All acknowledged writes of a run. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Records(Arc<Mutex<Vec<Written>>>);
-
-impl Records {
-    fn add(&self, written: Written) {
-        self.0.lock().push(written);
-    }
-
-    pub fn take(&self) -> Vec<Written> {
-        std::mem::take(&mut self.0.lock())
-    }
-}
-
 /// The ConfigMap of a writer.
 pub fn map_of(writer: usize) -> String {
     format!("written-{writer}")
@@ -50,7 +35,13 @@ pub fn map_of(writer: usize) -> String {
 pub const POINTER: &str = "/data/value";
 
 /// Writes until the faults are over.
-pub async fn write(writer: usize, client: Client, random: Random, board: Board, records: Records) {
+pub async fn write(
+    writer: usize,
+    client: Client,
+    random: Random,
+    board: Board,
+    records: Shared<Vec<Written>>,
+) {
     let maps: Api<ConfigMap> = Api::default_namespaced(client);
     let mut number = 0;
     while board.working() {
@@ -59,7 +50,7 @@ pub async fn write(writer: usize, client: Client, random: Random, board: Board, 
         let called = now();
         if let Ok(Ok(map)) = timeout(CALL, put(&maps, writer, &value)).await {
             let version = map.metadata.resource_version.unwrap_or_default();
-            records.add(Written {
+            records.lock().push(Written {
                 writer,
                 called,
                 returned: now(),
