@@ -7,7 +7,7 @@
 //! - The time and path of the last backup are recorded in the cluster.
 
 pub mod archive;
-mod bucket;
+pub(crate) mod bucket;
 pub(crate) mod carried;
 mod catalog;
 mod claim;
@@ -25,6 +25,7 @@ pub mod released;
 mod renewal;
 pub(crate) mod replay;
 mod request;
+mod retention;
 pub mod schedule;
 mod scratch;
 mod sealed;

@@ -7,6 +7,7 @@ use crate::backup::carried::Schedule;
 use crate::backup::inspect;
 use crate::tokens;
 use apiserver_server::{Codec, RevocationList};
+use bytes::Bytes;
 use disk::Checkpoint;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -41,6 +42,16 @@ pub struct ClusterRecord {
     /// The ids of the join tokens that nobody has revoked.
     pub tokens: BTreeSet<String>,
     pub schedule: Option<Schedule>,
+    /// What the store had in a form that this release can't read. Its field is then outdated or empty.
+    #[serde(default)]
+    pub unreadable: BTreeSet<Field>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Field {
+    Revocations,
+    Schedule,
 }
 
 /// Returns a server's copy.
@@ -49,41 +60,50 @@ pub fn file(pki: &Path) -> Checkpoint<ClusterRecord> {
 }
 
 impl ClusterRecord {
-    /// Reads it from a store with a quorum.
-    pub async fn of_store(store: &StoreClient, codec: &Codec) -> anyhow::Result<Self> {
-        let identity = store.identity(codec).await?;
-        let revocations = store.bytes(RevocationList::KEY).await?;
-        let revocations = revocations.map(|entry| serde_json::from_slice(&entry.content));
-        let secrets = store.keys(tokens::STORE_DIRECTORY).await?;
-        let schedule = store.bytes(Schedule::KEY).await?;
-        Ok(Self {
-            identity,
-            store: (store.bytes(inspect::STORE).await?).and_then(|entry| inspect::store_id(&entry.content)),
-            revocations: revocations.transpose()?.unwrap_or_default(),
-            tokens: BTreeSet::from_iter(
-                secrets
-                    .iter()
-                    .filter_map(|key| Some(tokens::id_at(key)?.to_owned())),
-            ),
-            schedule: schedule.and_then(|entry| Schedule::open(codec, &entry.content)),
-        })
-    }
-
-    /// Reads it from the store of a backup. A damaged record is left out.
-    pub fn of_snapshot(snapshot: &File, codec: &Codec, identity: Identity) -> anyhow::Result<Self> {
-        let mut record = Self {
+    pub fn new(identity: Identity) -> Self {
+        Self {
             identity,
             store: None,
             revocations: RevocationList::default(),
             tokens: BTreeSet::new(),
             schedule: None,
-        };
-        inspect::scan(snapshot, &mut |key, value| match key {
-            RevocationList::KEY => record.revocations = serde_json::from_slice(value).unwrap_or_default(),
-            Schedule::KEY => record.schedule = Schedule::open(codec, value),
-            _ => record.tokens.extend(tokens::id_at(key).map(str::to_owned)),
-        })?;
+            unreadable: BTreeSet::new(),
+        }
+    }
+
+    /// Reads it from the store of a backup.
+    pub fn from_snapshot(snapshot: &File, codec: &Codec, identity: Identity) -> anyhow::Result<Self> {
+        let mut record = Self::new(identity);
+        inspect::scan(snapshot, &mut |key, value| record.read(codec, key, value))?;
         Ok(record)
+    }
+
+    /// Takes in one entry of the store. Of a token, only the key counts.
+    pub fn read(&mut self, codec: &Codec, key: &str, value: &Bytes) {
+        match key {
+            RevocationList::KEY => match serde_json::from_slice(value) {
+                Ok(list) => self.revocations = list,
+                Err(_) => self.unreadable.extend([Field::Revocations]),
+            },
+            Schedule::KEY => match Schedule::open(codec, value) {
+                Ok(schedule) => self.schedule = Some(schedule),
+                Err(_) => self.unreadable.extend([Field::Schedule]),
+            },
+            _ => self.tokens.extend(tokens::id_at(key).map(str::to_owned)),
+        }
+    }
+
+    /// Takes the unreadable fields from a former copy, if that is of the same cluster.
+    pub fn fall_back_on(&mut self, former: Option<&Self>) {
+        let Some(former) = former.filter(|former| former.identity.id == self.identity.id) else {
+            return;
+        };
+        for field in &self.unreadable {
+            match field {
+                Field::Revocations => self.revocations.clone_from(&former.revocations),
+                Field::Schedule => self.schedule.clone_from(&former.schedule),
+            }
+        }
     }
 
     /// Adds what is known of the same cluster from another time. What either has revoked stays revoked.
@@ -91,6 +111,7 @@ impl ClusterRecord {
         for (revoked, revocation) in other.revocations.iter() {
             self.revocations.add(&revoked, revocation.clone());
         }
+        self.unreadable.extend(&other.unreadable);
         self.tokens.retain(|id| other.tokens.contains(id));
         self.schedule = Schedule::later(self.schedule.take(), other.schedule.clone());
         // Going back to an older backup doesn't undo the restores in between.
@@ -99,6 +120,26 @@ impl ClusterRecord {
         ancestors.sort_by_key(|ancestor| std::cmp::Reverse(ancestor.time));
         ancestors.dedup();
     }
+}
+
+/// Reads the record from a store with a quorum. `former` stands in for what is unreadable there.
+pub async fn fetch(
+    store: &StoreClient,
+    codec: &Codec,
+    former: Option<&ClusterRecord>,
+) -> anyhow::Result<ClusterRecord> {
+    let mut record = ClusterRecord::new(store.identity(codec).await?);
+    record.store = (store.bytes(inspect::STORE).await?).and_then(|entry| inspect::store_id(&entry.content));
+    for key in [RevocationList::KEY, Schedule::KEY] {
+        if let Some(entry) = store.bytes(key).await? {
+            record.read(codec, key, &entry.content);
+        }
+    }
+    for key in store.keys(tokens::STORE_DIRECTORY).await? {
+        record.read(codec, &key, &Bytes::new());
+    }
+    record.fall_back_on(former);
+    Ok(record)
 }
 
 /// Keeps this server's copy up to date, until dropped.
@@ -144,10 +185,51 @@ async fn update(env: &Env, server: &Server, store: &StoreClient) -> anyhow::Resu
     while matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
         sleep(LOCK_RETRY_DELAY).await;
     }
-    let present = ClusterRecord::of_store(store, &server.codec(&env.random)?).await?;
     let file = file(&server.keys.pki);
-    if !file.load().is_ok_and(|saved| saved.as_ref() == Some(&present)) {
+    // A damaged copy is written again.
+    let saved = file.load().unwrap_or_default();
+    let present = fetch(store, &server.codec(&env.random)?, saved.as_ref()).await?;
+    if saved.as_ref() != Some(&present) {
+        for field in &present.unreadable {
+            tracing::warn!(
+                ?field,
+                "failed to read a record in the store; {FILE} keeps what it had"
+            );
+        }
         file.save(&present)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use trireme_config::identity::ClusterId;
+
+    #[test]
+    fn damage_in_the_store_does_not_erase_the_former_copy() {
+        let codec = Codec::new(&[[7; 32]], support::Random::from_os());
+        let record = |id, revocations: &'static str, schedule: &'static str| {
+            let mut record = ClusterRecord::new(Identity {
+                id: ClusterId(id),
+                ancestors: Vec::new(),
+            });
+            record.read(&codec, RevocationList::KEY, &revocations.into());
+            record.read(&codec, Schedule::KEY, &schedule.into());
+            record
+        };
+        let former = record(
+            1,
+            r#"{"serials": {"a1": {"time": "1970-01-01T00:00:05Z"}}, "users": {}}"#,
+            r#"{"policy": {}, "origin": "chosen", "key": [1], "begins": 0, "changed": "1970-01-01T00:00:05Z"}"#,
+        );
+        assert!(former.unreadable.is_empty());
+        for (id, is_kept) in [(1, true), (2, false)] {
+            let mut damaged = record(id, "{", r#"{"policy": {"later": 1}}"#);
+            damaged.fall_back_on(Some(&former));
+            assert_eq!(damaged.unreadable, [Field::Revocations, Field::Schedule].into());
+            assert_eq!(damaged.revocations == former.revocations, is_kept);
+            assert_eq!(damaged.schedule == former.schedule, is_kept);
+        }
+    }
 }

@@ -103,6 +103,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         former.server.is_some(),
         may_stop,
         bucket(options)?,
+        options.take_over,
     );
     for remark in steps.step("looking for the former servers", looking).await? {
         println!("  {remark}");

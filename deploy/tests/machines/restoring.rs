@@ -102,6 +102,39 @@ fn a_copy_is_a_stranger_and_a_successor_keeps_revocations() {
     spare.says("WARNING: this machine may not know", 1);
     assert_eq!(id(&spare), original);
     assert!(is_accepted(&spare, KUBECONFIG, &spare));
+
+    damage_is_not_taken_for_absence(&mut spare, &mut lan.machine(3));
+}
+
+fn damage_is_not_taken_for_absence(server: &mut Machine, spare: &mut Machine) {
+    let volume = "/registry/persistentvolumes/unreadable";
+    for key in [volume, "/registry/trireme/revocations"] {
+        etcdctl(server, &format!("put {key} damaged"));
+    }
+    server.trireme(&format!("backup save {BACKUP} --key-file {PASSPHRASE}"));
+    server.kill();
+    for file in [BACKUP, PASSPHRASE] {
+        copy(server.path(file), spare.path(file)).expect("copied");
+    }
+    for line in [
+        &format!("backup verify {BACKUP} --key-file {PASSPHRASE}"),
+        RESTORE,
+    ] {
+        has(&spare.refuses(line), "trireme/revocations");
+    }
+    spare.start_until_ready(&format!("{RESTORE} --allow-partial"));
+    spare.says("the list of revocations is damaged", 1);
+    spare.trireme("keys revoked");
+    assert_eq!(etcdctl(spare, &format!("get {volume}")), "");
+}
+
+fn etcdctl(server: &Machine, line: &str) -> String {
+    let script = format!(
+        "cd /etc/trireme; etcdctl --endpoints https://{}:2379 --cacert store-ca.crt \
+         --cert apiserver-store-client.crt --key apiserver-store-client.key {line}",
+        server.address
+    );
+    server.run("sh", &["-ec", &script])
 }
 
 #[track_caller]

@@ -53,7 +53,7 @@ fn backups_repair_themselves_and_no_stranger_hides_them() {
     );
     server.kill();
 
-    a_stranger_writes_nothing(&mut stranger, &s3, &flags);
+    let disowned = a_stranger_writes_nothing(&mut stranger, &s3, &flags);
     // An earlier release wrote no records, and let both clusters use one prefix.
     await_backup(&s3, "b/other/");
     stranger.kill();
@@ -69,6 +69,31 @@ fn backups_repair_themselves_and_no_stranger_hides_them() {
     assert!(said.contains("--cluster-id") && said.contains(id), "{said}");
     let said = stranger.trireme(&format!("backup verify s3://b/p {flags} --cluster-id {id}"));
     assert!(said.contains(&format!("state of cluster {id}")), "{said}");
+
+    let restore = format!("restore s3://b/p {flags} --cluster-id {id} --no-node --replace --take-over");
+    let said = stranger.refuses(&format!("{restore} --at 2d"));
+    assert!(said.contains("the oldest backup"), "{said}");
+    stranger.start_until_ready(&restore);
+    stranger.says(&format!("run `trireme join {}`", stranger.address), 1);
+    // The successor neither counts nor prunes the backups of the machine's former cluster.
+    await_file(&stranger, Some(&disowned));
+    let own = stranger.run("cat", &["/etc/trireme/scheduled-backups.json"]);
+    let name = disowned.file_name().expect("a name").to_string_lossy();
+    assert!(disowned.exists() && !own.contains(&*name), "{own}");
+    a_superseded_server_writes_nothing(&mut server, &s3);
+}
+
+fn a_superseded_server_writes_nothing(server: &mut Machine, s3: &S3) {
+    wait("the successor's record", || {
+        let has_one = s3.objects().keys().any(|name| name.starts_with("b/p/clusters/"));
+        has_one.then_some(()).ok_or_else(String::new)
+    });
+    let before = s3.requests().len();
+    server.start_until_ready("init --no-node");
+    status_says(server, &[], 0, &["a restore has replaced this cluster"]);
+    let mut writes = s3.requests().split_off(before);
+    writes.retain(|request| request.is_write() && request.source.to_string() == server.address);
+    assert!(writes.is_empty(), "{writes:?}");
 }
 
 fn an_emptied_bucket_is_reported_until_new_credentials_repair_it(server: &Machine, s3: &S3) {
@@ -103,7 +128,8 @@ fn an_emptied_bucket_is_reported_until_new_credentials_repair_it(server: &Machin
     shows(1);
 }
 
-fn a_stranger_writes_nothing(stranger: &mut Machine, s3: &S3, flags: &str) {
+/// Returns the backup in the stranger's own folder.
+fn a_stranger_writes_nothing(stranger: &mut Machine, s3: &S3, flags: &str) -> PathBuf {
     let said = stranger.refuses(&format!("init {INIT}"));
     assert!(said.contains("trireme restore s3://b/p"), "{said}");
     // Only the first request fails, which is that of `init`.
@@ -112,6 +138,7 @@ fn a_stranger_writes_nothing(stranger: &mut Machine, s3: &S3, flags: &str) {
     init(stranger, INIT);
     stranger.says("WARNING: the new cluster is empty", 1);
     status_says(stranger, &[], 0, &[FOREIGN]);
+    let file = await_file(stranger, None);
     stranger.trireme(&format!("backup schedule --s3 s3://b/other {flags}"));
     for line in [
         &format!("backup schedule --s3 s3://b/p {flags}"),
@@ -126,6 +153,7 @@ fn a_stranger_writes_nothing(stranger: &mut Machine, s3: &S3, flags: &str) {
         writes.iter().all(|request| request.path.starts_with("b/other/")),
         "{writes:?}"
     );
+    file
 }
 
 fn put(machine: &Machine, name: &str, text: &str) {

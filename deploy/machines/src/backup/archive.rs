@@ -82,7 +82,8 @@ impl Contents {
     pub fn of(keys: &Path) -> anyhow::Result<Self> {
         let read = |name: &str| {
             let path = keys.join(name);
-            path.exists().then(|| files::read(&path)).transpose()
+            let is_absent = matches!(path.try_exists(), Ok(false));
+            (!is_absent).then(|| files::read(&path)).transpose()
         };
         let mut contents = Self {
             about: About {

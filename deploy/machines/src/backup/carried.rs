@@ -1,15 +1,14 @@
 //! The schedule of backups on its way through a restore.
 
 use super::bucket::{Bucket, Connection};
-use super::settings::{Origin, Settings};
-use super::{folder, stored};
+use super::folder;
+use super::settings::{self, Damaged, Origin, Settings};
 use apiserver_server::Codec;
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use trireme_config::config_file::cluster::backups::S3;
-use trireme_config::identity::ClusterId;
 use trireme_host::files;
 
 /// The store's keys of the objects that tell of a cluster's backups.
@@ -24,11 +23,10 @@ pub const PROGRESS: [&str; 3] = [
 pub struct Schedule(Settings);
 
 impl Schedule {
-    pub const KEY: &str = stored::KEY;
+    pub const KEY: &str = settings::KEY;
 
-    /// Decodes the stored value, unless it is damaged.
-    pub fn open(codec: &Codec, value: &Bytes) -> Option<Self> {
-        serde_json::from_slice(&codec.open(Self::KEY.as_bytes(), value).ok()?).ok()
+    pub fn open(codec: &Codec, value: &Bytes) -> Result<Self, Damaged> {
+        Settings::open(codec, value).map(Self)
     }
 
     pub fn seal(&self, codec: &Codec) -> serde_json::Result<Bytes> {
@@ -82,15 +80,7 @@ impl Schedule {
         Some(remark)
     }
 
-    /// Whether the cluster is shipping its changes to the bucket.
-    pub async fn is_being_shipped(&self, cluster: ClusterId) -> anyhow::Result<bool> {
-        match self.bucket() {
-            Some((s3, connection)) => super::replay::is_being_written(s3, connection, cluster).await,
-            None => Ok(false),
-        }
-    }
-
-    fn bucket(&self) -> Option<(&S3, &Connection)> {
+    pub fn bucket(&self) -> Option<(&S3, &Connection)> {
         self.0.policy.bucket().zip(self.0.connection.as_ref())
     }
 }

@@ -2,30 +2,44 @@
 //!
 //! A prefix belongs to the first cluster that records itself there. A writer that can't be identified counts
 //! as another cluster. Clusters that shared a prefix under an earlier release all keep it, so that an upgrade
-//! ends nobody's backups.
+//! ends nobody's backups. A cluster loses it to a later restore that has taken its place.
 
 use super::bucket::Bucket;
 use super::catalog::{self, Catalog, Identifier, Writer};
 use super::layout;
 use super::stored::Stored;
 use crate::access::Access;
-use trireme_config::identity::{ClusterId, Identity};
+use anyhow::bail;
+use jiff::Timestamp;
+use trireme_config::identity::{Ancestor, ClusterId, Identity};
 
+/// Why a cluster must not write to a prefix.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{url} belongs to another cluster ({}), so this one ({own}) writes nothing there. Choose another prefix, \
-     or {}",
-    owner.map_or("whose backups this passphrase doesn't open".to_owned(), |id| id.to_string()),
-    record.as_ref().map_or("bring that cluster back with `trireme restore`".to_owned(), |name| {
-        format!("delete {name} there if that cluster is gone; it has no backups")
-    })
-)]
-pub struct Foreign {
-    url: String,
-    owner: Option<ClusterId>,
-    own: ClusterId,
-    /// The owner's record, if the prefix has nothing else.
-    record: Option<String>,
+pub enum Denied {
+    #[error(
+        "{url} belongs to another cluster ({}), so this one ({own}) writes nothing there. Choose another prefix, \
+         or {}",
+        owner.map_or("whose backups this passphrase doesn't open".to_owned(), |id| id.to_string()),
+        record.as_ref().map_or("bring that cluster back with `trireme restore`".to_owned(), |name| {
+            format!("delete {name} there if that cluster is gone; it has no backups")
+        })
+    )]
+    Foreign {
+        url: String,
+        owner: Option<ClusterId>,
+        own: ClusterId,
+        /// The owner's record, if the prefix has nothing else.
+        record: Option<String>,
+    },
+    #[error(
+        "a restore has replaced this cluster at {time:.0}, so it writes nothing to {url}. Switch its servers off. \
+         If that restore was a mistake, remove the restored servers, and delete {record} there"
+    )]
+    Superseded {
+        url: String,
+        time: Timestamp,
+        record: String,
+    },
 }
 
 /// A cluster that wants to write to a prefix.
@@ -45,7 +59,7 @@ impl Claimant {
         })
     }
 
-    /// Fails with [`Foreign`] if the prefix is another cluster's. It writes nothing.
+    /// Fails with [`Denied`] if the prefix is another cluster's. It writes nothing.
     pub async fn check(&mut self, bucket: &Bucket) -> anyhow::Result<()> {
         self.judge(bucket, catalog::read(bucket).await?).await
     }
@@ -64,7 +78,10 @@ impl Claimant {
             catalog = catalog::read(bucket).await?;
         }
         let judged = self.judge(bucket, catalog).await;
-        if judged.as_ref().is_err_and(anyhow::Error::is::<Foreign>) {
+        if judged
+            .as_ref()
+            .is_err_and(|error| matches!(error.downcast_ref(), Some(Denied::Foreign { .. })))
+        {
             // The refusal says more, and the next claim tries again.
             let _left = bucket.delete(&name).await;
         }
@@ -72,6 +89,10 @@ impl Claimant {
     }
 
     async fn judge(&mut self, bucket: &Bucket, mut catalog: Catalog) -> anyhow::Result<()> {
+        if let Some((store, time)) = self.successor(&catalog) {
+            let (url, record) = (bucket.url.clone(), layout::record_of(store));
+            bail!(Denied::Superseded { url, time, record });
+        }
         let mut completed = Ok(());
         if self.rival(&catalog).is_some() {
             completed = self.identifier.complete(bucket, &mut catalog).await;
@@ -82,13 +103,28 @@ impl Claimant {
         completed?;
         let owner = rival.identity.as_ref().map(|identity| identity.id);
         let is_bare = catalog.values().all(|writer| writer.backups.is_empty());
-        Err(Foreign {
+        Err(Denied::Foreign {
             url: bucket.url.clone(),
             owner,
             own: self.identity.id,
             record: is_bare.then(|| layout::record_of(*store)),
         }
         .into())
+    }
+
+    /// Returns a store that was restored in this one's place, and the time of that.
+    fn successor(&self, catalog: &Catalog) -> Option<(u64, Timestamp)> {
+        let Identity { id, ancestors } = &self.identity;
+        catalog.iter().find_map(|(store, writer)| {
+            let other = writer.identity.as_ref().filter(|other| other.id == *id)?;
+            let restore = other.ancestors.first().filter(|last| !ancestors.contains(last))?;
+            // The backup may be from before this store's own recovery. Only then do clocks decide.
+            let is_later = |own: &Ancestor| other.ancestors.contains(own) || own.time < restore.time;
+            ancestors
+                .first()
+                .is_none_or(is_later)
+                .then_some((*store, restore.time))
+        })
     }
 
     /// Returns a writer that keeps this cluster from writing.
@@ -116,7 +152,6 @@ mod tests {
     use super::*;
     use crate::backup::archive::Contents;
     use crate::backup::bucket::tests::open;
-    use jiff::Timestamp;
     use support::Random;
     use test_harness::s3::{Request, Response, S3};
     use trireme_config::identity::Relation;
@@ -157,7 +192,7 @@ mod tests {
         claimant
             .claim(bucket)
             .await
-            .is_err_and(|error| error.is::<Foreign>())
+            .is_err_and(|error| error.is::<Denied>())
     }
 
     #[tokio::test]
@@ -214,5 +249,33 @@ mod tests {
         });
         assert!(is_refused(cluster(2, 20), &bucket).await);
         assert_eq!(*mock.objects(), before);
+    }
+
+    #[tokio::test]
+    async fn only_the_last_restore_of_a_cluster_writes() {
+        let mock = S3::on_loopback();
+        let bucket = open(&mock).await.unwrap();
+        let successor = |from: &Claimant, store, second| {
+            let mut next = restored(from, Relation::Successor);
+            next.identity.ancestors[0].time = Timestamp::from_second(second).unwrap();
+            Claimant { store, ..next }
+        };
+        let original = || cluster(1, 10);
+        let first = || successor(&original(), 11, 50);
+        // One has a wrong clock, and the other goes back to the original's backup.
+        for mut second in [successor(&first(), 12, 40), successor(&original(), 12, 60)] {
+            mock.objects().clear();
+            for claimant in [&mut original(), &mut first(), &mut second] {
+                claimant.claim(&bucket).await.unwrap();
+            }
+            let before = mock.requests().len();
+            // The last one has reset its quorum.
+            for former in [original(), first(), cluster(1, 13)] {
+                assert!(is_refused(former, &bucket).await);
+            }
+            assert!(!mock.requests()[before..].iter().any(Request::is_write));
+            bucket.delete(&layout::record_of(12)).await.unwrap();
+            first().claim(&bucket).await.unwrap();
+        }
     }
 }

@@ -3,8 +3,8 @@
 use super::progress::{self, describe};
 use super::request::{Request, WAITING};
 use super::schedule::{adopted, settle};
-use super::settings::interval_text;
-use super::stored::{Damaged, Stored};
+use super::settings::{Damaged, interval_text};
+use super::stored::{MixedReleases, Stored};
 use super::{catalog, folder, key_copy, released};
 use crate::access::Access;
 use crate::cli::operations::{Key, Schedule};
@@ -81,7 +81,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     match submitting.await {
         Ok(true) => println!("backups: {}", describe(&policy)),
         Ok(false) => println!("backups: {} (unchanged)", describe(&policy)),
-        Err(error) if error.is::<Damaged>() => return Err(error),
+        Err(error) if error.is::<Damaged>() || error.is::<MixedReleases>() => return Err(error),
         Err(error) => {
             request.postpone(pki)?;
             println!("backups: {}", describe(&policy));

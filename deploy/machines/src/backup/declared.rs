@@ -3,7 +3,7 @@
 //! A local cluster ignores it, because it names the bucket and the files of the real one.
 
 use super::archive::is_local_machine;
-use super::claim::Foreign;
+use super::claim::Denied;
 use super::layout::CLUSTERS;
 use super::request::Request;
 use super::stored::Stored;
@@ -92,6 +92,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let Some(next) = request.after(present.as_ref()) else {
         return Ok(false);
     };
+    stored.check_releases(present.as_ref(), &next).await?;
     let before = present.as_ref().map(|present| present.policy.clone());
     let changes = changes(&values(&before.unwrap_or_default())?, &values(policy)?);
     let mut lines = Vec::from_iter(changes.iter().map(ToString::to_string));
@@ -111,7 +112,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
         .iter()
         .for_each(|line| println!("backups: {}", printable(line)));
     match check_bucket(access, &request, is_dry_run).await {
-        Err(error) if is_dry_run && !error.is::<Foreign>() => eprintln!("warning: backups: {error:#}"),
+        Err(error) if is_dry_run && !error.is::<Denied>() => eprintln!("warning: backups: {error:#}"),
         checked => checked.context("backups")?,
     }
     if !is_dry_run {

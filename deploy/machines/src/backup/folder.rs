@@ -9,7 +9,7 @@
 use super::archive::Contents;
 use super::progress::{self, Progress, Work};
 use super::settings::Settings;
-use super::{Staleness, Written, ensure_room, last, remember, write};
+use super::{Staleness, Written, ensure_room, last, remember, retention, write};
 use crate::access::Access;
 use anyhow::{Context as _, bail};
 use disk::Checkpoint;
@@ -170,7 +170,7 @@ async fn save_if_due(
     if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(folder.as_path())) {
         create(&folder)?;
     }
-    let found = dated(&folder, now)?;
+    let mut found = dated(&folder, now)?;
     let newest = found.iter().rfind(|(_, path)| own.contains(path)).cloned();
     if let Some((time, file)) = &newest
         && now < settings.timetable().due(Some(*time), now)
@@ -178,7 +178,7 @@ async fn save_if_due(
     {
         return Ok(newest);
     }
-    let mut earlier: Vec<PathBuf> = found.into_iter().map(|(_, path)| path).collect();
+    let earlier: Vec<PathBuf> = found.iter().map(|(_, path)| path.clone()).collect();
     let access = Access::by_kubeconfig(&keys.join("admin.conf"))?;
     if policy.folder.is_none() {
         ensure_room(&access, &folder).await?;
@@ -213,8 +213,10 @@ async fn save_if_due(
         .cloned()
         .collect();
     // A damaged backup must not displace a good one.
-    earlier.retain(|path| own.contains(path) && !examined.damaged.contains(path));
-    for old in earlier.iter().rev().skip(policy.kept() - 1) {
+    found.retain(|(_, path)| own.contains(path) && !examined.damaged.contains(path));
+    found.push((now, path.clone()));
+    let times = Vec::from_iter(found.iter().map(|(time, _)| (*time, ())));
+    for (_, old) in found.iter().rev().skip(retention::kept(policy, &times)) {
         std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
     }
     Ok(Some((now, path)))

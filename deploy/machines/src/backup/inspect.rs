@@ -1,8 +1,9 @@
 //! Reads a backup's store as a restored API server would, and changes nothing.
 
 use super::archive::Contents;
+use super::settings::{self, Settings};
 use anyhow::Context as _;
-use apiserver_server::{Codec, EncryptionProviders};
+use apiserver_server::{Codec, EncryptionProviders, RevocationList};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,7 +30,7 @@ pub struct Inventory {
 
 /// Values that a restored cluster couldn't read.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("no key decrypts {count} of the backup's values, such as {example}")]
+#[error("{count} of the backup's values are damaged, or no key decrypts them, such as {example}")]
 pub struct Unreadable {
     pub count: usize,
     example: String,
@@ -90,7 +91,7 @@ impl Inventory {
             else {
                 return;
             };
-            let Ok(plain) = codec.open(key.as_bytes(), value) else {
+            let Some(plain) = read(codec, key, value) else {
                 let example = key.to_owned();
                 unreadable.get_or_insert(Unreadable { count: 0, example }).count += 1;
                 return;
@@ -121,7 +122,39 @@ impl Inventory {
     }
 }
 
+/// Decrypts a value. The records that a restore carries over must also be valid.
+fn read(codec: &Codec, key: &str, value: &Bytes) -> Option<Bytes> {
+    let is_valid = match key {
+        RevocationList::KEY => serde_json::from_slice::<RevocationList>(value).is_ok(),
+        settings::KEY => Settings::open(codec, value).is_ok(),
+        _ => true,
+    };
+    codec.open(key.as_bytes(), value).ok().filter(|_| is_valid)
+}
+
 /// Parses the value at [`STORE`].
 pub fn store_id(record: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(record).ok()?.split_whitespace().nth(1)?, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_decrypts_but_does_not_parse_is_unreadable() {
+        let codec = Codec::new(&[[7; 32]], Random::from_os());
+        let schedule = Settings::by_default(None, jiff::Timestamp::UNIX_EPOCH);
+        for (key, valid) in [
+            (
+                RevocationList::KEY,
+                serde_json::to_vec(&RevocationList::default()),
+            ),
+            (settings::KEY, serde_json::to_vec(&schedule)),
+        ] {
+            let is_readable = |plain: &[u8]| read(&codec, key, &codec.seal(key, plain)).is_some();
+            assert!(is_readable(&valid.unwrap()), "{key}");
+            assert!(!is_readable(b"{}") && !is_readable(b""), "{key}");
+        }
+    }
 }

@@ -4,8 +4,8 @@
 
 use super::bucket::{Address, Bucket, Connection};
 use super::claim::Claimant;
-use super::settings::{Origin, Settings};
-use super::stored::{Damaged, IfDamaged, Stored};
+use super::settings::{Damaged, Origin, Settings};
+use super::stored::{IfDamaged, Stored};
 use crate::access::Access;
 use crate::passphrase::Passphrase;
 use anyhow::Context as _;

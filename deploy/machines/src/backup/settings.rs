@@ -1,17 +1,27 @@
 //! The policy with its secrets, as the cluster stores it.
 
 use super::bucket::Connection;
+use apiserver_server::Codec;
+use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use support::Random;
 use trireme_config::config_file::cluster::backups::Policy;
 
+pub const KEY: &str = "/registry/trireme/keys/backups";
 /// A new cluster has nothing to lose, and its servers are busy, so its first backup waits.
 const FIRST_BACKUP_DELAY: SignedDuration = SignedDuration::from_mins(5);
 /// A time that is further ahead comes from a wrong clock.
 pub const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 /// Crockford's alphabet has no characters that look alike. 32 of them have 160 bits.
 const ALPHABET: &[u8] = b"0123456789abcdefghjkmnpqrstvwxyz";
+
+/// The store has settings that this server can't use.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the schedule of backups is damaged, or comes from a later release; `trireme backup schedule` with --key-file replaces it"
+)]
+pub struct Damaged;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -45,6 +55,15 @@ pub struct Timetable {
 }
 
 impl Settings {
+    /// Decodes the value at [`KEY`].
+    pub fn open(codec: &Codec, value: &Bytes) -> Result<Self, Damaged> {
+        let plain = codec.open(KEY.as_bytes(), value).map_err(|_| Damaged)?;
+        // The parser's message may quote a secret.
+        let settings: Self = serde_json::from_slice(&plain).map_err(|_| Damaged)?;
+        settings.policy.check().map_err(|_| Damaged)?;
+        Ok(settings)
+    }
+
     /// Returns the settings of a cluster without a policy.
     pub fn by_default(key: Option<Vec<u8>>, now: Timestamp) -> Self {
         Self {

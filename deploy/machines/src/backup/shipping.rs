@@ -11,11 +11,11 @@ mod turn;
 use super::archive::Contents;
 use super::bucket::Bucket;
 use super::catalog::{backups, segments};
-use super::claim::{Claimant, Foreign};
+use super::claim::{Claimant, Denied};
 use super::layout::{self, Backup};
 use super::progress::{self, Work};
 use super::settings::Settings;
-use super::{current, ensure_room, fetch, path_of, remember, store_id};
+use super::{current, ensure_room, fetch, path_of, remember, retention, store_id};
 use crate::access::Access;
 use crate::desired::files::settings_of;
 use anyhow::{Context as _, bail, ensure};
@@ -127,7 +127,7 @@ async fn ship(client: &kube::Client, server: &Server, settings: &Settings) -> an
         shipper.withdraw().await;
     }
     while let Err(error) = claimant.claim(&shipper.bucket).await {
-        if !error.is::<Foreign>() {
+        if !error.is::<Denied>() {
             return Err(error);
         }
         shipper.report(&error).await;
@@ -161,7 +161,7 @@ impl Shipper<'_> {
         let mut pause = RETRY_DELAY;
         let mut next_check = Instant::now();
         let mut finished = None;
-        let mut repairs = Repairs::new(&self.settings.policy);
+        let mut repairs = Repairs::default();
         let mut shipped = 0;
         loop {
             let now = Timestamp::now();
@@ -177,7 +177,7 @@ impl Shipper<'_> {
                 // Neither a prefix that can't be written nor a failed upload may hide a loss.
                 let claimed = claimant.claim(&self.bucket).await;
                 let saved = match claimed {
-                    Err(error) if error.is::<Foreign>() => return Err(error),
+                    Err(error) if error.is::<Denied>() => return Err(error),
                     Ok(()) if is_due => self.replace(&mut newest, &mut pause).await,
                     claimed => claimed,
                 };
@@ -193,7 +193,7 @@ impl Shipper<'_> {
                 pause = RETRY_DELAY;
                 self.is_restorable.store(true, SeqCst);
                 if finished != newest {
-                    self.finish(&backup, repairs.keep(Instant::now())).await?;
+                    self.finish(&backup).await?;
                 }
                 Ok(())
             };
@@ -205,7 +205,7 @@ impl Shipper<'_> {
                 continue;
             };
             self.report(&error).await;
-            if error.is::<Foreign>() {
+            if error.is::<Denied>() {
                 return;
             }
             if error.is::<Broken>() {
@@ -228,7 +228,7 @@ impl Shipper<'_> {
     }
 
     async fn report(&self, error: &anyhow::Error) {
-        if error.is::<Broken>() || error.is::<Foreign>() {
+        if error.is::<Broken>() || error.is::<Denied>() {
             self.withdraw().await;
         }
         progress::failed(self.client, Work::Bucket, &self.server.name, error).await;
@@ -298,11 +298,14 @@ impl Shipper<'_> {
     }
 
     /// Records a backup in the cluster, and removes those that it makes superfluous.
-    async fn finish(&self, newest: &Backup, keep: usize) -> anyhow::Result<()> {
+    async fn finish(&self, newest: &Backup) -> anyhow::Result<()> {
         let place = format!("{}/{}", self.bucket.url, newest.name());
         remember(self.client, Path::new(&place), newest.time).await?;
         progress::succeeded(self.client, Work::Bucket, newest.time).await?;
         let all = backups(&self.bucket).await?;
+        let own = all.iter().filter(|backup| backup.cluster == self.cluster);
+        let own = Vec::from_iter(own.map(|backup| (backup.time, backup.keys)));
+        let keep = retention::kept(&self.settings.policy, &own);
         for (old, unneeded) in layout::expired(&all, self.cluster, keep) {
             // The backup goes last, so that an interrupted removal is repeated.
             for segment in segments(&self.bucket, &old, 0).await? {

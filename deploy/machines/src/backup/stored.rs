@@ -5,10 +5,13 @@
 //! encrypts them anew.
 
 use super::archive::seen_from_here;
-use super::settings::Settings;
+use super::bucket::Credentials;
+use super::settings::{Damaged, KEY, Settings};
 use crate::access::Access;
+use crate::records;
 use anyhow::{Context as _, bail};
 use apiserver_server::Codec;
+use apiserver_server::store_health::Machine;
 use std::path::{Path, PathBuf};
 use support::{Env, Random};
 use trireme_config::encryption;
@@ -16,15 +19,15 @@ use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Identity;
 use trireme_config::store::StoreClient;
 
-pub(super) const KEY: &str = "/registry/trireme/keys/backups";
 const ATTEMPTS: usize = 10;
 
-/// The store has settings that this server can't use.
+/// Earlier releases take a schedule with a role for a damaged one. Versions don't show which build is earlier.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the schedule of backups is damaged, or comes from a later release; `trireme backup schedule` with --key-file replaces it"
+    "the server {0} runs another release, which may not know roles and would save no backups; finish the \
+     upgrade first, or give the bucket a credentials file"
 )]
-pub struct Damaged;
+pub struct MixedReleases(String);
 
 /// What [`Stored::update`] does about [`Damaged`] settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,11 +82,10 @@ impl Stored {
         let Some(note) = note.context("failed to read the schedule of backups")? else {
             return Ok((Ok(None), 0));
         };
-        let plain = self.codec()?.open(KEY.as_bytes(), &note.content).ok();
-        // The parser's message may quote a secret.
-        let settings = plain.and_then(|plain| serde_json::from_slice::<Settings>(&plain).ok());
-        let settings = settings.filter(|settings| settings.policy.check().is_ok());
-        Ok((settings.map(Some).ok_or(Damaged), note.revision))
+        Ok((
+            Settings::open(&self.codec()?, &note.content).map(Some),
+            note.revision,
+        ))
     }
 
     pub async fn identity(&self) -> anyhow::Result<Identity> {
@@ -92,6 +94,17 @@ impl Stored {
 
     pub async fn read(&self) -> anyhow::Result<Option<Settings>> {
         Ok(self.fetch().await?.0?)
+    }
+
+    /// Fails with [`MixedReleases`] if a server that reads `present` may be unable to read `next`.
+    pub async fn check_releases(&self, present: Option<&Settings>, next: &Settings) -> anyhow::Result<()> {
+        if has_role(next) && !present.is_some_and(has_role) {
+            require_release(
+                &records::current(&self.store).await?,
+                trireme_host::version::get(),
+            )?;
+        }
+        Ok(())
     }
 
     /// Stores what `change` makes of the present settings.
@@ -109,6 +122,7 @@ impl Stored {
             let Some(next) = change(present.as_ref()).filter(|next| Some(next) != present.as_ref()) else {
                 return Ok((present, false));
             };
+            self.check_releases(present.as_ref(), &next).await?;
             let sealed = self.codec()?.seal(KEY, &serde_json::to_vec(&next)?);
             let written = self.store.replace_bytes(KEY, revision, &sealed).await;
             if written.context("failed to write the schedule of backups")? {
@@ -119,8 +133,35 @@ impl Stored {
     }
 }
 
+fn has_role(settings: &Settings) -> bool {
+    let connection = settings.connection.as_ref();
+    connection.is_some_and(|connection| matches!(connection.credentials, Credentials::Role(_)))
+}
+
+fn require_release(machines: &[Machine], release: &str) -> Result<(), MixedReleases> {
+    let other = machines
+        .iter()
+        .find(|machine| machine.api.is_some() && machine.release != release);
+    other.map_or(Ok(()), |other| Err(MixedReleases(other.name.clone())))
+}
+
 #[cfg(test)]
 mod tests {
+    use super::{Machine, require_release};
+
+    #[test]
+    fn a_role_waits_for_the_upgrade_of_all_servers_but_not_of_store_machines() {
+        let machines = [("m1", true, "new"), ("store", false, "old"), ("m2", true, "old")];
+        let machines = machines.map(|(name, has_api, release)| Machine {
+            name: name.to_owned(),
+            api: has_api.then(String::new),
+            release: release.to_owned(),
+            ..Machine::default()
+        });
+        require_release(&machines[..2], "new").unwrap();
+        assert_eq!(require_release(&machines, "new").unwrap_err().0, "m2");
+    }
+
     #[test]
     fn the_settings_are_among_the_values_that_are_encrypted_and_rotated() {
         let mut prefixes = apiserver_server::SEALED_PREFIXES.iter();

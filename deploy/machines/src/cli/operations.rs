@@ -205,8 +205,8 @@ pub struct ListBackups {
 pub struct Verify {
     #[command(flatten)]
     pub backups: Backups,
-    /// Point in time to verify, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
-    #[arg(long, value_name = "TIME")]
+    /// Point in time to verify, such as 2027-01-31T14:05:00Z, or 10m for that long ago; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub at: Option<jiff::Timestamp>,
     /// Cluster or store to verify, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
@@ -252,8 +252,8 @@ pub struct Restore {
     /// The backup, or s3://BUCKET/PREFIX
     #[arg(value_name = "FILE-OR-BUCKET")]
     pub file: PathBuf,
-    /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
-    #[arg(long, value_name = "TIME")]
+    /// Point in time to restore, such as 2027-01-31T14:05:00Z, or 10m for that long ago; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub at: Option<jiff::Timestamp>,
     /// Cluster or store to restore, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
@@ -278,7 +278,7 @@ pub struct Restore {
     /// Only check the backup, and show what a restore would change
     #[arg(long)]
     pub dry_run: bool,
-    /// Restore a backup that has values which no key decrypts
+    /// Restore a backup that has values which are damaged, or which no key decrypts
     #[arg(long)]
     pub allow_partial: bool,
     #[command(flatten)]
@@ -367,4 +367,15 @@ pub struct Upgrade {
     pub force: bool,
     #[command(flatten)]
     pub target: Target,
+}
+
+/// Parses a duration before now, or a time in RFC 3339.
+fn parse_time(text: &str) -> Result<jiff::Timestamp, &'static str> {
+    let before_now = || {
+        jiff::Timestamp::now()
+            .checked_sub(trireme_config::flags::duration(text).ok()?)
+            .ok()
+    };
+    let time = text.parse().ok().or_else(before_now);
+    time.ok_or("expected a duration such as 12h, or a time with its zone such as 2026-03-01T22:00:00Z")
 }

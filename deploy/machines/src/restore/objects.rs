@@ -5,7 +5,7 @@
 //! - A copy loses all that leads to the original's nodes, pods and disks.
 
 use crate::backup::carried::{self, Schedule};
-use crate::cluster_record::ClusterRecord;
+use crate::cluster_record::{ClusterRecord, Field};
 use crate::desired::files::settings_of;
 use crate::desired::record::STATE;
 use crate::desired::state::State;
@@ -23,6 +23,7 @@ use support::Env;
 use trireme_config::flags::Server;
 use trireme_config::identity::{self, Relation};
 use trireme_config::store::{ORDER, StoreClient, TURN, UPGRADES};
+use trireme_host::output::printable;
 
 pub const NODES: &str = "/registry/nodes/";
 /// The backup may have been taken during a roll-out, perhaps the very one that is being taken back.
@@ -86,7 +87,8 @@ impl Amendment {
         }
         let record = &self.record;
         store.write(identity::KEY, &record.identity).await?;
-        if record.revocations != RevocationList::default() {
+        if record.revocations != RevocationList::default() || record.unreadable.contains(&Field::Revocations)
+        {
             store.write(RevocationList::KEY, &record.revocations).await?;
         }
         // A copy must not keep a schedule that only a later release can read.
@@ -116,15 +118,22 @@ impl Amendment {
     }
 
     async fn edit(&self, store: &StoreClient, codec: &Codec, key: String, edit: Edit) -> anyhow::Result<()> {
-        // An API server can't use an unreadable object either.
-        if let Some(stored) = store.bytes(&key).await?
-            && let Some(before) = decode(codec, &key, &stored.content)
-        {
+        let Some(stored) = store.bytes(&key).await? else {
+            return Ok(());
+        };
+        if let Some(before) = decode(codec, &key, &stored.content) {
             let after = edit(before.clone(), self.now);
             if after != before {
                 let value = codec.seal(&key, &serde_json::to_vec(&after)?);
                 store.replace_bytes(&key, stored.revision, &value).await?;
             }
+        } else if self.relation == Relation::Copy {
+            // It would come to life unedited as soon as somebody adds its key.
+            store.remove(&key, false).await?;
+            eprintln!(
+                "NOT RESTORED: {}, which is unreadable and may lead to the original",
+                printable(&key)
+            );
         }
         Ok(())
     }
@@ -283,16 +292,10 @@ mod tests {
         let amendment = Amendment {
             relation,
             has_new_trust: relation == Relation::Copy,
-            record: ClusterRecord {
-                identity: Identity {
-                    id: ClusterId(1),
-                    ancestors: Vec::new(),
-                },
-                store: None,
-                revocations: RevocationList::default(),
-                tokens: [].into(),
-                schedule: None,
-            },
+            record: ClusterRecord::new(Identity {
+                id: ClusterId(1),
+                ancestors: Vec::new(),
+            }),
             now: Timestamp::UNIX_EPOCH,
         };
         let edits = amendment

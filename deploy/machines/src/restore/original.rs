@@ -2,7 +2,10 @@
 
 use super::plan::Plan;
 use super::relation::Tie;
+use crate::backup::bucket::Connection;
 use crate::backup::carried::Schedule;
+use crate::backup::replay::is_being_written;
+use crate::cluster_record::{ClusterRecord, Field};
 use crate::discovery::{UnverifiedServer, with_port};
 use crate::quorum;
 use anyhow::{bail, ensure};
@@ -11,11 +14,12 @@ use std::path::Path;
 use support::Env;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::Server;
-use trireme_config::identity::{ClusterId, Relation};
+use trireme_config::identity::Relation;
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_host::output::explain;
 
+const UNKNOWN: &str = "it is unknown whether the original cluster still writes to a bucket";
 const REJOIN: &str = "before another former server joins again, run `trireme leave --force --keep-volumes` on its \
                       machine; add --delete-cluster if this server's address is new";
 
@@ -28,6 +32,7 @@ pub async fn check(
     was_server: bool,
     may_replace: bool,
     given: Option<S3>,
+    is_take_over: bool,
 ) -> anyhow::Result<Vec<String>> {
     let server = &plan.settings.server;
     let is_successor = plan.amendment.relation == Relation::Successor;
@@ -49,9 +54,9 @@ pub async fn check(
     let record = &mut plan.amendment.record;
     if let Some(schedule) = &mut record.schedule {
         remarks.extend(schedule.renew_credentials(given.as_ref()).await);
-        if !stops_original {
-            remarks.extend(refuse_if_shipping(schedule, record.identity.id).await?);
-        }
+    }
+    if !stops_original {
+        remarks.extend(refuse_if_shipping(record, given.as_ref(), is_take_over).await?);
     }
     Ok(remarks)
 }
@@ -133,16 +138,51 @@ async fn refuse_if_quorum(
 
 /// Fails if the cluster still writes to its bucket. This finds an original that the machine can't reach or
 /// doesn't trust, as in a rehearsal in an isolated network. Returns a warning if the bucket doesn't tell.
-async fn refuse_if_shipping(schedule: &Schedule, cluster: ClusterId) -> anyhow::Result<Option<String>> {
-    match schedule.is_being_shipped(cluster).await {
+async fn refuse_if_shipping(
+    record: &ClusterRecord,
+    given: Option<&S3>,
+    is_take_over: bool,
+) -> anyhow::Result<Option<String>> {
+    let cluster = record.identity.id;
+    let is_shipping = match (record.schedule.as_ref().and_then(Schedule::bucket), given) {
+        (Some((s3, connection)), _) => is_being_written(s3, connection, cluster).await,
+        (None, Some(s3)) => is_being_written(s3, &Connection::read(s3)?, cluster).await,
+        (None, None) => Ok(false),
+    };
+    match is_shipping {
         Ok(true) => bail!(
             "the original cluster still works: it is writing to its bucket. Stop its servers first, or add --copy \
              to rehearse"
         ),
+        _ if record.unreadable.contains(&Field::Schedule) => {
+            ensure!(
+                is_take_over,
+                "{UNKNOWN}, because its schedule is unreadable. If its servers are stopped, add --take-over"
+            );
+            Ok(Some(format!("WARNING: {UNKNOWN}")))
+        }
         Ok(false) => Ok(None),
         Err(error) => Ok(Some(format!(
-            "WARNING: the cluster has no backups until `trireme backup schedule` repairs its bucket: {}",
+            "WARNING: {UNKNOWN}, and this one has no backups until `trireme backup schedule` repairs its bucket: {}",
             explain(&error)
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use trireme_config::identity::{ClusterId, Identity};
+
+    #[tokio::test]
+    async fn an_unreadable_schedule_does_not_show_that_the_original_has_stopped() {
+        let mut record = ClusterRecord::new(Identity {
+            id: ClusterId(1),
+            ancestors: Vec::new(),
+        });
+        assert_eq!(refuse_if_shipping(&record, None, false).await.unwrap(), None);
+        record.unreadable.insert(Field::Schedule);
+        assert!(refuse_if_shipping(&record, None, false).await.is_err());
+        assert!(refuse_if_shipping(&record, None, true).await.unwrap().is_some());
     }
 }

@@ -12,10 +12,11 @@ use super::trust::{self, Keys};
 use crate::backup::archive::Contents;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
-use crate::cluster_record::{self, ClusterRecord};
+use crate::cluster_record::{self, ClusterRecord, Field};
 use anyhow::ensure;
 use std::fs::File;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -41,23 +42,16 @@ impl LaterState {
         machine: &Machine,
         former: &PreviousConfig,
     ) -> Self {
+        let saved = load_record(&machine.directories.pki);
         let of_store = async {
             let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
             let store = StoreClient::new(env, server).ok()?;
-            ClusterRecord::of_store(&store, &server.codec(&env.random).ok()?)
+            cluster_record::fetch(&store, &server.codec(&env.random).ok()?, saved.as_ref())
                 .await
                 .ok()
-        };
-        let of_file = || {
-            let loaded = cluster_record::file(&machine.directories.pki).load();
-            loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
         };
         Self {
-            record: timeout(STORE_TIMEOUT, of_store)
-                .await
-                .ok()
-                .flatten()
-                .or_else(of_file),
+            record: timeout(STORE_TIMEOUT, of_store).await.ok().flatten().or(saved),
             keys: trust::read(&exchange.places_of_former_keys()),
         }
     }
@@ -65,7 +59,7 @@ impl LaterState {
     /// Returns what this machine knew of `cluster` when a restore of another one replaced it.
     pub fn of_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
         Ok(exchange.replaced_keys()?.into_iter().rev().find_map(|directory| {
-            let record = cluster_record::file(&directory).load().ok()??;
+            let record = load_record(&directory)?;
             (record.identity.id == cluster).then(|| Self {
                 record: Some(record),
                 keys: trust::read(&[directory]),
@@ -77,10 +71,19 @@ impl LaterState {
     pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
         let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
         Ok(Self {
-            record: Some(ClusterRecord::of_snapshot(snapshot, &codec, inventory.identity)?),
+            record: Some(ClusterRecord::from_snapshot(
+                snapshot,
+                &codec,
+                inventory.identity,
+            )?),
             keys: contents.keys,
         })
     }
+}
+
+fn load_record(pki: &Path) -> Option<ClusterRecord> {
+    let loaded = cluster_record::file(pki).load();
+    loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
 }
 
 /// An opened backup, and its relation to this machine.
@@ -127,8 +130,8 @@ impl Source {
         if let Some(unreadable) = &inventory.unreadable {
             ensure!(
                 options.allow_partial,
-                "{unreadable}. Put the EncryptionConfiguration of that time at its path, or add --allow-partial to \
-                 restore the rest"
+                "{unreadable}. Choose another backup, put the EncryptionConfiguration of that time at its path, or \
+                 add --allow-partial to restore the rest"
             );
             remarks.push(format!("WARNING: {unreadable}"));
         }
@@ -163,7 +166,7 @@ impl Source {
             ));
         }
         let mut source = Self {
-            record: ClusterRecord::of_snapshot(snapshot, codec, inventory.identity.clone())?,
+            record: ClusterRecord::from_snapshot(snapshot, codec, inventory.identity.clone())?,
             contents,
             decrypted,
             tie,
@@ -183,6 +186,7 @@ impl Source {
             source.remarks.push(format!(
                 "on each worker that knows neither this address nor an endpoint that leads here, run `trireme join {address}`"
             ));
+            source.remarks.push(FORMER_SERVERS.to_owned());
         }
         Ok(source)
     }
@@ -195,6 +199,9 @@ impl Source {
         };
         self.has_later_state = true;
         self.record.merge(later);
+        if trust::authorities(&state.keys).is_empty() {
+            self.remarks.push(UNKNOWN_CA.to_owned());
+        }
         if !trust::is_later(&state.keys, &self.contents.keys) {
             return;
         }
@@ -247,6 +254,10 @@ impl Source {
                 }
             }
         }
+        remarks.extend(record.unreadable.iter().map(|field| match field {
+            Field::Revocations => UNREADABLE_REVOCATIONS.to_owned(),
+            Field::Schedule => UNREADABLE_SCHEDULE.to_owned(),
+        }));
         // A token names the CA, and one for servers leads to its key.
         if self.has_new_trust {
             record.tokens.clear();
@@ -278,6 +289,14 @@ const UNKNOWN: &str = "WARNING: this machine may not know what happened later; r
                        `keys rotate`, `token delete` and `backup schedule` since then";
 const OTHER_CA: &str = "WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other \
                         machines must run `trireme leave --force --keep-volumes` and join again";
+const UNKNOWN_CA: &str =
+    "WARNING: this machine's CA is unreadable; repeat any `trireme keys rotate` since the backup";
+const UNREADABLE_REVOCATIONS: &str = "WARNING: the list of revocations is damaged, so revoked certificates may work \
+                                      again; check `trireme keys revoked`, or run `trireme keys rotate`";
+const UNREADABLE_SCHEDULE: &str = "WARNING: the schedule of backups is damaged, or comes from a later release; set \
+                                   it again with `trireme backup schedule` and --key-file";
+const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers; keep those switched off until you \
+                              have run `trireme keys rotate`";
 const OF_COPY: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
     "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",

@@ -96,7 +96,8 @@ pub fn renew(keys: &mut Keys, random: &Random, now: Timestamp) -> anyhow::Result
     Ok(())
 }
 
-fn authorities(keys: &Keys) -> Vec<pem::Pem> {
+/// Returns the trusted CAs, or none if their file is missing or damaged.
+pub fn authorities(keys: &Keys) -> Vec<pem::Pem> {
     keys.get("ca.crt")
         .and_then(|text| pem::parse_many(text).ok())
         .unwrap_or_default()
