@@ -3,7 +3,7 @@
 //!
 //! A `Boat` has a length: `size: 12m` in `v1alpha1`, `metres: 12` in `v1`. The operator converts between the
 //! two versions, sets a default flag and refuses boats without a length. It creates a ConfigMap for each
-//! boat. `deploy/tests/e2e/operator.rs` installs it.
+//! boat. `chaos-tests/system/tests/e2e/operator.rs` installs it.
 
 use anyhow::Context as _;
 use bytes::Bytes;

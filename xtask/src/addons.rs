@@ -1,4 +1,4 @@
-//! `cargo xtask addons`: downloads the add-ons' programs, and runs `deploy/tests/addons.rs` with them.
+//! `cargo xtask addons`: downloads the add-ons' programs, and runs `chaos-tests/system/tests/addons.rs` with them.
 
 use crate::{conda, rocksdb, setup, shell};
 use anyhow::Context as _;
@@ -34,12 +34,21 @@ pub fn run(root: &Path, binary: Option<&Path>) -> anyhow::Result<()> {
     download(&programs)?;
     let mut test = shell::cargo(root);
     test.args(["test", "--locked", "--workspace", "--test", "addons"])
-        .args(["--features", "trireme/addon-programs", "--", "--nocapture"])
+        .args(["--features", "system-tests/addon-programs", "--", "--nocapture"])
         .env("TRIREME_ADDON_PROGRAMS", programs);
     if let Some(binary) = binary {
         let binary =
             fs::canonicalize(binary).with_context(|| format!("failed to find {}", binary.display()))?;
-        test.env("TRIREME_TEST_BINARY", binary);
+        test.env("TRIREME_BINARY", binary);
+    } else {
+        shell::run(shell::cargo(root).args([
+            "build",
+            "--locked",
+            "--workspace",
+            "--bin",
+            "trireme",
+            "--examples",
+        ]))?;
     }
     shell::run(&mut test)
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask sweep`: runs the full boundary-value test (`deploy/tests/e2e/boundaries.rs`)
+//! `cargo xtask sweep`: runs the full boundary-value test (`chaos-tests/system/tests/e2e/boundaries.rs`)
 //! against the release binary.
 
 use crate::platform::Platform;
@@ -28,7 +28,7 @@ pub fn run(root: &Path, seed: &str) -> anyhow::Result<()> {
     shell::run(
         test()
             .args(["boundaries::", "--", "--nocapture"])
-            .env("TRIREME_TEST_BINARY", binary)
+            .env("TRIREME_BINARY", binary)
             .env("TRIREME_SWEEP_SEED", seed)
             .env("TRIREME_SWEEP_FULL", "1"),
     )

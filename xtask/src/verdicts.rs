@@ -1,4 +1,4 @@
-//! `cargo xtask verdicts`: runs `deploy/tests/verdicts`, which proves the verdicts of `trireme chaos`.
+//! `cargo xtask verdicts`: runs `chaos-tests/system/tests/verdicts`, which proves the verdicts of `trireme chaos`.
 
 use crate::{rocksdb, setup, shell, test};
 use anyhow::Context as _;

@@ -7,12 +7,16 @@
 
 mod booted;
 mod disk;
+pub mod fleets;
 mod host;
+pub mod images;
 mod lan;
 mod machine;
 pub mod operations;
+pub mod paths;
 mod processes;
 pub mod s3;
+pub mod world;
 
 pub use booted::Booted;
 pub use disk::Disk;

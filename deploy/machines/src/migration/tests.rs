@@ -1,5 +1,5 @@
 //! Imports a cluster that kubeadm and kube-apiserver have written.
-//! `deploy/tests/machines/kubeadm/README.md` describes it.
+//! `deploy/kubeadm/sample/README.md` describes it.
 
 use super::import::{Translated, open, translate};
 use crate::cli::operations::Command;
@@ -15,7 +15,7 @@ const API: &str = "kubernetes/manifests/kube-apiserver.yaml";
 
 fn sample() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
-    let archive = &include_bytes!("../../../tests/machines/kubeadm/cluster.tar.gz")[..];
+    let archive = &include_bytes!("../../../kubeadm/sample/cluster.tar.gz")[..];
     let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(directory.path());
     unpacked.expect("the sample");
     directory

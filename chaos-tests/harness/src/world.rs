@@ -1,0 +1,298 @@
+//! A cluster for each test, with its own profile and kubeconfig. It is deleted at the end.
+
+use rustix::process::Pid;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use trireme_host::process::Processes;
+
+/// Enough for a busy two-core machine; a healthy run needs a tenth.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Settings of the Go runtime that save a short run of kubectl a third of its CPU time.
+pub const GO_SETTINGS: [(&str, &str); 3] = [("GOMAXPROCS", "1"), ("GOGC", "off"), ("GOMEMLIMIT", "256MiB")];
+
+/// A running cluster.
+pub struct World {
+    pub profile: String,
+    directory: tempfile::TempDir,
+    /// Whether the cluster is deleted with this value.
+    is_owner: bool,
+}
+
+impl World {
+    /// `trireme up` for a fresh profile whose name begins with `name`.
+    pub fn up(name: &str, nodes: u8) -> Self {
+        Self::with(name, &["--nodes", &nodes.to_string()])
+    }
+
+    /// `trireme up --topology` for a fresh profile whose name begins with `name`, with further arguments.
+    pub fn topology(name: &str, topology: &str, args: &[&str]) -> Self {
+        Self::with(name, &[&["--topology", topology], args].concat())
+    }
+
+    /// `trireme up` with these arguments for a fresh profile whose name begins with `name`.
+    pub fn with(name: &str, args: &[&str]) -> Self {
+        let world = Self::existing(&format!("e2e-{name}-{}", std::process::id()));
+        println!("{}", world.trireme(&[&["up"], args].concat()));
+        world
+    }
+
+    /// A cluster that is there already.
+    pub fn existing(profile: &str) -> Self {
+        Self {
+            profile: profile.to_owned(),
+            directory: tempfile::tempdir().expect("a temporary folder"),
+            is_owner: true,
+        }
+    }
+
+    /// The same cluster, with files of its own and a kubeconfig that selects a new namespace.
+    pub fn in_new_namespace(&self, namespace: &str) -> Self {
+        let mut world = Self::existing(&self.profile);
+        world.is_owner = false;
+        std::fs::copy(self.kubeconfig(), world.kubeconfig()).expect("a kubeconfig");
+        world.kubectl(&["config", "set-context", "--current", "--namespace", namespace]);
+        world.kubectl(&["create", "namespace", namespace]);
+        world.kubectl_until(&["get", "serviceaccount", "default"], |_| true);
+        world
+    }
+
+    /// Runs `trireme ARGS -p PROFILE`, which must succeed. Returns its standard output.
+    pub fn trireme(&self, args: &[&str]) -> String {
+        succeed(self.trireme_command(args))
+    }
+
+    pub fn trireme_command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(crate::paths::trireme());
+        command
+            .args(args)
+            .args(["-p", &self.profile])
+            .env("KUBECONFIG", self.kubeconfig());
+        command
+    }
+
+    /// Runs `kubectl ARGS`, which must succeed. Returns its standard output.
+    pub fn kubectl(&self, args: &[&str]) -> String {
+        succeed(self.kubectl_command(args))
+    }
+
+    pub fn kubectl_command(&self, args: &[&str]) -> Command {
+        let mut command = kubectl();
+        command
+            .args(args)
+            .env("KUBECONFIG", self.kubeconfig())
+            .env("HOME", self.directory.path());
+        command
+    }
+
+    /// Runs `kubectl ARGS`, which must fail. Returns its error message.
+    pub fn kubectl_refused(&self, args: &[&str]) -> String {
+        let output = output(self.kubectl_command(args));
+        assert!(
+            !output.status.success(),
+            "kubectl {args:?} succeeded: {}",
+            text(&output.stdout)
+        );
+        text(&output.stderr)
+    }
+
+    /// `kubectl apply -f` of a manifest, with further arguments.
+    pub fn apply(&self, manifest: &str, args: &[&str]) -> String {
+        let path = self.file("manifest.yaml", manifest);
+        let path = path.to_string_lossy();
+        self.kubectl(&[&["apply", "-f", &path], args].concat())
+    }
+
+    pub fn file(&self, name: &str, content: &str) -> PathBuf {
+        let path = self.directory.path().join(name);
+        std::fs::write(&path, content).expect("a file in the temporary folder");
+        path
+    }
+
+    /// Repeats `kubectl ARGS` until `good` accepts its output.
+    pub fn kubectl_until(&self, args: &[&str], good: impl Fn(&str) -> bool) -> String {
+        let mut last = String::new();
+        let done = wait(|| {
+            let output = output(self.kubectl_command(args));
+            last = format!("{}{}", text(&output.stdout), text(&output.stderr));
+            output.status.success() && good(&last)
+        });
+        assert!(done, "kubectl {args:?} still says: {last}");
+        last
+    }
+
+    /// URL of a Service, once something answers behind it.
+    pub fn url(&self, service: &str) -> String {
+        self.trireme(&["service", service, "--url"]).trim().to_owned()
+    }
+
+    /// The pid that `trireme` has recorded for a running component.
+    /// A search by command line would also find its children between `fork` and `exec`.
+    pub fn pid(&self, component: &str) -> Pid {
+        let run = Path::new("/run/trireme").join(&self.profile);
+        let found = Processes::new(&run, &self.state().join("logs")).find(component);
+        let pid = found.and_then(|process| Pid::from_raw(process.pid));
+        pid.unwrap_or_else(|| panic!("{component} isn't running"))
+    }
+
+    /// The directory with the cluster's data and logs.
+    pub fn state(&self) -> PathBuf {
+        Path::new("/var/lib/trireme").join(&self.profile)
+    }
+
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.directory.path().join("config")
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if !self.is_owner {
+            return;
+        }
+        if std::thread::panicking() {
+            let logs = output(self.trireme_command(&["logs", "--tail", "40"]));
+            eprintln!("--- logs\n{}", text(&logs.stdout));
+        }
+        let deleted = output(self.trireme_command(&["delete"]));
+        if !deleted.status.success() {
+            eprintln!("deleting {} failed: {}", self.profile, text(&deleted.stderr));
+        }
+    }
+}
+
+/// Clients that request a URL again and again until they are stopped.
+pub struct Callers {
+    stop: Arc<AtomicBool>,
+    threads: Vec<std::thread::JoinHandle<(usize, Vec<String>)>>,
+}
+
+impl Callers {
+    pub fn start(url: &str) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let threads = (0..2)
+            .map(|_| {
+                let stop = Arc::clone(&stop);
+                let url = url.to_owned();
+                std::thread::spawn(move || {
+                    let mut answers = 0;
+                    let mut failures = Vec::new();
+                    while !stop.load(Ordering::Relaxed) {
+                        match get(&url) {
+                            Ok(_) => answers += 1,
+                            Err(error) => failures.push(error),
+                        }
+                        std::thread::sleep(Duration::from_millis(5));
+                    }
+                    (answers, failures)
+                })
+            })
+            .collect();
+        Self { stop, threads }
+    }
+
+    /// How many requests were answered, and what became of the others.
+    pub fn stop(self) -> (usize, Vec<String>) {
+        self.stop.store(true, Ordering::Relaxed);
+        let mut total = (0, Vec::new());
+        for thread in self.threads {
+            let (answers, failures) = thread.join().expect("a caller does not panic");
+            total.0 += answers;
+            total.1.extend(failures);
+        }
+        total
+    }
+}
+
+/// The body of a response with status 200 to `GET http://host:port/path`, on a new connection.
+pub fn get(url: &str) -> Result<String, String> {
+    let rest = url.strip_prefix("http://").ok_or("not http")?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let ask = || -> std::io::Result<String> {
+        let address = authority.parse().map_err(std::io::Error::other)?;
+        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(3))?;
+        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        let path = if path.is_empty() { "/" } else { path };
+        write!(
+            stream,
+            "GET {path} HTTP/1.1\r\nhost: {authority}\r\nconnection: close\r\n\r\n"
+        )?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        Ok(answer)
+    };
+    let answer = ask().map_err(|error| error.to_string())?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.starts_with("HTTP/1.1 200") => Ok(body.to_owned()),
+        _ => Err(format!("not a 200: {answer:?}")),
+    }
+}
+
+/// Polls until it is true; false after [`WAIT_TIMEOUT`].
+pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
+    let start = Instant::now();
+    loop {
+        if condition() {
+            return true;
+        }
+        if start.elapsed() >= WAIT_TIMEOUT {
+            return false;
+        }
+        std::thread::sleep(crate::poll_interval(start.elapsed()));
+    }
+}
+
+/// Whether all threads of a process have ended. The last one holds its locks and ports.
+pub fn has_ended(pid: Pid) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
+    status.is_none_or(|text| text.contains("zombie") && text.contains("Threads:\t1\n"))
+}
+
+pub fn kubectl() -> Command {
+    let mut command = Command::new("kubectl");
+    command.envs(GO_SETTINGS);
+    command
+}
+
+pub fn succeed(mut command: Command) -> String {
+    let shown = format!("{command:?}");
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .unwrap_or_else(|error| panic!("{shown}: {error}"));
+    assert!(
+        output.status.success(),
+        "{shown} failed ({}):\n{}{}",
+        output.status,
+        text(&output.stdout),
+        text(&output.stderr)
+    );
+    text(&output.stdout)
+}
+
+fn output(mut command: Command) -> Output {
+    let shown = format!("{command:?}");
+    command
+        .stdin(Stdio::null())
+        .output()
+        .unwrap_or_else(|error| panic!("{shown}: {error}"))
+}
+
+pub fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+pub fn has_words(line: &str, words: &[&str]) -> bool {
+    words
+        .iter()
+        .all(|word| line.split_whitespace().any(|w| w == *word))
+}
+
+pub fn exists(path: &str) -> bool {
+    Path::new(path).exists()
+}

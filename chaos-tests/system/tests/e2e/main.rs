@@ -1,0 +1,48 @@
+//! The real binary on this machine, driven as a user drives it: `trireme` and stock `kubectl`.
+//!
+//! Needs root, and what `cargo xtask setup` installs; without them these tests fail, they never skip.
+
+mod boundaries;
+mod browser;
+mod certificates;
+mod chaos;
+mod choice;
+mod console;
+mod daily_work;
+mod damage;
+mod database;
+#[allow(dead_code, reason = "shared with the tests of the node agent")]
+#[path = "../../../../nodeagent/server/tests/agent/node/device_driver.rs"]
+mod device_driver;
+#[allow(dead_code, reason = "shared with the tests of the node agent")]
+#[path = "../../../../nodeagent/server/tests/agent/node/device_plugin.rs"]
+mod device_plugin;
+mod devices;
+mod dual_stack;
+mod first_minutes;
+mod full_disk;
+mod leader_loss;
+mod leaders;
+mod like_a_kubelet;
+mod monitoring;
+mod namespaces;
+mod network_plugin;
+mod node_loss;
+mod operator;
+mod pages;
+mod registry;
+mod released;
+mod restart;
+mod roles;
+mod rootless;
+mod scenarios;
+mod security_settings;
+mod several_nodes;
+mod topologies;
+mod traces;
+mod twin;
+mod undo;
+mod why;
+mod workloads;
+
+use test_harness::{images, world};
