@@ -5,19 +5,31 @@
 //! `--containers`, the same image boots as system containers on the host's kernel.
 
 mod bucket;
+#[path = "../../chaos-tests/harness/src/debian/container.rs"]
 mod container;
+#[path = "../../chaos-tests/system/tests/machines/vm/declared.rs"]
 mod declared;
+#[path = "../../chaos-tests/system/tests/machines/vm/faults.rs"]
 mod faults;
 mod image;
+#[path = "../../chaos-tests/system/tests/machines/vm/inventory.rs"]
 mod inventory;
 mod kind;
+#[path = "../../chaos-tests/system/tests/machines/vm/kubeadm.rs"]
 mod kubeadm;
+#[path = "../../chaos-tests/harness/src/debian/guest.rs"]
 mod machine;
+#[path = "../../chaos-tests/system/tests/machines/vm/maintenance.rs"]
 mod maintenance;
+#[path = "../../chaos-tests/harness/src/debian/network.rs"]
 mod network;
+#[path = "../../chaos-tests/harness/src/pages.rs"]
 mod pages;
+#[path = "../../chaos-tests/system/tests/machines/vm/report.rs"]
 mod report;
+#[path = "../../chaos-tests/system/tests/machines/vm/scenarios.rs"]
 mod scenarios;
+#[path = "../../chaos-tests/system/tests/machines/vm/workload.rs"]
 mod workload;
 mod writer;
 

@@ -13,7 +13,7 @@ use std::process::Command;
 
 /// The newest versions in conda-forge. The two scripts name them too.
 const PACKAGES: [&str; 3] = ["kubernetes=1.34.3", "etcd=3.4.16", "coredns=1.8.4"];
-const IMAGES: &str = include_str!("kubeadm-images.sh");
+const IMAGES: &str = include_str!("../../../../../xtask/src/vm/kubeadm-images.sh");
 const MACHINE: &str = include_str!("kubeadm-machine.sh");
 const PAGE: &str = "docs/migration.md";
 const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/kubernetes/admin.conf";
