@@ -1,46 +1,32 @@
 //! `cargo xtask vm`: tests the Debian package on stock Debian machines under QEMU, as a user with sudo.
 //!
-//! The machines have Debian's kernel, systemd, cgroup v2, AppArmor, DHCP and systemd-resolved. They share a
-//! network namespace that has no route to the outside. Each scenario starts with new disks. With
-//! `--containers`, the same image boots as system containers on the host's kernel.
+//! It builds the image and the package, and starts the tests in `chaos-tests/system/tests/machines/vm`.
 
-mod bucket;
-#[path = "../../chaos-tests/harness/src/debian/container.rs"]
-mod container;
-#[path = "../../chaos-tests/system/tests/machines/vm/declared.rs"]
-mod declared;
-#[path = "../../chaos-tests/system/tests/machines/vm/faults.rs"]
-mod faults;
 mod image;
-#[path = "../../chaos-tests/system/tests/machines/vm/inventory.rs"]
-mod inventory;
-mod kind;
-#[path = "../../chaos-tests/system/tests/machines/vm/kubeadm.rs"]
 mod kubeadm;
-#[path = "../../chaos-tests/harness/src/debian/guest.rs"]
-mod machine;
-#[path = "../../chaos-tests/system/tests/machines/vm/maintenance.rs"]
-mod maintenance;
-#[path = "../../chaos-tests/harness/src/debian/network.rs"]
-mod network;
-#[path = "../../chaos-tests/harness/src/pages.rs"]
-mod pages;
-#[path = "../../chaos-tests/system/tests/machines/vm/report.rs"]
-mod report;
-#[path = "../../chaos-tests/system/tests/machines/vm/scenarios.rs"]
-mod scenarios;
-#[path = "../../chaos-tests/system/tests/machines/vm/workload.rs"]
-mod workload;
-mod writer;
 
 use crate::platform::Platform;
-use crate::{package, setup};
+use crate::{package, setup, shell};
 use anyhow::{Context as _, bail};
 use image::Debian;
-use kind::Kind;
-use report::Report;
-use scenarios::{Inputs, SCENARIOS};
 use std::path::{Path, PathBuf};
+
+/// The full names of the tests. A scenario has the last part as its name.
+const TESTS: [&str; 10] = [
+    "vm::scenarios::readme",
+    "vm::scenarios::operations",
+    "vm::maintenance::maintenance",
+    "vm::declared::declared",
+    "vm::scenarios::bucket",
+    "vm::kubeadm::kubeadm",
+    "vm::scenarios::faults",
+    "vm::scenarios::settings",
+    "vm::scenarios::store",
+    "vm::scenarios::upgrade",
+];
+/// `faults` sets the clock and drops the page cache, and `settings` needs the modules and the cgroup v2 of
+/// Debian's kernel.
+const NEED_A_KERNEL: [&str; 2] = ["faults", "settings"];
 
 /// The command line.
 #[derive(Debug, Default, PartialEq)]
@@ -49,7 +35,7 @@ struct Options<'a> {
     binary: Option<PathBuf>,
     /// The program of the release from which the scenario `upgrade` starts.
     previous: Option<PathBuf>,
-    kind: Kind,
+    containers: bool,
     debian: Debian,
     scenarios: Vec<&'a str>,
 }
@@ -60,31 +46,47 @@ struct Options<'a> {
 /// On an invalid option, when a machine can't be created, or when a step fails.
 pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let options = parse(arguments)?;
-    setup::virtual_machines(options.kind == Kind::Virtual)?;
+    setup::virtual_machines(!options.containers)?;
     let image = image::Image::cached(options.debian)?;
     let platform = Platform::native()?;
     let binary = match options.binary {
         Some(binary) => binary,
         None => package::build(root, true, platform)?,
     };
-    let inputs = Inputs {
-        root: root.to_owned(),
-        package: package::pack(root, binary, platform)?,
-        previous: options.previous,
-        kind: options.kind,
-        image,
-    };
-    let mut report = Report::default();
-    for (name, scenario) in SCENARIOS {
-        if options.scenarios.contains(name) {
-            report.scenario(name, |report| scenario(&inputs, report));
-        }
+    crate::rocksdb::ensure(root)?;
+    let mut test = shell::cargo(root);
+    test.args(["test", "--locked", "--workspace", "--test=machines"])
+        .args([
+            "--features=system-tests/vm",
+            "--",
+            "--nocapture",
+            "--test-threads=1",
+        ])
+        .args(
+            TESTS
+                .iter()
+                .filter(|test| options.scenarios.contains(&scenario(test))),
+        )
+        .env("TRIREME_VM_IMAGE", std::path::absolute(image.0)?)
+        .env("TRIREME_VM_PACKAGE", package::pack(root, binary, platform)?)
+        .env("TRIREME_VM_DIRECTORY", shell::target_dir(root)?.join("vm"))
+        .envs(options.previous.map(|file| ("TRIREME_VM_PREVIOUS", file)))
+        .envs(options.containers.then_some(("TRIREME_VM_CONTAINERS", "1")));
+    if options.scenarios.contains(&"bucket") {
+        test.env("TRIREME_S3_SERVER", crate::bucket::server()?);
     }
-    report.finish()
+    if options.scenarios.contains(&"kubeadm") {
+        test.env("TRIREME_VM_KUBEADM", kubeadm::programs()?);
+    }
+    shell::run(&mut test)
+}
+
+fn scenario(test: &str) -> &str {
+    test.rsplit_once("::").map_or(test, |(_, name)| name)
 }
 
 fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
-    let known: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+    let known = TESTS.map(scenario);
     let mut options = Options::default();
     let mut arguments = arguments.iter().copied();
     while let Some(argument) = arguments.next() {
@@ -98,7 +100,7 @@ fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
             "--binary" => options.binary = Some(file()?),
             "--previous" => options.previous = Some(file()?),
             "--debian-13" => options.debian = Debian::Trixie,
-            "--containers" => options.kind = Kind::Container,
+            "--containers" => options.containers = true,
             name if known.contains(&name) => options.scenarios.push(name),
             other => bail!(
                 "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE, --containers, --debian-13; scenarios: {}",
@@ -106,12 +108,12 @@ fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
             ),
         }
     }
-    let kind = options.kind;
-    if let Some(name) = options.scenarios.iter().find(|name| !kind.can_run(name)) {
+    let can_run = |name: &str| !(options.containers && NEED_A_KERNEL.contains(&name));
+    if let Some(name) = options.scenarios.iter().find(|name| !can_run(name)) {
         bail!("the scenario `{name}` needs a kernel and a clock of its own; run it without `--containers`");
     }
     if options.scenarios.is_empty() {
-        options.scenarios = known.into_iter().filter(|name| kind.can_run(name)).collect();
+        options.scenarios = known.into_iter().filter(|name| can_run(name)).collect();
     }
     if options.scenarios.contains(&"upgrade") && options.previous.is_none() {
         bail!("the scenario `upgrade` needs `--previous FILE`, the program of an earlier release");
@@ -121,7 +123,19 @@ fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use super::{Path, TESTS, parse};
+
+    /// A filter that matches no test would pass.
+    #[test]
+    fn each_scenario_is_a_test() {
+        let package = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
+        let tests = Path::new(&package).join("../chaos-tests/system/tests/machines");
+        for test in TESTS {
+            let (module, name) = test.rsplit_once("::").expect("a path");
+            let source = std::fs::read_to_string(tests.join(module.replace("::", "/") + ".rs")).expect(test);
+            assert!(source.contains(&format!("#[test]\nfn {name}()")), "{test}");
+        }
+    }
 
     #[test]
     fn invalid_options_are_reported_before_anything_is_built() {

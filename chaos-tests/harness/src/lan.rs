@@ -1,8 +1,11 @@
 //! An isolated LAN: a virtual switch and the machines that are connected to it.
 
-use crate::booted::Booted;
-use crate::host::{link_or_copy, quietly, run, run_words};
+use crate::backend::Backend;
+use crate::backend::namespaces::Namespaces;
+use crate::backend::systemd::Systemd;
+use crate::host::{directory, link_or_copy, quietly, run};
 use crate::machine::Machine;
+use crate::switch::{Namespace, Switch};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,6 +15,7 @@ static LANS: AtomicUsize = AtomicUsize::new(0);
 pub struct Lan {
     /// The common prefix of the names of its namespaces.
     name: String,
+    switch: Switch,
     directory: tempfile::TempDir,
     program: PathBuf,
 }
@@ -24,21 +28,15 @@ impl Lan {
     pub fn new(program: impl Into<PathBuf>) -> Self {
         let number = LANS.fetch_add(1, Ordering::Relaxed);
         let directory = tempfile::tempdir().expect("a folder");
+        let name = format!("tm{}-{number}", std::process::id());
         let lan = Self {
-            name: format!("tm{}-{number}", std::process::id()),
+            switch: Switch::create(&format!("{name}-lan")).expect("a switch"),
+            name,
             program: directory.path().join("trireme"),
             directory,
         };
         // This comes before the mount below, because a hard link can't cross mounts.
         link_or_copy(&program.into(), &lan.program);
-        run("ip", &["netns", "add", &lan.switch()]);
-        for line in [
-            "link set lo up",
-            "link add br0 type bridge forward_delay 0",
-            "link set br0 up",
-        ] {
-            run_words(&format!("ip -n {} {line}", lan.switch()));
-        }
         // Mount namespaces can only be pinned on a private mount.
         let directory = lan.directory.path().to_str().expect("plain");
         run("mount", &["--bind", directory, directory]);
@@ -51,8 +49,9 @@ impl Lan {
     /// # Panics
     /// When a system command fails.
     pub fn machine(&self, number: u8) -> Machine {
-        let (namespace, address) = self.plug_in(number);
-        Machine::new(self.directory_of(number), namespace, address, &self.program)
+        let machine = self.add(number, Namespaces::new);
+        machine.install(&self.program);
+        machine
     }
 
     /// Like [`Lan::machine`], but with systemd, which manages what `trireme init` and `trireme join` set up.
@@ -60,47 +59,37 @@ impl Lan {
     ///
     /// # Panics
     /// When a system command fails.
-    pub fn booted_machine(&self, number: u8, data: &str) -> Booted {
-        let (namespace, address) = self.plug_in(number);
-        Booted::new(self.directory_of(number), namespace, address, data)
+    pub fn booted_machine(&self, number: u8, data: &str) -> Machine {
+        let machine = self.add(number, |path, namespace| Systemd::new(path, namespace, data));
+        machine.wait_for_boot().expect("systemd");
+        machine
     }
 
-    fn directory_of(&self, number: u8) -> PathBuf {
-        self.directory.path().join(format!("m{number}"))
-    }
-
-    /// Creates a network namespace that is connected to the switch. Returns its name and address.
-    fn plug_in(&self, number: u8) -> (String, String) {
-        let namespace = format!("{}-{number}", self.name);
-        run("ip", &["netns", "add", &namespace]);
-        run_words(&format!(
-            "ip -n {} link add port{number} type veth peer name eth0 netns {namespace}",
-            self.switch()
-        ));
-        run_words(&format!(
-            "ip -n {} link set port{number} master br0 up",
-            self.switch()
-        ));
+    /// Creates a machine in a network namespace that is connected to the switch.
+    fn add<B: Backend + 'static>(
+        &self,
+        number: u8,
+        backend: impl FnOnce(PathBuf, Namespace) -> B,
+    ) -> Machine {
+        let name = format!("{}-{number}", self.name);
+        let namespace = Namespace::create(&name).expect("a namespace");
+        let port = format!("port{number}");
+        self.switch.plug_in(&port, &namespace, "eth0").expect("a link");
         let address = format!("10.77.0.{number}");
         for line in [
-            "link set lo up",
             &format!("addr add {address}/24 dev eth0"),
             "link set eth0 up",
             "route add default via 10.77.0.254",
         ] {
-            run_words(&format!("ip -n {namespace} {line}"));
+            namespace.ip(line).expect("a network");
         }
-        (namespace, address)
-    }
-
-    fn switch(&self) -> String {
-        format!("{}-lan", self.name)
+        let path = directory(&self.directory.path().join(format!("m{number}")));
+        Machine::new(&name, address, path.clone(), Box::new(backend(path, namespace)))
     }
 }
 
 impl Drop for Lan {
     fn drop(&mut self) {
-        quietly("ip", &["netns", "delete", &self.switch()]);
         quietly("umount", &["-l", &self.directory.path().to_string_lossy()]);
     }
 }

@@ -1,25 +1,30 @@
-//! Machines for tests. Each is a set of namespaces (network, mounts, host name) with its own copy
-//! of the program and its own directories such as `/etc/trireme`. Tests run the same commands on
-//! them as operators do.
+//! The harness of the system tests.
 //!
-//! Needs root and the packages that `cargo xtask setup` installs. All functions panic if something fails,
-//! which ends the test.
+//! Tests run an operator's commands on a [`Machine`]. A [`Lan`] makes machines of namespaces, with or without
+//! systemd, and [`debian`] boots them in containers or under QEMU. A [`world::World`] is a local cluster.
+//!
+//! Needs root. A function that returns no `Result` panics if something fails, which ends the test.
 
-mod booted;
+mod backend;
+pub mod clients;
+pub mod debian;
 mod disk;
 pub mod fleets;
-mod host;
+pub mod host;
 pub mod images;
 mod lan;
 mod machine;
 pub mod operations;
+pub mod pages;
 pub mod paths;
 mod processes;
 pub mod s3;
+pub mod switch;
+pub mod wait;
 pub mod world;
 
-pub use booted::Booted;
 pub use disk::Disk;
 pub use host::run;
 pub use lan::Lan;
-pub use machine::{Machine, poll_interval, wait};
+pub use machine::{Job, Machine};
+pub use wait::wait;

@@ -1,67 +1,58 @@
 //! A machine on which tests run commands as an operator would.
 
-use crate::host::{directory, link_or_copy, quietly, remove_cgroups, run};
-use crate::processes;
-use std::fs::File;
+mod job;
+mod power;
+mod shell;
+
+pub use job::Job;
+
+use crate::backend::Backend;
+use crate::host::{self, Daemon, GO_SETTINGS, link_or_copy, run, succeed, text};
+use crate::wait::{for_output, wait};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
-
-/// The directories of which each machine has its own copy.
-const DIRECTORIES: [&str; 10] = [
-    "/etc/trireme",
-    "/var/lib/trireme-server",
-    "/var/lib/trireme-agent",
-    "/run/trireme-agent",
-    "/var/log",
-    "/var/lib/kubelet",
-    "/var/lib/cni",
-    "/var/backups",
-    "/etc/cni/net.d",
-    "/opt/cni/bin",
-];
-/// The timeout for waits. It allows for unoptimised code on a busy machine with two cores.
-const PATIENCE: Duration = Duration::from_secs(180);
-
-/// Turns off Go's garbage collector, which takes a third of the CPU time of kubectl's start.
-pub(crate) const NO_COLLECTION: (&str, &str) = ("GOGC", "off");
+use std::process::{Command, Output, Stdio};
 
 pub struct Machine {
-    directory: PathBuf,
-    namespace: String,
+    name: String,
     pub address: String,
+    /// The directory on the host that has the machine's logs.
+    directory: PathBuf,
     /// The machine's own copy of `trireme`, which an upgrade may replace.
-    program: PathBuf,
+    program: String,
     /// Processes that were started in the foreground.
-    running: Vec<Child>,
+    running: Vec<Daemon>,
+    /// The length of the log when the last of them started.
+    log_offset: usize,
+    backend: Box<dyn Backend>,
 }
 
 impl Machine {
-    pub(crate) fn new(path: PathBuf, namespace: String, address: String, program: &Path) -> Self {
-        let machine = Self {
-            directory: directory(&path),
-            namespace,
-            address,
-            program: path.join("trireme"),
-            running: Vec::new(),
+    pub(crate) fn new(name: &str, address: String, directory: PathBuf, backend: Box<dyn Backend>) -> Self {
+        let program = if backend.has_systemd() {
+            "trireme".to_owned()
+        } else {
+            format!("{}/trireme", directory.display())
         };
-        machine.install(program);
-        for name in ["mnt", "uts"] {
-            File::create(machine.directory.join(name)).expect("a file");
+        Self {
+            name: name.to_owned(),
+            address,
+            directory,
+            program,
+            running: Vec::new(),
+            log_offset: 0,
+            backend,
         }
-        // Network namespaces of pods are files in /run/netns.
-        let mut script = "set -e; mount --make-rshared /; mount -t tmpfs tmpfs /run/netns".to_owned();
-        for (number, place) in DIRECTORIES.iter().enumerate() {
-            std::fs::create_dir_all(place).expect("a mount point");
-            let own = directory(&machine.directory.join(number.to_string()));
-            script.push_str(&format!("; mount --bind {} {place}", own.display()));
-        }
-        script.push_str(&format!("; hostname {}", machine.namespace));
-        let pin = |what: &str| format!("--{what}={}", machine.directory.join(&what[..3]).display());
-        // `mount` is pinned in `mnt`.
-        let mounts = format!("--mount={}", machine.directory.join("mnt").display());
-        unshare(&[&mounts, &pin("uts"), "sh", "-c", &script]);
-        machine
+    }
+
+    /// The command for `trireme` on this machine.
+    pub fn program(&self) -> &str {
+        &self.program
+    }
+
+    /// Without systemd, `init`, `join` and `restore` stay in the foreground.
+    pub fn has_systemd(&self) -> bool {
+        self.backend.has_systemd()
     }
 
     /// Replaces the machine's program on disk. Running processes continue.
@@ -69,7 +60,8 @@ impl Machine {
     /// # Panics
     /// When the program can't be copied.
     pub fn install(&self, program: &Path) {
-        let fresh = self.program.with_extension("new");
+        assert!(!self.has_systemd(), "upload the program instead");
+        let fresh = self.directory.join("trireme.new");
         link_or_copy(program, &fresh);
         std::fs::rename(&fresh, &self.program).expect("replaced");
     }
@@ -79,19 +71,14 @@ impl Machine {
     /// # Panics
     /// When the file isn't in one of the machine's own directories.
     pub fn path(&self, file: &str) -> PathBuf {
-        let (number, rest) = DIRECTORIES
-            .iter()
-            .enumerate()
-            .find_map(|(number, place)| Some((number, file.strip_prefix(place)?)))
-            .expect("in one of the machine's folders");
-        self.directory
-            .join(number.to_string())
-            .join(rest.trim_start_matches('/'))
+        self.backend
+            .path(file)
+            .expect("in a directory that the host sees")
     }
 
     /// The host name of the machine and name of its node.
     pub fn name(&self) -> &str {
-        &self.namespace
+        &self.name
     }
 
     /// Gives the machine its own `/etc/hosts`, with these names and addresses.
@@ -109,78 +96,69 @@ impl Machine {
         self.run("mount", &["--bind", &file.to_string_lossy(), "/etc/hosts"]);
     }
 
-    /// Replaces the machine's address, as DHCP would.
-    pub fn move_to(&mut self, address: &str) {
-        let script = "ip address del $0/24 dev eth0; ip address add $1/24 dev eth0; ip route replace default via 10.77.0.254";
-        self.run("sh", &["-ec", script, &self.address, address]);
-        address.clone_into(&mut self.address);
-    }
-
+    /// Returns a command that runs as root.
     pub fn command(&self, program: &str, args: &[&str]) -> Command {
-        let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--net=/run/netns/{}", self.namespace))
-            .arg(format!("--mount={}", self.directory.join("mnt").display()))
-            .arg(format!("--uts={}", self.directory.join("uts").display()))
-            .args(["--", program])
-            .args(args)
-            .stdin(Stdio::null());
+        let mut command = self.backend.command(program, args);
+        command.stdin(Stdio::null());
         if program == "kubectl" {
-            command.envs([NO_COLLECTION]);
+            command.envs(GO_SETTINGS);
         }
         command
     }
 
-    /// Starts `trireme` with these arguments. It stays in the foreground, because there is no systemd here.
+    /// Starts `trireme` with these arguments, and doesn't wait for it. Its output goes to [`Machine::log`].
     pub fn start(&mut self, line: &str) {
-        let words: Vec<&str> = line.split(' ').collect();
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .expect("a log");
-        let mut command = self.command(&self.program.to_string_lossy(), &words);
-        command.stderr(output.try_clone().expect("a log")).stdout(output);
-        self.running.push(command.spawn().expect("started"));
+        self.start_with(&[], line);
+    }
+
+    /// Like [`Machine::start`], with environment variables in the form `NAME=VALUE`.
+    pub fn start_with(&mut self, variables: &[&str], line: &str) {
+        self.log_offset = self.logged().len();
+        let mut command = self.command("env", &[variables, &[self.program()], &words(line)].concat());
+        let started = Daemon::spawn(&mut command, &self.log());
+        self.running.push(started.expect("started"));
     }
 
     /// Waits until a line of the output begins with `words` for the `times`th time.
     /// Returns the rest of that line.
     pub fn says(&mut self, words: &str, times: usize) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let said = std::fs::read_to_string(self.log()).unwrap_or_default();
+        self.says_after(0, words, times)
+    }
+
+    fn says_after(&mut self, offset: usize, words: &str, times: usize) -> String {
+        let failure = format!("{} doesn't say {words:?}", self.name);
+        wait(&failure, || {
+            let status = self.running.last_mut().map(|last| last.0.try_wait());
+            let said = text(&self.logged()[offset..]);
             let mut found = said.lines().filter_map(|line| line.trim().strip_prefix(words));
-            if let Some(rest) = found.nth(times - 1) {
-                return rest.trim().to_owned();
+            match found.nth(times - 1) {
+                Some(rest) => Ok(rest.trim().to_owned()),
+                None if matches!(status, Some(Ok(None))) => Err(tail(&said)),
+                None => panic!("{failure} ({status:?}):\n{}", tail(&said)),
             }
-            let last = self.running.last_mut().expect("something runs");
-            let ended = last.try_wait().expect("its status");
-            assert!(
-                ended.is_none() && Instant::now() < deadline,
-                "{} doesn't say {words:?} ({ended:?}):\n{}",
-                self.namespace,
-                tail(&said)
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        })
+    }
+
+    /// Waits until the last started command has ended. Returns whether it has succeeded, and its output.
+    fn finish(&mut self) -> (bool, String) {
+        let mut last = self.running.pop().expect("something runs");
+        let status = wait("the end of a command", || {
+            last.0.try_wait().expect("its status").ok_or("it runs".to_owned())
+        });
+        (status.success(), text(&self.logged()[self.log_offset..]))
     }
 
     pub fn log(&self) -> PathBuf {
-        self.directory.join("log")
+        self.directory.join(format!("{}.log", self.name))
+    }
+
+    fn logged(&self) -> Vec<u8> {
+        std::fs::read(self.log()).unwrap_or_default()
     }
 
     /// Runs a command that must succeed. Returns its output.
     pub fn run(&self, program: &str, args: &[&str]) -> String {
-        let output = self.output(program, args);
-        assert!(
-            output.status.success(),
-            "{}: {program} {args:?}: {}{}",
-            self.namespace,
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        succeed(self.command(program, args))
     }
 
     pub fn output(&self, program: &str, args: &[&str]) -> Output {
@@ -188,101 +166,78 @@ impl Machine {
     }
 
     pub fn trireme(&self, line: &str) -> String {
-        self.run(
-            &self.program.to_string_lossy(),
-            &line.split(' ').collect::<Vec<_>>(),
-        )
+        self.run(&self.program, &words(line))
     }
 
     /// Runs `trireme`, which may fail. Returns its exit code and all of its output.
     pub fn attempt(&self, line: &str) -> (Option<i32>, String) {
-        let words: Vec<&str> = line.split(' ').collect();
-        let output = self.output(&self.program.to_string_lossy(), &words);
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code(), said)
+        host::attempt(&mut self.command(&self.program, &words(line)))
     }
 
     /// Runs `trireme` with arguments that it must reject. Returns all of its output.
     pub fn refuses(&self, line: &str) -> String {
         let (code, said) = self.attempt(line);
-        assert!(code != Some(0), "{}: {line}: {said}", self.namespace);
+        assert!(code != Some(0), "{}: {line}: {said}", self.name);
         said
     }
 
     /// Like [`Machine::refuses`], for a command that would otherwise stay in the foreground.
     pub fn refuses_to_start(&mut self, line: &str) -> String {
-        let before = std::fs::read_to_string(self.log()).unwrap_or_default().len();
         self.start(line);
-        let child = self.running.last_mut().expect("started");
-        wait(&format!("the refusal of {line}"), || {
-            match child.try_wait().expect("its status") {
-                Some(status) if !status.success() => Ok(()),
-                status => Err(format!("its exit status is {status:?}")),
-            }
-        });
-        self.running.pop();
-        std::fs::read_to_string(self.log())
-            .expect("a log")
-            .split_off(before)
+        let (has_succeeded, said) = self.finish();
+        assert!(!has_succeeded, "{}: {line}: {said}", self.name);
+        said
     }
 
-    /// Starts `trireme` like [`Machine::start`], and waits until it says that it is ready.
+    /// Starts `trireme` like [`Machine::start`], and waits until the machine is ready.
     pub fn start_until_ready(&mut self, line: &str) {
-        let said = std::fs::read_to_string(self.log()).unwrap_or_default();
-        let before = said
-            .lines()
-            .filter(|line| line.trim().starts_with("ready"))
-            .count();
         self.start(line);
-        self.says("ready", before + 1);
+        self.wait_until_ready();
+    }
+
+    /// Waits until the last started command has set the machine up.
+    pub fn wait_until_ready(&mut self) {
+        if self.has_systemd() {
+            let (has_succeeded, said) = self.finish();
+            assert!(has_succeeded, "{}: {said}", self.name);
+        } else {
+            self.says_after(self.log_offset, "ready", 1);
+        }
     }
 
     /// Runs stock kubectl with this server's kubeconfig.
     pub fn kubectl(&self, line: &str) -> String {
-        self.run("kubectl", &kubectl(line))
+        succeed(self.kubectl_command(line))
+    }
+
+    pub fn kubectl_command(&self, line: &str) -> Command {
+        let line = format!("--kubeconfig /etc/trireme/admin.conf {line}");
+        self.command("kubectl", &words(line.trim_end()))
     }
 
     /// Repeats `kubectl` until `good` accepts its output.
     pub fn kubectl_until(&self, line: &str, good: impl Fn(&str) -> bool) -> String {
-        let mut last = String::new();
-        wait(&format!("kubectl {line}"), || {
-            let output = self.output("kubectl", &kubectl(line));
-            last = format!(
-                "{}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
-            if output.status.success() && good(&last) {
-                Ok(())
-            } else {
-                Err(last.clone())
-            }
-        });
-        last
+        for_output(self.kubectl_command(line), good)
     }
 
-    /// Asks the started processes to stop, and waits until they have.
-    ///
-    /// # Panics
-    /// When they don't stop in time.
+    /// The names of the ConfigMaps according to this server.
+    pub fn config_maps(&self) -> BTreeSet<String> {
+        crate::clients::config_maps(self.kubectl_command(&format!("--server https://{}:6443", self.address)))
+    }
+
+    /// Asks the processes in the foreground to stop, and waits until they have.
     pub fn stop(&mut self) {
-        for mut child in self.running.drain(..).rev() {
-            run("kill", &["-TERM", &child.id().to_string()]);
-            wait("a process that was asked to end", || {
-                match child.try_wait().expect("its status") {
-                    Some(_) => Ok(()),
-                    None => Err("it runs".to_owned()),
-                }
-            });
+        while let Some(last) = self.running.last() {
+            run("kill", &["-TERM", &last.0.id().to_string()]);
+            self.finish();
         }
     }
 
-    /// Kills all processes at once, as a power failure does.
-    pub fn kill(&mut self) {
-        processes::kill(&self.namespace);
-        for mut child in self.running.drain(..) {
-            child.wait().expect("collected");
-        }
+    /// Appends the journal to the log.
+    fn save_journal(&self) -> anyhow::Result<()> {
+        let mut journal = self.command("journalctl", &["--no-pager", "--output=short-precise"]);
+        Daemon::spawn(&mut journal, &self.log())?.0.wait()?;
+        Ok(())
     }
 
     /// Removes everything in a directory of the machine.
@@ -300,61 +255,23 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
+        if self.has_systemd()
+            && let Err(error) = self.save_journal()
+        {
+            eprintln!("failed to save the journal of {}: {error:#}", self.name);
+        }
         if std::thread::panicking() {
-            let said = std::fs::read_to_string(self.log()).unwrap_or_default();
-            eprintln!("--- {}\n{}", self.namespace, tail(&said));
+            eprintln!("--- {}\n{}", self.name, tail(&text(&self.logged())));
         }
         self.kill();
-        for name in ["mnt", "uts"] {
-            quietly("umount", &["-l", &self.directory.join(name).to_string_lossy()]);
-        }
-        quietly("ip", &["netns", "delete", &self.namespace]);
-        remove_cgroups(&format!("*/trireme-{}*", self.namespace));
     }
 }
 
-/// Runs `unshare`, if necessary on one CPU after the other. A mount namespace can only be pinned
-/// to a file of an older one, and in a container, Linux 6.18 determines the age from numbers that
-/// each CPU assigns by itself.
-fn unshare(args: &[&str]) {
-    let processors = std::thread::available_parallelism().expect("processors").get();
-    let tried = (0..processors).any(|processor| {
-        let list = processor.to_string();
-        let mut command = Command::new("taskset");
-        command.args(["--cpu-list", &list, "unshare"]).args(args);
-        command.output().expect("taskset").status.success()
-    });
-    if !tried {
-        // Run it once more, to panic with its error message.
-        run("unshare", args);
-    }
-}
-
-fn kubectl(line: &str) -> Vec<&str> {
-    let mut args = vec!["--kubeconfig", "/etc/trireme/admin.conf"];
-    args.extend(line.split(' '));
-    args
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
 }
 
 fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
-}
-
-/// Repeats `attempt` until it succeeds.
-///
-/// # Panics
-/// When it doesn't succeed in time, with the last reason.
-pub fn wait(what: &str, mut attempt: impl FnMut() -> Result<(), String>) {
-    let start = Instant::now();
-    while let Err(reason) = attempt() {
-        assert!(start.elapsed() < PATIENCE, "{what}: {reason}");
-        std::thread::sleep(poll_interval(start.elapsed()));
-    }
-}
-
-/// The pause between two attempts. It grows in long waits, because most attempts start a program
-/// such as kubectl.
-pub fn poll_interval(waited: Duration) -> Duration {
-    (waited / 8).clamp(Duration::from_millis(100), Duration::from_millis(500))
 }

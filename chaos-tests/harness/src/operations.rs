@@ -4,7 +4,6 @@
 //! The load is stock `kubectl` behind `trireme balancer`, so each counted error is one that a user would have
 //! seen. At the end, every acknowledged write must exist.
 
-mod load;
 mod released;
 mod releases;
 mod report;

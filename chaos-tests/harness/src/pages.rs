@@ -1,10 +1,12 @@
 //! Types the commands of the documentation word for word. Only placeholders are filled in.
 
-use super::machine::Machine;
-use super::report::wait;
-use super::workload::GREETING;
+use crate::machine::Machine;
+use crate::paths;
+use crate::wait::until;
 use anyhow::{Context as _, ensure};
-use std::path::Path;
+
+/// Every response of the image `trireme/hello` contains this text.
+pub const GREETING: &str = "Hello, world!";
 
 /// A line of a `console` block.
 #[derive(Debug, PartialEq)]
@@ -19,21 +21,32 @@ pub struct Typed {
     pub greets: bool,
 }
 
-/// Returns the commands below a heading of the second level.
-///
-/// # Errors
-/// When the page has no such section, or the section has no commands.
-pub fn section(root: &Path, page: &str, heading: &str) -> anyhow::Result<Vec<Typed>> {
-    let text = std::fs::read_to_string(root.join(page)).with_context(|| format!("failed to read {page}"))?;
-    let section = text.split("\n## ").find(|section| section.starts_with(heading));
-    let commands = commands(section.with_context(|| format!("{page} has no section {heading:?}"))?);
-    ensure!(!commands.is_empty(), "{page} has no commands below {heading:?}");
-    Ok(commands)
+/// The text below each heading of the second level. The text before the first one has the heading "".
+pub fn sections(page: &str) -> Vec<(String, String)> {
+    let text = format!("\n{}", Page::read(page).0);
+    let section = |part: &str| {
+        let (heading, text) = part.split_once('\n').expect("text below a heading");
+        (heading.to_owned(), text.to_owned())
+    };
+    text.split("\n## ").map(section).collect()
 }
 
-fn commands(section: &str) -> Vec<Typed> {
+pub fn section(page: &str, heading: &str) -> String {
+    let section = sections(page).into_iter().find(|(found, _)| found == heading);
+    let (_, text) = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
+    text
+}
+
+/// The commands of a section, which must have some.
+pub fn commands(page: &str, heading: &str) -> Vec<Typed> {
+    let commands = parse(&section(page, heading));
+    assert!(!commands.is_empty(), "{page} has no commands below {heading:?}");
+    commands
+}
+
+fn parse(section: &str) -> Vec<Typed> {
     let blocks = section.split("```console\n").skip(1);
-    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| line.trim() != "```"));
     let mut commands: Vec<Typed> = Vec::new();
     for line in lines {
         let (prompt, text) = line.split_once(' ').unwrap_or_default();
@@ -66,11 +79,8 @@ fn commands(section: &str) -> Vec<Typed> {
 pub struct Page(String);
 
 impl Page {
-    /// # Errors
-    /// When the page can't be read.
-    pub fn read(root: &Path, page: &str) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(root.join(page));
-        Ok(Self(text.with_context(|| format!("failed to read {page}"))?))
+    pub fn read(page: &str) -> Self {
+        Self(std::fs::read_to_string(paths::repository(page)).expect(page))
     }
 
     /// Joins `spans`, and puts `value` in the place of `FILE`, `NAME` or `DIRECTORY`.
@@ -98,7 +108,7 @@ impl Page {
     /// # Errors
     /// When the page lacks the command, or the command fails.
     pub fn type_on(&self, machine: &Machine, spans: &[&str], value: &str) -> anyhow::Result<String> {
-        machine.run(&format!("sudo {}", self.quote(spans, value)?))
+        machine.enter(&format!("sudo {}", self.quote(spans, value)?))
     }
 
     /// Like [`Self::type_on`], for a command that must fail.
@@ -114,14 +124,15 @@ impl Page {
         status: &str,
     ) -> anyhow::Result<String> {
         let command = self.quote(spans, value)?;
-        machine.run(&format!("set +e; sudo {command}; test $? {status}"))
+        machine.enter(&format!("set +e; sudo {command}; test $? {status}"))
     }
 }
 
 /// Types commands, and takes the values of placeholders from the output of earlier ones.
 #[derive(Default)]
 pub struct Reader {
-    output_of_init: String,
+    pub server_token: Option<String>,
+    pub node_token: Option<String>,
     last_output: String,
 }
 
@@ -133,7 +144,7 @@ impl Reader {
     pub fn follow(&mut self, commands: &[Typed], machines: &[Machine]) -> anyhow::Result<()> {
         for typed in commands {
             let is_named =
-                |machine: &&Machine| typed.machine.as_ref().is_none_or(|name| name == machine.name);
+                |machine: &&Machine| typed.machine.as_ref().is_none_or(|name| name == machine.name());
             let named: Vec<&Machine> = machines.iter().filter(is_named).collect();
             ensure!(!named.is_empty(), "there is no machine for {typed:?}");
             for machine in named {
@@ -159,14 +170,23 @@ impl Reader {
     }
 
     fn type_with_input(&mut self, machine: &Machine, command: &str, input: &str) -> anyhow::Result<String> {
-        self.last_output = machine.run_with_input(&self.fill_in(command)?, input)?;
+        self.last_output = machine.enter_with_input(&self.fill_in(command)?, input)?;
         if command.contains("trireme init") || command.ends_with("trireme import") {
-            self.output_of_init = self.last_output.clone();
+            let token = |is_server| {
+                let mut joins = self.last_output.lines().filter(|line| line.contains("--token"));
+                let join = joins.find(|line| line.contains("--server") == is_server)?;
+                join.split_whitespace().last().map(str::to_owned)
+            };
+            (self.server_token, self.node_token) = (token(true), token(false));
         }
         Ok(self.last_output.clone())
     }
 
-    fn fill_in(&self, command: &str) -> anyhow::Result<String> {
+    /// Replaces the placeholders `TOKEN` and `ID`.
+    ///
+    /// # Errors
+    /// When no earlier command has printed a value.
+    pub fn fill_in(&self, command: &str) -> anyhow::Result<String> {
         if let Some(start) = command.strip_suffix(" ID") {
             // `token list` has run just before, and any of its tokens will do.
             let row = self.last_output.lines().last();
@@ -178,14 +198,10 @@ impl Reader {
         }
         let token = if command.contains("--store") {
             self.last_output.split_whitespace().last()
+        } else if command.contains("--server") || command.contains("import --join") {
+            self.server_token.as_deref()
         } else {
-            let mut joins = self
-                .output_of_init
-                .lines()
-                .filter(|line| line.contains("--token"));
-            let is_server = command.contains("--server") || command.contains("import --join");
-            let join = joins.find(|line| line.contains("--server") == is_server);
-            join.and_then(|line| line.split_whitespace().last())
+            self.node_token.as_deref()
         };
         Ok(command.replace("TOKEN", token.context("no token was printed")?))
     }
@@ -194,7 +210,7 @@ impl Reader {
 /// Given a Deployment, kubectl picks the pod that has been ready longest, even if a rollout is
 /// ending that pod.
 fn wait_for_old_pods(machine: &Machine) -> anyhow::Result<()> {
-    wait("the old pods are gone", || {
+    until("the old pods are gone", || {
         let ending = machine.query("kubectl get pods -o 'jsonpath={..deletionTimestamp}'")?;
         ensure!(ending.trim().is_empty(), "a pod is terminating");
         Ok(())
@@ -203,7 +219,7 @@ fn wait_for_old_pods(machine: &Machine) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Page, Typed, commands};
+    use super::{Page, Typed, parse};
 
     #[test]
     fn only_what_the_page_prints_can_be_quoted() {
@@ -224,7 +240,7 @@ mod tests {
             greets: !input.is_empty(),
         };
         assert_eq!(
-            commands(page),
+            parse(page),
             [
                 typed(Some("m1"), "sudo trireme init", ""),
                 typed(None, "sudo trireme up", ""),

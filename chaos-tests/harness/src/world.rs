@@ -1,20 +1,18 @@
 //! A cluster for each test, with its own profile and kubeconfig. It is deleted at the end.
 
+use crate::clients::Clients;
+pub use crate::host::{GO_SETTINGS, succeed, text};
+use crate::host::{attempt, output};
 use rustix::process::Pid;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 use trireme_host::process::Processes;
 
 /// Enough for a busy two-core machine; a healthy run needs a tenth.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Settings of the Go runtime that save a short run of kubectl a third of its CPU time.
-pub const GO_SETTINGS: [(&str, &str); 3] = [("GOMAXPROCS", "1"), ("GOGC", "off"), ("GOMEMLIMIT", "256MiB")];
 
 /// A running cluster.
 pub struct World {
@@ -92,7 +90,7 @@ impl World {
 
     /// Runs `kubectl ARGS`, which must fail. Returns its error message.
     pub fn kubectl_refused(&self, args: &[&str]) -> String {
-        let output = output(self.kubectl_command(args));
+        let output = self.kubectl_command(args).output().expect("kubectl");
         assert!(
             !output.status.success(),
             "kubectl {args:?} succeeded: {}",
@@ -116,14 +114,7 @@ impl World {
 
     /// Repeats `kubectl ARGS` until `good` accepts its output.
     pub fn kubectl_until(&self, args: &[&str], good: impl Fn(&str) -> bool) -> String {
-        let mut last = String::new();
-        let done = wait(|| {
-            let output = output(self.kubectl_command(args));
-            last = format!("{}{}", text(&output.stdout), text(&output.stderr));
-            output.status.success() && good(&last)
-        });
-        assert!(done, "kubectl {args:?} still says: {last}");
-        last
+        crate::wait::for_output(self.kubectl_command(args), good)
     }
 
     /// URL of a Service, once something answers behind it.
@@ -156,57 +147,19 @@ impl Drop for World {
             return;
         }
         if std::thread::panicking() {
-            let logs = output(self.trireme_command(&["logs", "--tail", "40"]));
-            eprintln!("--- logs\n{}", text(&logs.stdout));
+            let (_, logs) = attempt(&mut self.trireme_command(&["logs", "--tail", "40"]));
+            eprintln!("--- logs\n{logs}");
         }
-        let deleted = output(self.trireme_command(&["delete"]));
-        if !deleted.status.success() {
-            eprintln!("deleting {} failed: {}", self.profile, text(&deleted.stderr));
+        if let Err(error) = output(&mut self.trireme_command(&["delete"])) {
+            eprintln!("{error:#}");
         }
     }
 }
 
-/// Clients that request a URL again and again until they are stopped.
-pub struct Callers {
-    stop: Arc<AtomicBool>,
-    threads: Vec<std::thread::JoinHandle<(usize, Vec<String>)>>,
-}
-
-impl Callers {
-    pub fn start(url: &str) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let threads = (0..2)
-            .map(|_| {
-                let stop = Arc::clone(&stop);
-                let url = url.to_owned();
-                std::thread::spawn(move || {
-                    let mut answers = 0;
-                    let mut failures = Vec::new();
-                    while !stop.load(Ordering::Relaxed) {
-                        match get(&url) {
-                            Ok(_) => answers += 1,
-                            Err(error) => failures.push(error),
-                        }
-                        std::thread::sleep(Duration::from_millis(5));
-                    }
-                    (answers, failures)
-                })
-            })
-            .collect();
-        Self { stop, threads }
-    }
-
-    /// How many requests were answered, and what became of the others.
-    pub fn stop(self) -> (usize, Vec<String>) {
-        self.stop.store(true, Ordering::Relaxed);
-        let mut total = (0, Vec::new());
-        for thread in self.threads {
-            let (answers, failures) = thread.join().expect("a caller does not panic");
-            total.0 += answers;
-            total.1.extend(failures);
-        }
-        total
-    }
+/// Starts clients that request a URL again and again.
+pub fn callers(url: &str) -> Clients {
+    let url = url.to_owned();
+    Clients::start(2, Duration::from_millis(5), move |_| get(&url).map(drop))
 }
 
 /// The body of a response with status 200 to `GET http://host:port/path`, on a new connection.
@@ -235,16 +188,7 @@ pub fn get(url: &str) -> Result<String, String> {
 
 /// Polls until it is true; false after [`WAIT_TIMEOUT`].
 pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
-    let start = Instant::now();
-    loop {
-        if condition() {
-            return true;
-        }
-        if start.elapsed() >= WAIT_TIMEOUT {
-            return false;
-        }
-        std::thread::sleep(crate::poll_interval(start.elapsed()));
-    }
+    crate::wait::poll(WAIT_TIMEOUT, || condition().then_some(()).ok_or(())).is_ok()
 }
 
 /// Whether all threads of a process have ended. The last one holds its locks and ports.
@@ -257,34 +201,6 @@ pub fn kubectl() -> Command {
     let mut command = Command::new("kubectl");
     command.envs(GO_SETTINGS);
     command
-}
-
-pub fn succeed(mut command: Command) -> String {
-    let shown = format!("{command:?}");
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .unwrap_or_else(|error| panic!("{shown}: {error}"));
-    assert!(
-        output.status.success(),
-        "{shown} failed ({}):\n{}{}",
-        output.status,
-        text(&output.stdout),
-        text(&output.stderr)
-    );
-    text(&output.stdout)
-}
-
-fn output(mut command: Command) -> Output {
-    let shown = format!("{command:?}");
-    command
-        .stdin(Stdio::null())
-        .output()
-        .unwrap_or_else(|error| panic!("{shown}: {error}"))
-}
-
-pub fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 pub fn has_words(line: &str, words: &[&str]) -> bool {

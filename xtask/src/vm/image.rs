@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The account that types the commands. It may use sudo.
-pub const USER: &str = "user";
+const USER: &str = "user";
 /// A small server, the packages that `docs/operations.md` lists, and those that the scenarios use.
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,libpam-systemd,udev,dbus,apparmor,kmod,\
     e2fsprogs,openssh-server,sudo,curl,ca-certificates,containerd,runc,nftables,iptables,conntrack,iproute2,procps,\
@@ -55,8 +55,7 @@ impl Debian {
 }
 
 /// A directory with the disk, the kernel, its initrd and the user's SSH key.
-#[derive(Clone)]
-pub struct Image(PathBuf);
+pub struct Image(pub PathBuf);
 
 impl Image {
     /// Returns the image, and builds it if the cache doesn't have it.
@@ -73,19 +72,11 @@ impl Image {
         Ok(image)
     }
 
-    pub fn disk(&self) -> PathBuf {
+    fn disk(&self) -> PathBuf {
         self.0.join("disk.raw")
     }
 
-    pub fn kernel(&self) -> PathBuf {
-        self.0.join("vmlinuz")
-    }
-
-    pub fn initrd(&self) -> PathBuf {
-        self.0.join("initrd.img")
-    }
-
-    pub fn key(&self) -> PathBuf {
+    fn key(&self) -> PathBuf {
         self.0.join("key")
     }
 
@@ -113,8 +104,9 @@ impl Image {
             USER,
             key.trim(),
         ]))?;
-        fs::copy(system.join("vmlinuz"), self.kernel()).context("failed to copy the kernel")?;
-        fs::copy(system.join("initrd.img"), self.initrd()).context("failed to copy the initrd")?;
+        fs::copy(system.join("vmlinuz"), self.0.join("vmlinuz")).context("failed to copy the kernel")?;
+        fs::copy(system.join("initrd.img"), self.0.join("initrd.img"))
+            .context("failed to copy the initrd")?;
         shell::run(
             Command::new("mkfs.ext4")
                 .args(["-q", "-d"])

@@ -3,9 +3,10 @@
 //! Its root user keeps most capabilities, which containerd and runc need.
 //! The container keeps a stock system from changing the host by accident. It is no security boundary.
 
-use super::network::{BRIDGE, Daemon, Network};
-use super::report::wait;
-use crate::shell;
+use super::network::Network;
+use crate::host::{Daemon, output};
+use crate::switch::Namespace;
+use crate::wait::until;
 use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,8 +17,8 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Dropping it kills all its processes.
 pub struct Container {
-    /// The name of the network namespace and of the cgroups.
-    id: String,
+    /// The cgroups have its name.
+    namespace: Namespace,
     cgroups: Vec<PathBuf>,
     init: Option<Daemon>,
 }
@@ -29,16 +30,13 @@ impl Container {
     /// When its network or its cgroups can't be created.
     pub fn boot(network: &Network, name: &str, mac: &str, disk: &str) -> anyhow::Result<Self> {
         let id = format!("trireme-vm-{}-{name}", std::process::id());
-        shell::output(Command::new("ip").args(["netns", "add", &id]))?;
         let mut container = Self {
-            id: id.clone(),
+            namespace: Namespace::create(&id)?,
             cgroups: Vec::new(),
             init: None,
         };
-        network.ip(&format!(
-            "link add {name} type veth peer name ens1 address {mac} netns {id}"
-        ))?;
-        network.ip(&format!("link set {name} master {BRIDGE} up"))?;
+        network.switch.plug_in(name, &container.namespace, "ens1")?;
+        container.namespace.ip(&format!("link set ens1 address {mac}"))?;
         let mut init = network.command("nsenter");
         init.arg(format!("--net=/run/netns/{id}"));
         init.args(["unshare", "--pid", "--mount", "--uts", "--ipc", "--kill-child"]);
@@ -58,21 +56,24 @@ impl Container {
 
     fn remove(&mut self) -> anyhow::Result<()> {
         self.init = None;
-        shell::output(Command::new("ip").args(["netns", "delete", &self.id]))?;
+        // The port must be free for the next boot, and the kernel removes a namespace only later.
+        let unplugged = self.namespace.ip("link delete ens1");
         for cgroup in &self.cgroups {
-            wait("the container's processes have ended", || {
-                shell::quiet_output(Command::new("find").arg(cgroup).args(["-type", "d", "-delete"]))
-                    .map_err(|_| anyhow::anyhow!("{} is in use", cgroup.display()))
+            until("the container's processes have ended", || {
+                output(Command::new("find").arg(cgroup).args(["-type", "d", "-delete"]))
             })?;
         }
-        Ok(())
+        unplugged
     }
 }
 
 impl Drop for Container {
     fn drop(&mut self) {
         if let Err(error) = self.remove() {
-            eprintln!("failed to remove the container {}: {error:#}", self.id);
+            eprintln!(
+                "failed to remove the container {}: {error:#}",
+                self.namespace.name()
+            );
         }
     }
 }

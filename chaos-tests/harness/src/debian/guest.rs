@@ -1,35 +1,44 @@
 //! One machine: its power, and a shell on it over SSH.
 
 use super::container::Container;
-use super::image::{Image, USER};
-use super::kind::Kind;
-use super::network::{self, BRIDGE, Daemon, Network};
-use super::report::wait;
-use crate::shell;
-use anyhow::{Context as _, bail, ensure};
+use super::network::{self, Network};
+use crate::backend::Backend;
+use crate::host::{Daemon, output};
+use crate::machine::Machine;
+use crate::switch::BRIDGE;
+use crate::wait;
+use anyhow::{Context as _, bail};
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
 
 /// A command that hasn't ended after this time has failed.
 const COMMAND_TIMEOUT: &str = "20m";
 /// Kernel options that turn off hardening and watchdogs, which are costly on an emulated processor.
 const FOR_EMULATION: &str = "mitigations=off init_on_alloc=0 nowatchdog tsc=reliable";
-/// The value of QEMU's `-rtc base` for a correct clock.
-pub const CORRECT_CLOCK: &str = "utc";
+/// The operator's account in the image.
+const USER: &str = "user";
 
-pub struct Machine<'a> {
-    pub name: &'static str,
-    pub address: Ipv4Addr,
-    pub network: &'a Network,
+#[derive(Clone, Copy)]
+pub enum Kind {
+    /// A virtual machine under QEMU, with Debian's kernel and a clock of its own.
+    Virtual,
+    /// A system container. It runs at native speed without KVM, but has the host's kernel and clock.
+    Container,
+}
+
+struct Guest {
+    name: &'static str,
+    address: Ipv4Addr,
     mac: String,
     cores: usize,
-    image: Image,
+    image: PathBuf,
     kind: Kind,
     /// `None` while the machine is off.
     power: Option<Power>,
+    network: Arc<Network>,
 }
 
 /// What runs a machine. Dropping it cuts the power.
@@ -38,55 +47,117 @@ enum Power {
     Container { _running: Container },
 }
 
-impl<'a> Machine<'a> {
-    /// Creates a machine with a new disk, and turns it on. `host` is the last byte of its address.
-    ///
-    /// # Errors
-    /// When the disk or the network device can't be created.
-    pub fn create(
-        network: &'a Network,
-        kind: Kind,
-        image: &Image,
-        name: &'static str,
-        host: u8,
-        cores: usize,
-    ) -> anyhow::Result<Self> {
-        let mut machine = Self {
-            name,
-            address: network::address(host),
-            network,
-            mac: format!("02:00:00:00:01:{host:02x}"),
-            cores,
-            image: image.clone(),
-            kind,
-            power: None,
+/// Boots machines with new disks. `image` is the directory that `cargo xtask vm` builds.
+///
+/// # Errors
+/// When a machine can't be created, or doesn't boot.
+pub fn boot(
+    network: &Arc<Network>,
+    kind: Kind,
+    image: &Path,
+    names: &[&'static str],
+) -> anyhow::Result<Vec<Machine>> {
+    wait::allow_for_emulation();
+    let mut machines = Vec::new();
+    let hosts: Vec<(&'static str, u8)> = names.iter().copied().zip(11..).collect();
+    let cores = std::thread::available_parallelism()?.get();
+    // An emulated machine that gets much less than a core gives up waiting for its disk.
+    for group in hosts.chunks(cores) {
+        for &(name, host) in group {
+            let mut guest = Guest {
+                name,
+                address: network::address(host),
+                mac: format!("02:00:00:00:01:{host:02x}"),
+                cores: (cores / names.len()).clamp(1, 4),
+                image: image.to_owned(),
+                kind,
+                power: None,
+                network: Arc::clone(network),
+            };
+            guest.create_devices()?;
+            guest.power_on(None)?;
+            let address = guest.address.to_string();
+            machines.push(Machine::new(name, address, network.file(""), Box::new(guest)));
+        }
+        machines.iter().try_for_each(Machine::wait_for_boot)?;
+    }
+    Ok(machines)
+}
+
+impl Backend for Guest {
+    fn command(&self, program: &str, args: &[&str]) -> Command {
+        let quote = |word: &&str| format!(" '{}'", word.replace('\'', r"'\''"));
+        let words: String = [program].iter().chain(args).map(quote).collect();
+        self.shell(&format!("sudo{words}"))
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut ssh = self.connection();
+        ssh.arg(self.address.to_string()).arg(script);
+        ssh
+    }
+
+    fn has_systemd(&self) -> bool {
+        true
+    }
+
+    fn cut_power(&mut self) {
+        self.power = None;
+        self.disconnect();
+    }
+
+    fn power_on(&mut self, clock: Option<&str>) -> anyhow::Result<()> {
+        self.power = Some(match self.kind {
+            Kind::Virtual => self.start_qemu(clock.unwrap_or("utc"))?,
+            Kind::Container if clock.is_some() => bail!("a container has no clock of its own"),
+            Kind::Container => Power::Container {
+                _running: Container::boot(&self.network, self.name, &self.mac, &self.disk())?,
+            },
+        });
+        Ok(())
+    }
+
+    fn shut_down(&mut self) -> anyhow::Result<()> {
+        self.run_detached("systemctl poweroff")?;
+        let Some(Power::Qemu(qemu)) = &mut self.power else {
+            bail!("{} isn't running under QEMU", self.name);
         };
-        network.assign(name, &machine.mac, machine.address)?;
-        let disk = machine.disk();
-        match kind {
+        wait::until("the machine is off", || {
+            qemu.0.try_wait()?.context("QEMU is running")
+        })?;
+        self.cut_power();
+        Ok(())
+    }
+
+    /// Lets the DHCP server assign the address, and lets the machine ask for it.
+    fn change_address(&mut self, _old: &str, new: &str) -> anyhow::Result<()> {
+        let address = new.parse()?;
+        self.network.assign(self.name, &self.mac, address)?;
+        self.run_detached("sh -c 'networkctl reconfigure $(cd /sys/class/net && echo en*)'")?;
+        self.disconnect();
+        self.address = address;
+        Ok(())
+    }
+}
+
+impl Guest {
+    fn create_devices(&self) -> anyhow::Result<()> {
+        let Self { name, network, .. } = self;
+        network.assign(name, &self.mac, self.address)?;
+        let (program, flags) = match self.kind {
             Kind::Virtual => {
                 network.ip(&format!("tuntap add {name} mode tap"))?;
                 network.ip(&format!("link set {name} master {BRIDGE} up"))?;
-                let mut create = network.command("qemu-img");
-                create.args(["create", "-f", "qcow2", "-F", "raw", "-b"]);
-                shell::output(create.arg(image.disk()).arg(&disk))?;
-                machine.power_on(CORRECT_CLOCK)?;
+                ("qemu-img", "create -f qcow2 -F raw -b")
             }
-            Kind::Container => {
-                let mut copy = network.command("cp");
-                shell::output(copy.arg("--sparse=always").arg(image.disk()).arg(&disk))?;
-                machine.boot_container()?;
-            }
-        }
-        Ok(machine)
+            Kind::Container => ("cp", "--sparse=always"),
+        };
+        let mut copy = network.command(program);
+        copy.args(flags.split(' ')).arg(self.image.join("disk.raw"));
+        output(copy.arg(self.disk())).map(drop)
     }
 
-    /// Turns the machine on with its hardware clock at `clock`, a time such as `2020-01-01T00:00:00`.
-    ///
-    /// # Errors
-    /// When QEMU can't be started, or the machine is a container.
-    pub fn power_on(&mut self, clock: &str) -> anyhow::Result<()> {
-        ensure!(self.kind == Kind::Virtual, "a container has no clock of its own");
+    fn start_qemu(&self, clock: &str) -> anyhow::Result<Power> {
         let name = self.name;
         let mac = &self.mac;
         let mut qemu = self.network.command("qemu-system-x86_64");
@@ -107,131 +178,19 @@ impl<'a> Machine<'a> {
         qemu.arg("-nic").arg(format!(
             "tap,ifname={name},script=no,downscript=no,model=virtio-net-pci,mac={mac}"
         ));
-        qemu.arg("-kernel").arg(self.image.kernel());
-        qemu.arg("-initrd").arg(self.image.initrd());
+        qemu.arg("-kernel").arg(self.image.join("vmlinuz"));
+        qemu.arg("-initrd").arg(self.image.join("initrd.img"));
         qemu.arg("-append").arg(format!(
             "root=/dev/vda console=ttyS0 quiet {FOR_EMULATION} systemd.hostname={name}"
         ));
         let qemu = self.network.spawn(&mut qemu, &format!("{name}.console"))?;
-        self.power = Some(Power::Qemu(qemu));
-        Ok(())
-    }
-
-    /// Turns a machine of either kind on after a power cut, and waits until it has booted.
-    ///
-    /// # Errors
-    /// When it doesn't boot.
-    pub fn power_on_again(&mut self) -> anyhow::Result<()> {
-        match self.kind {
-            Kind::Virtual => self.power_on(CORRECT_CLOCK)?,
-            Kind::Container => self.boot_container()?,
-        }
-        self.wait_for_boot()
-    }
-
-    fn boot_container(&mut self) -> anyhow::Result<()> {
-        self.power = Some(Power::Container {
-            _running: Container::boot(self.network, self.name, &self.mac, &self.disk())?,
-        });
-        Ok(())
-    }
-
-    /// Cuts the power. A virtual machine loses its page cache; a container doesn't.
-    pub fn cut_power(&mut self) {
-        self.power = None;
-        self.disconnect();
-    }
-
-    /// Shuts the machine down in order, and waits until it is off.
-    ///
-    /// # Errors
-    /// When it stays on.
-    pub fn shut_down(&mut self) -> anyhow::Result<()> {
-        self.run_detached("systemctl poweroff")?;
-        let Some(Power::Qemu(qemu)) = &mut self.power else {
-            bail!("{} isn't running under QEMU", self.name);
-        };
-        wait("the machine is off", || {
-            qemu.0.try_wait()?.context("QEMU is running")
-        })?;
-        self.cut_power();
-        Ok(())
-    }
-
-    /// Waits until systemd has finished the boot.
-    ///
-    /// # Errors
-    /// When the machine doesn't respond, or its boot doesn't finish.
-    pub fn wait_for_boot(&self) -> anyhow::Result<()> {
-        wait(&format!("{} has booted", self.name), || {
-            let state = self.query("systemctl is-system-running --wait || true")?;
-            ensure!(["running", "degraded"].contains(&state.trim()), "{state}");
-            Ok(())
-        })
-    }
-
-    /// Lets the DHCP server assign another address, and lets the machine ask for it.
-    ///
-    /// # Errors
-    /// When the machine doesn't respond at the new address.
-    pub fn change_address(&mut self, address: Ipv4Addr) -> anyhow::Result<()> {
-        self.network.assign(self.name, &self.mac, address)?;
-        self.run_detached("sh -c 'networkctl reconfigure $(cd /sys/class/net && echo en*)'")?;
-        self.disconnect();
-        self.address = address;
-        self.wait_for_boot()
-    }
-
-    /// Runs a command as the user, and prints it with its output.
-    ///
-    /// # Errors
-    /// When the command fails.
-    pub fn run(&self, command: &str) -> anyhow::Result<String> {
-        self.run_with_input(command, "")
-    }
-
-    /// Like [`Self::run`], with `input` on the command's standard input.
-    ///
-    /// # Errors
-    /// When the command fails.
-    pub fn run_with_input(&self, command: &str, input: &str) -> anyhow::Result<String> {
-        println!("{}$ {command}", self.name);
-        let mut ssh = self.ssh(&format!("exec 2>&1; set -eo pipefail; {command}"));
-        let mut child = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let stdin = child.stdin.take();
-        stdin.context("no pipe")?.write_all(input.as_bytes())?;
-        let mut output = String::new();
-        for line in BufReader::new(child.stdout.take().context("no pipe")?).lines() {
-            let line = line?;
-            println!("    {line}");
-            output.extend([&line, "\n"]);
-        }
-        let status = child.wait()?;
-        ensure!(status.success(), "`{command}` failed on {}: {status}", self.name);
-        Ok(output)
-    }
-
-    /// Runs a command as the user, and prints nothing.
-    ///
-    /// # Errors
-    /// When the command fails.
-    pub fn query(&self, command: &str) -> anyhow::Result<String> {
-        shell::quiet_output(&mut self.ssh(command)).with_context(|| format!("on {}", self.name))
-    }
-
-    /// Copies a file into the user's home directory.
-    ///
-    /// # Errors
-    /// When the file can't be read or written.
-    pub fn upload(&self, file: &Path, name: &str) -> anyhow::Result<()> {
-        let content = fs::File::open(file).with_context(|| format!("failed to open {}", file.display()))?;
-        shell::quiet_output(self.ssh(&format!("cat > {name}")).stdin(content)).map(drop)
+        Ok(Power::Qemu(qemu))
     }
 
     /// Starts a command that breaks the connection, after the connection has returned.
     fn run_detached(&self, command: &str) -> anyhow::Result<()> {
         let timer = "--on-active=2 --timer-property=AccuracySec=1";
-        self.run(&format!("sudo systemd-run {timer} {command}")).map(drop)
+        output(&mut self.shell(&format!("sudo systemd-run {timer} {command}"))).map(drop)
     }
 
     fn disk(&self) -> String {
@@ -242,7 +201,7 @@ impl<'a> Machine<'a> {
     fn connection(&self) -> Command {
         let mut ssh = self.network.command("timeout");
         ssh.args([COMMAND_TIMEOUT, "ssh", "-F", "none", "-l", USER, "-i"]);
-        ssh.arg(self.image.key());
+        ssh.arg(self.image.join("key"));
         for option in [
             "BatchMode=yes",
             "IdentitiesOnly=yes",
@@ -260,26 +219,14 @@ impl<'a> Machine<'a> {
         ssh
     }
 
-    fn ssh(&self, command: &str) -> Command {
-        let mut ssh = self.connection();
-        ssh.arg(self.address.to_string()).arg(command);
-        ssh
-    }
-
     fn disconnect(&self) {
         // This fails if there is no connection.
         let _ = self.connection().args(["-O", "exit", self.name]).output();
     }
 }
 
-impl Drop for Machine<'_> {
+impl Drop for Guest {
     fn drop(&mut self) {
-        let journal = self.query("sudo journalctl --no-pager --output=short-precise");
-        let file = self.network.file(&format!("{}.journal", self.name));
-        if let Err(error) = journal.and_then(|journal| Ok(fs::write(file, journal)?)) {
-            eprintln!("failed to save the journal of {}: {error:#}", self.name);
-        }
-        self.cut_power();
         if let Err(error) = fs::remove_file(self.network.file(&self.disk())) {
             eprintln!("failed to remove the disk of {}: {error}", self.name);
         }

@@ -1,7 +1,7 @@
 //! Upgrades a cluster of release 77c4e30 to the current version and makes it highly available.
 
 use super::report::Report;
-use super::tasks::{Work, names};
+use super::tasks::Work;
 use crate::{Lan, run};
 use std::path::Path;
 use std::time::Duration;
@@ -50,12 +50,12 @@ pub fn grow_released(directory: &Path, program: &Path, pause: Duration) -> Repor
         );
     }
     work.upgrade(program, &servers.each_ref());
-    let (mut report, written) = work.stop();
-    for server in &servers {
-        let found = names(server);
-        let lost = written.iter().map(String::as_str).chain([RELEASED]);
-        let lost = lost.filter(|name| !found.contains(*name)).map(str::to_owned);
-        report.lost.extend(lost);
+    let mut report = work.stop(&servers);
+    if !servers
+        .iter()
+        .all(|server| server.config_maps().contains(RELEASED))
+    {
+        report.lost.push(RELEASED.to_owned());
     }
     report
 }

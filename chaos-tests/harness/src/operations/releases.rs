@@ -2,7 +2,7 @@
 //! They are started by hand, as the manual of that release describes. In between, both releases serve.
 
 use super::report::Report;
-use super::tasks::{Work, names};
+use super::tasks::Work;
 use crate::{Lan, Machine, run, wait};
 use std::path::Path;
 use std::time::Duration;
@@ -69,15 +69,7 @@ pub fn upgrade_from(old: &Path, new: &Path) -> Report {
             serve_together(&servers, number);
         });
     }
-    let (mut report, written) = work.stop();
-    for server in &servers {
-        let found = names(server);
-        let lost = written.iter().filter(|name| !found.contains(*name));
-        report
-            .lost
-            .extend(lost.map(|name| format!("{name}, at {}", server.address)));
-    }
-    report
+    work.stop(&servers)
 }
 
 /// Checks that each server returns what the others write, and that the controllers work.

@@ -1,6 +1,5 @@
 //! The table of tasks: durations and failed writes.
 
-use super::load::Lap;
 use std::fmt;
 use std::time::Duration;
 
@@ -11,7 +10,10 @@ pub struct Row {
     /// Whether the task is planned maintenance, during which no write may fail.
     pub planned: bool,
     pub took: Duration,
-    pub lap: Lap,
+    pub written: usize,
+    pub failed: Vec<String>,
+    /// The longest time between two acknowledged writes.
+    pub gap: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -27,7 +29,7 @@ pub struct Report {
 impl Report {
     /// Whether nothing is lost and planned work has not failed any write.
     pub fn is_good(&self) -> bool {
-        let is_good = |row: &Row| !row.planned || row.lap.failed.is_empty();
+        let is_good = |row: &Row| !row.planned || row.failed.is_empty();
         self.lost.is_empty() && self.written > 0 && self.rows.iter().all(is_good)
     }
 }
@@ -43,12 +45,12 @@ impl fmt::Display for Report {
                 row.task,
                 row.command,
                 row.took.as_secs_f64(),
-                row.lap.written,
-                row.lap.failed.len(),
-                row.lap.gap.as_secs_f64()
+                row.written,
+                row.failed.len(),
+                row.gap.as_secs_f64()
             )?;
         }
-        for failed in self.rows.iter().flat_map(|row| &row.lap.failed) {
+        for failed in self.rows.iter().flat_map(|row| &row.failed) {
             writeln!(f, "failed: {failed}")?;
         }
         for note in &self.notes {

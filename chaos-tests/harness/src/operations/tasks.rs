@@ -1,9 +1,9 @@
 //! Performs all administrative tasks on one cluster, one after the other.
 
-use super::load::Load;
 use super::report::{Report, Row};
+use crate::clients::Clients;
+use crate::wait::for_output;
 use crate::{Lan, Machine, run};
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,29 +12,49 @@ const BACKUP: &str = "/var/log/trireme.backup";
 
 /// Runs tasks under load and reports about them.
 pub struct Work {
-    load: Load,
+    load: Clients,
     pub report: Report,
 }
 
 impl Work {
     /// Starts the load from `operator`, with the kubeconfig of `server`.
     pub fn start(operator: &mut Machine, server: &Machine, pause: Duration) -> Self {
+        // This is the server's own file, which is replaced together with its certificates.
+        let kubeconfig = format!(
+            "--kubeconfig={}",
+            server.path("/etc/trireme/admin.conf").display()
+        );
+        operator.start(&format!("balancer {kubeconfig}"));
+        let flags = [
+            &kubeconfig,
+            "--server=https://127.0.0.1:6443",
+            "--cache-dir=/var/log/kubectl",
+        ];
+        let probe = [&flags[..], &["get", "namespaces"]].concat();
+        for_output(operator.command("kubectl", &probe), |_| true);
         Self {
-            load: Load::start(operator, &server.path("/etc/trireme/admin.conf"), pause),
+            load: Clients::writing(operator.command("kubectl", &flags), 2, pause),
             report: Report::default(),
         }
     }
 
     pub fn task(&mut self, task: &'static str, command: &'static str, planned: bool, body: impl FnOnce()) {
-        self.load.lap();
+        let before = self.load.history();
         let began = Instant::now();
         body();
+        let mut history = self.load.history();
+        let written = &history.acknowledged[before.acknowledged.len()..];
+        let mut times = vec![before.acknowledged.last().map_or(began, |write| write.ended)];
+        times.extend(written.iter().map(|write| write.ended).chain([Instant::now()]));
+        let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
         self.report.rows.push(Row {
             task,
             command,
             planned,
             took: began.elapsed(),
-            lap: self.load.lap(),
+            written: written.len(),
+            failed: history.failed.split_off(before.failed.len()),
+            gap: gaps.max().unwrap_or_default(),
         });
     }
 
@@ -62,11 +82,16 @@ impl Work {
         );
     }
 
-    /// Stops the load. Returns the report and the names of all acknowledged writes.
-    pub fn stop(mut self) -> (Report, Vec<String>) {
-        let written = self.load.stop();
-        self.report.written = written.len();
-        (self.report, written)
+    /// Stops the load, and looks for each acknowledged write on all of `servers`.
+    pub fn stop(mut self, servers: &[Machine]) -> Report {
+        let history = self.load.stop();
+        self.report.written = history.acknowledged.len();
+        for server in servers {
+            for name in history.lost(&server.config_maps()) {
+                self.report.lost.push(format!("{name}, at {}", server.address));
+            }
+        }
+        self.report
     }
 }
 
@@ -134,7 +159,7 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     );
     work.upgrade(program, &[&first, &third, &fourth, &node]);
     std::fs::write(first.path(PASSPHRASE), "correct horse battery staple").expect("written");
-    let saved = names(&first);
+    let saved = first.config_maps();
     work.task(
         "back up the cluster and its keys",
         "trireme backup save FILE",
@@ -152,9 +177,7 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
             first.trireme(&format!("server remove {}", third.name()));
         },
     );
-    let (mut report, written) = work.stop();
-    let found = names(&first);
-    report.lost = written.into_iter().filter(|name| !found.contains(name)).collect();
+    let mut report = work.stop(std::slice::from_ref(&first));
 
     // From here on, only the backup exists.
     let mut new = lan.machine(6);
@@ -173,18 +196,10 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     report.notes.push(format!(
         "`trireme restore FILE` on a new machine took {took:.0} s"
     ));
-    let found = names(&new);
+    let found = new.config_maps();
     let lost = saved.iter().filter(|name| !found.contains(*name));
     report
         .lost
         .extend(lost.map(|name| format!("{name}, from the backup")));
     report
-}
-
-/// The names of all ConfigMaps according to this server.
-pub fn names(server: &Machine) -> BTreeSet<String> {
-    let line = format!("get configmaps -o name --server https://{}:6443", server.address);
-    let found = server.kubectl(&line);
-    let names = found.lines().filter_map(|line| line.strip_prefix("configmap/"));
-    names.map(str::to_owned).collect()
 }

@@ -1,7 +1,7 @@
 //! The first commands of a new user, in order, on one cluster, because starting a cluster takes
 //! longer than all checks.
 
-use crate::world::{Callers, World, get, has_words, text, wait};
+use crate::world::{World, callers, get, has_words, text, wait};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
 
@@ -102,17 +102,13 @@ fn a_rolling_update_loses_no_request(world: &World) {
     world.kubectl(&["patch", "deployment", "hw", "--patch", PROBE]);
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
     let url = world.url("hw");
-    let callers = Callers::start(&url);
+    let clients = callers(&url);
     world.kubectl(&["set", "image", "deployment/hw", "hello=trireme/hello:2"]);
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("version 2"))));
-    let (answers, failures) = callers.stop();
-    assert!(
-        failures.is_empty(),
-        "{} of {answers} requests failed: {:?}",
-        failures.len(),
-        &failures[..1]
-    );
+    let requests = clients.stop();
+    requests.assert_none_failed();
+    let answers = requests.acknowledged.len();
     let history = world.kubectl(&["rollout", "history", "deployment/hw"]);
     assert!(history.lines().any(|line| line.starts_with('2')), "{history}");
     world.kubectl(&["rollout", "undo", "deployment/hw"]);

@@ -1,7 +1,7 @@
 //! Lost nodes: the pods of ReplicaSets are replaced once on other nodes, all others stay, and a node that
 //! returns late does no harm. The duration is printed, and only the result is checked.
 
-use crate::world::{Callers, World, text, wait};
+use crate::world::{World, callers, text, wait};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -84,27 +84,19 @@ fn without_its_control_plane_a_node_keeps_its_pods() {
     world.kubectl(&["expose", "deployment", "hw", "--type=NodePort"]);
     let url = world.url("hw");
     let before = pods(&world);
-    let callers = Callers::start(&url);
+    let clients = callers(&url);
     world.trireme(&["fault", "kill", "control-plane"]);
     // Longer than any lease or grace period. Nothing may happen.
     std::thread::sleep(std::time::Duration::from_secs(25));
-    let (answers, failures) = callers.stop();
-    assert!(
-        answers > 0 && failures.is_empty(),
-        "{answers} answers, then {failures:?}"
-    );
+    clients.stop().assert_none_failed();
 
     // Only the agent is restarted, and it finds no API server.
     let agent = world.pid(&format!("{}-1", world.profile));
-    let callers = Callers::start(&url);
+    let clients = callers(&url);
     let killed = Command::new("kill").args(["-9", &agent.to_string()]).status();
     assert!(killed.expect("kill").success());
     std::thread::sleep(std::time::Duration::from_secs(5));
-    let (answers, failures) = callers.stop();
-    assert!(
-        answers > 0 && failures.is_empty(),
-        "{answers} answers, then {failures:?}"
-    );
+    clients.stop().assert_none_failed();
 
     world.trireme(&["start"]);
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=120s"]);

@@ -2,10 +2,10 @@
 
 use crate::world::{GO_SETTINGS, World, succeed};
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use test_harness::pages::{Typed, section, sections};
 use test_harness::paths;
 
 const README: &str = "README.md";
@@ -237,32 +237,8 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// A command, and what is typed into it.
-struct Typed {
-    command: String,
-    input: String,
-}
-
 fn root() -> PathBuf {
     paths::repository("").into()
-}
-
-/// The text below each heading of the second level. The text before the first one has the heading "".
-fn sections(page: &str) -> Vec<(String, String)> {
-    let text = std::fs::read_to_string(root().join(page)).expect(page);
-    let mut parts = text.split("\n## ");
-    let start = (String::new(), parts.next().unwrap_or_default().to_owned());
-    let others = parts.map(|part| {
-        let (heading, text) = part.split_once('\n').expect("text below a heading");
-        (heading.to_owned(), text.to_owned())
-    });
-    std::iter::once(start).chain(others).collect()
-}
-
-fn section(page: &str, heading: &str) -> String {
-    let section = sections(page).into_iter().find(|(found, _)| found == heading);
-    let (_, text) = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
-    text
 }
 
 /// The paths of the pages in `docs`.
@@ -288,26 +264,10 @@ fn manifests() -> Vec<(String, String)> {
     found
 }
 
-/// The `console` blocks of a section. Lines with a prompt that names a pod are typed into the
-/// command before them.
+/// The commands of a section that name no machine.
 fn commands(page: &str, heading: &str) -> Vec<Typed> {
-    let section = section(page, heading);
-    let mut commands: Vec<Typed> = Vec::new();
-    for block in section.split("```console\n").skip(1) {
-        let block = block.split("```").next().expect("text");
-        for line in block.lines() {
-            if let Some(command) = line.strip_prefix("$ ").or_else(|| line.strip_prefix("# ")) {
-                commands.push(Typed {
-                    command: command.to_owned(),
-                    input: String::new(),
-                });
-            } else if let Some((_, input)) = line.split_once(" $ ") {
-                let before = commands.last_mut().expect("a command");
-                before.input.push_str(input);
-                before.input.push('\n');
-            }
-        }
-    }
+    let mut commands = test_harness::pages::commands(page, heading);
+    commands.retain(|typed| typed.machine.is_none());
     assert!(!commands.is_empty(), "{page}: no commands below {heading:?}");
     commands
 }
@@ -349,10 +309,10 @@ impl User {
     fn types(&self, world: &World, typed: &Typed, command: &str) {
         println!("$ {command}");
         // A watch ends with Ctrl+C, and `trireme status` reports a missing machine by its exit status.
-        let script = match command.split("  #").next().unwrap_or_default().trim() {
+        let script = match command.trim_start_matches("sudo ") {
             watch if watch.ends_with(" -w") => format!("timeout 5 {watch} || [ $? = 124 ]"),
             "trireme status" => "trireme status || [ $? = 4 ]".to_owned(),
-            _ => command.to_owned(),
+            other => other.to_owned(),
         };
         let mut shell = Command::new("bash");
         shell
@@ -362,7 +322,10 @@ impl User {
             .env("PATH", &self.path)
             .env("KUBECONFIG", world.kubeconfig())
             .env("TRIREME_PROFILE", &world.profile);
-        println!("{}", answer(shell, &typed.input));
+        if !typed.input.is_empty() {
+            shell.stdin(test_harness::host::input(&typed.input));
+        }
+        println!("{}", succeed(shell));
     }
 }
 
@@ -417,22 +380,4 @@ fn every_section_with_commands_is_run_or_says_why_not() {
         .map(|(page, heading)| (page.to_owned(), heading.to_owned()))
         .collect();
     assert_eq!(found, known);
-}
-
-/// Runs a command that reads `input`. Returns its output.
-fn answer(mut command: Command, input: &str) -> String {
-    if input.is_empty() {
-        return succeed(command);
-    }
-    let mut running = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("started");
-    let mut stdin = running.stdin.take().expect("a pipe");
-    stdin.write_all(input.as_bytes()).expect("written");
-    drop(stdin);
-    let output = running.wait_with_output().expect("an end");
-    assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }

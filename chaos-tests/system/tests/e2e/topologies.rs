@@ -2,14 +2,11 @@
 //! One highly available cluster is used for several checks in a row, because starting another one takes
 //! longer than all of them.
 
-use crate::world::{World, get, kubectl, text, wait};
+use crate::world::{World, get, text, wait};
 use crate::{certificates, monitoring};
 use serde_json::Value;
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use test_harness::clients::{Clients, History, config_maps};
 
 #[test]
 fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
@@ -19,11 +16,11 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     assert_eq!(cluster["store"].as_array().map(Vec::len), Some(3), "{cluster}");
     monitoring::every_named_metric_is_served(&world);
 
-    let writers = Writers::start(&world);
+    let writers = start_writers(&world);
     let leader = leader(&world);
     timed("a server was killed", || {
         world.trireme(&["fault", "kill", &leader]);
-        writers.make_progress();
+        writers.wait_for(1);
     });
     let url = "jsonpath=https://{.status.addresses[?(@.type==\"InternalIP\")].address}:6443";
     let url = world.kubectl(&["get", "node", &leader, "-o", url]);
@@ -39,7 +36,7 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     let cut = self::leader(&world);
     timed("a server was cut off", || {
         world.trireme(&["fault", "cut", &cut]);
-        writers.make_progress();
+        writers.wait_for(1);
     });
     let said = world.trireme_command(&["status"]).output().expect("trireme");
     assert!(
@@ -49,19 +46,14 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     );
     world.trireme(&["fault", "heal", &cut]);
     wait_until_well(&world);
-    let (written, _) = writers.stop();
+    let written = writers.stop();
     all_are_there(&world, &written);
 
     // Planned work causes no errors.
-    let writers = Writers::start(&world);
+    let writers = start_writers(&world);
     timed("an upgrade", || println!("{}", world.trireme(&["upgrade"])));
-    let (written, failed) = writers.stop();
-    println!(
-        "{} writes during the upgrade, {} failed: {failed:?}",
-        written.len(),
-        failed.len()
-    );
-    assert!(failed.is_empty(), "{failed:?}");
+    let written = writers.stop();
+    written.assert_none_failed();
     all_are_there(&world, &written);
     a_pod_answers(&world);
 
@@ -233,18 +225,8 @@ fn leader(world: &World) -> String {
     name.expect("just seen")
 }
 
-fn all_are_there(world: &World, written: &[String]) {
-    let listed = world.kubectl(&["get", "configmaps", "-o", "name"]);
-    let listed: BTreeSet<&str> = listed.lines().collect();
-    let lost: Vec<&String> = written
-        .iter()
-        .filter(|name| !listed.contains(format!("configmap/{name}").as_str()))
-        .collect();
-    assert!(
-        !written.is_empty() && lost.is_empty(),
-        "{} written, lost: {lost:?}",
-        written.len()
-    );
+fn all_are_there(world: &World, written: &History) {
+    written.assert_none_lost(&config_maps(world.kubectl_command(&[])));
 }
 
 /// Prints a measurement.
@@ -254,72 +236,6 @@ fn timed(what: &str, body: impl FnOnce()) {
     println!("{what}: {:.1} s", start.elapsed().as_secs_f64());
 }
 
-/// People who create objects with `kubectl`, one after the other.
-struct Writers {
-    stop: Arc<AtomicBool>,
-    written: Arc<Mutex<Vec<String>>>,
-    threads: Vec<std::thread::JoinHandle<Vec<String>>>,
-}
-
-impl Writers {
-    fn start(world: &World) -> Self {
-        static ROUNDS: AtomicUsize = AtomicUsize::new(0);
-        let round = ROUNDS.fetch_add(1, Ordering::Relaxed);
-        let stop = Arc::new(AtomicBool::new(false));
-        let written = Arc::default();
-        let threads = (0..2).map(|writer| {
-            let stop = Arc::clone(&stop);
-            let written = Arc::clone(&written);
-            let kubeconfig = world.kubeconfig();
-            let prefix = format!("w{round}-{writer}");
-            std::thread::spawn(move || write(&prefix, &kubeconfig, &stop, &written))
-        });
-        Self {
-            threads: threads.collect(),
-            stop,
-            written,
-        }
-    }
-
-    /// Waits until somebody has written something from now on.
-    fn make_progress(&self) {
-        let count = || self.written.lock().expect("not poisoned").len();
-        let before = count();
-        assert!(wait(|| count() > before), "nothing can be written");
-    }
-
-    /// Names of what was written, and what became of the rest.
-    fn stop(self) -> (Vec<String>, Vec<String>) {
-        self.stop.store(true, Ordering::Relaxed);
-        let failed = self
-            .threads
-            .into_iter()
-            .flat_map(|thread| thread.join().expect("a writer"));
-        let failed = failed.collect();
-        let written = std::mem::take(&mut *self.written.lock().expect("not poisoned"));
-        (written, failed)
-    }
-}
-
-/// Returns the errors of failed writes.
-fn write(prefix: &str, kubeconfig: &Path, stop: &AtomicBool, written: &Mutex<Vec<String>>) -> Vec<String> {
-    let mut failed = Vec::new();
-    for number in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        let name = format!("{prefix}-{number}");
-        let created = kubectl()
-            .args(["create", "configmap", &name])
-            .env("KUBECONFIG", kubeconfig)
-            .output()
-            .expect("kubectl");
-        if created.status.success() {
-            written.lock().expect("not poisoned").push(name);
-        } else {
-            failed.push(text(&created.stderr));
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    failed
+fn start_writers(world: &World) -> Clients {
+    Clients::writing(world.kubectl_command(&[]), 2, Duration::from_millis(100))
 }

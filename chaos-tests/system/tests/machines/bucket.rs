@@ -1,87 +1,71 @@
 //! Backups in the bucket of a real S3 server. `cargo xtask bucket` installs one and runs these
 //! tests; CI doesn't.
 
-mod load;
-
+use crate::declared::{APPLY, KEYS, describe, generate_tokens, set_up, write_keys};
 use crate::founding::{init, lan, status_says, tell};
+use crate::writer::{while_writing, write_during};
 use jiff::Timestamp;
-use load::{Load, measure};
-use std::collections::BTreeSet;
-use std::process::{Child, Stdio};
 use std::time::Instant;
-use test_harness::paths;
-use test_harness::{Lan, Machine, run, wait};
+use test_harness::wait::for_output;
+use test_harness::{Job, Machine, wait};
 
-const FLAGS: &str = "--s3-endpoint http://10.77.0.9:9000 --s3-credentials-file /var/log/credentials";
 const CREDENTIALS: &str = "[default]\naws_access_key_id = tester\naws_secret_access_key = a-test-secret\n";
 const LATE: &str = "Changes don't reach the bucket";
 
 /// A machine with MinIO.
-struct Storage {
-    machine: Machine,
-    server: Child,
+struct Storage<'a> {
+    machine: &'a Machine,
+    endpoint: String,
 }
 
-impl Storage {
-    fn new(lan: &Lan) -> Self {
-        let machine = lan.machine(9);
-        shell(
-            &machine,
-            "mount -t tmpfs -o size=2g none /var/backups; mkdir /var/backups/bucket",
-        );
-        let server = serve(&machine);
-        Self { machine, server }
+impl<'a> Storage<'a> {
+    fn new(machine: &'a Machine, host: &str) -> Self {
+        let program =
+            std::env::var("TRIREME_S3_SERVER").expect("`cargo xtask bucket` sets TRIREME_S3_SERVER");
+        machine.write("/var/log/minio", std::fs::read(program).expect("MinIO"));
+        machine
+            .sh("cd /var/log; chmod +x minio; mkdir s3; mount -t tmpfs -o size=2g none s3; mkdir s3/bucket");
+        let endpoint = format!("http://{host}:9000");
+        Self { machine, endpoint }
     }
 
-    fn kill(&mut self) {
-        self.server.kill().expect("killed");
-        self.server.wait().expect("collected");
+    fn serve(&self) -> Job<'a> {
+        let command = "MINIO_ROOT_USER=tester MINIO_ROOT_PASSWORD=a-test-secret MINIO_UPDATE=off \
+                       /var/log/minio server /var/log/s3 --address :9000 --certs-dir /var/log/certs";
+        let server = self.machine.spawn("minio", command);
+        let flags = ["-so/dev/null", "-w%{http_code}", "http://127.0.0.1:9000/bucket"];
+        for_output(self.machine.command("curl", &flags), |code| code == "403");
+        server
+    }
+
+    fn flags(&self) -> String {
+        format!(
+            "--s3-endpoint {} --s3-credentials-file /var/log/credentials",
+            self.endpoint
+        )
+    }
+
+    /// The bucket as a cluster file names it.
+    fn setting(&self) -> String {
+        let endpoint = &self.endpoint;
+        format!(
+            "s3: {{url: 's3://bucket/prod', endpoint: '{endpoint}', credentials-file: /var/log/credentials}}"
+        )
+    }
+
+    /// Gives a new machine only the credentials and the passphrase. Returns the command that restores it.
+    fn prepare_restore(&self, machine: &Machine, key: &str) -> String {
+        machine.write("/var/log/credentials", CREDENTIALS);
+        machine.write("/var/log/key", key);
+        let flags = self.flags() + if machine.has_systemd() { "" } else { " --no-node" };
+        format!("restore s3://bucket/prod --take-over --key-file /var/log/key {flags}")
     }
 
     /// Lists the paths of the objects whose names end in `extension`. MinIO uses an object's key as its path.
     fn objects(&self, extension: &str) -> Vec<String> {
-        let find = format!("find /var/backups/bucket -name '*.{extension}' 2>/dev/null | sort");
-        shell(&self.machine, &find).lines().map(str::to_owned).collect()
+        let find = format!("find /var/log/s3/bucket -name '*.{extension}' 2>/dev/null | sort");
+        self.machine.sh(&find).lines().map(str::to_owned).collect()
     }
-}
-
-impl Drop for Storage {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn serve(machine: &Machine) -> Child {
-    let program = std::env::var("TRIREME_S3_SERVER").expect("`cargo xtask bucket` sets TRIREME_S3_SERVER");
-    let line = "server /var/backups --address :9000 --certs-dir /var/log/certs";
-    let mut command = machine.command(&program, &Vec::from_iter(line.split(' ')));
-    command.envs([
-        ("MINIO_ROOT_USER", "tester"),
-        ("MINIO_ROOT_PASSWORD", "a-test-secret"),
-        ("MINIO_UPDATE", "off"),
-    ]);
-    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    wait("the S3 server", || {
-        let flags = [
-            "-s",
-            "-o/dev/null",
-            "-w%{http_code}",
-            "http://127.0.0.1:9000/bucket",
-        ];
-        let code = machine.output("curl", &flags);
-        (code.stdout == b"403")
-            .then_some(())
-            .ok_or_else(|| format!("{code:?}"))
-    });
-    child.expect("the S3 server")
-}
-
-fn shell(machine: &Machine, script: &str) -> String {
-    machine.run("sh", &["-ec", script])
-}
-
-fn put(machine: &Machine, file: &str, text: &str) {
-    std::fs::write(machine.path(file), text).expect("written");
 }
 
 /// Creates ConfigMaps of 700 KB that can't be compressed.
@@ -90,7 +74,7 @@ fn write_large(server: &Machine, prefix: &str, count: usize) {
         "for n in $(seq {count}); do head -c 700000 /dev/urandom > /var/log/large; \
          kubectl --kubeconfig /etc/trireme/admin.conf create configmap {prefix}-$n --from-file /var/log/large; done"
     );
-    shell(server, &script);
+    server.sh(&script);
 }
 
 fn complains(server: &Machine) {
@@ -99,7 +83,7 @@ fn complains(server: &Machine) {
 
 fn ships(server: &Machine) {
     wait("a status without a problem of backups", || {
-        let said = server.output(paths::trireme(), &["status"]).stdout;
+        let said = server.output(server.program(), &["status"]).stdout;
         let said = String::from_utf8_lossy(&said).into_owned();
         (said.contains("/full/") && !said.contains("last success"))
             .then_some(())
@@ -126,135 +110,156 @@ fn moment() -> Timestamp {
     moment
 }
 
-/// Returns a new machine that has only the credentials and the passphrase, and the command that restores it.
-fn replacement(lan: &Lan, number: u8, key: &str) -> (Machine, String) {
-    let machine = lan.machine(number);
-    put(&machine, "/var/log/credentials", CREDENTIALS);
-    put(&machine, "/var/log/key", key);
-    let line = format!("restore s3://bucket/prod --take-over --no-node --key-file /var/log/key {FLAGS}");
-    (machine, line)
-}
-
-fn config_maps(server: &Machine) -> BTreeSet<String> {
-    let names = server.kubectl("get configmaps --no-headers");
-    let names = names.lines().filter_map(|line| line.split(' ').next());
-    names.map(str::to_owned).collect()
-}
-
 #[test]
 fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     let lan = lan();
-    let mut storage = Storage::new(&lan);
-    let mut servers = [1, 2, 3].map(|number| lan.machine(number));
-    let token = init(&mut servers[0], "--no-node").server;
-    for server in &mut servers[1..] {
-        server.start_until_ready(&format!("join 10.77.0.1 --server --no-node --token {token}"));
-    }
+    let mut machines = [1, 2, 3, 4, 9].map(|number| lan.machine(number));
+    outlast_faults_and_restore(&mut machines, "10.77.0.9");
+}
+
+/// Takes three servers, their replacement, and the machine `host`, which runs MinIO and a client.
+pub fn outlast_faults_and_restore(machines: &mut [Machine], host: &str) {
+    let [servers @ .., restored, client] = machines else {
+        panic!("machines are missing");
+    };
+    let storage = Storage::new(client, host);
+    let minio = storage.serve();
+    describe(servers, "");
+    set_up(servers, &generate_tokens(client));
     let first = &servers[0];
     // These make the backup large enough for a multipart upload.
     write_large(first, "large", 14);
-    let mut early = measure(first, "unused");
-    let schedule = format!("backup schedule --s3 s3://bucket/prod {FLAGS}");
-    put(
-        first,
-        "/var/log/credentials",
-        &CREDENTIALS.replace("a-test", "another"),
-    );
+    let write = |state: &str, meanwhile: &dyn Fn(&Machine)| {
+        println!("the bucket is {state}");
+        while_writing(first, client, || meanwhile(first)).1
+    };
+    let unused = write("unused", &|_| ());
+    let schedule = format!("backup schedule --s3 s3://bucket/prod {}", storage.flags());
+    first.write("/var/log/credentials", CREDENTIALS.replace("a-test", "another"));
     assert!(first.refuses(&schedule).contains("SignatureDoesNotMatch"));
-    put(first, "/var/log/credentials", CREDENTIALS);
+    first.write("/var/log/credentials", CREDENTIALS);
     first.trireme(&schedule);
     assert!(first.trireme(&schedule).contains("unchanged"));
-    let key = first.trireme("backup key");
+    let restore = storage.prepare_restore(restored, &first.trireme("backup key"));
     ships(first);
-    early.extend(measure(first, "healthy"));
-    first.kubectl("create configmap doomed");
+    let early = [unused, write("healthy", &|_| ())];
+    first.kubectl("create secret generic doomed --from-literal a=b");
     let moment = moment();
-    first.kubectl("delete configmap doomed");
+    first.kubectl("delete secret doomed");
 
-    run("kill", &["-STOP", &storage.server.id().to_string()]);
-    let mut late = measure(first, "slow");
-    storage.kill();
-    late.extend(measure(first, "away"));
-    complains(first);
-    storage.server = serve(&storage.machine);
+    minio.signal("STOP");
+    let mut late = vec![write("slow", &complains)];
+    minio.signal("CONT");
     ships(first);
-    let fill = "mount -o remount,size=64m /var/backups; ! cat /dev/zero > /var/backups/filler";
-    shell(&storage.machine, fill);
-    late.extend(measure(first, "full"));
-    complains(first);
-    shell(
-        &storage.machine,
-        "rm /var/backups/filler; mount -o remount,size=2g /var/backups",
+    drop(minio);
+    late.push(write("away", &complains));
+    let _minio = storage.serve();
+    ships(first);
+    client.sh("mount -o remount,size=64m /var/log/s3; ! cat /dev/zero > /var/log/s3/filler");
+    late.push(write("full", &complains));
+    client.sh("rm /var/log/s3/filler; mount -o remount,size=2g /var/log/s3");
+    ships(first);
+
+    // The first full backup can't follow this change of the servers' settings.
+    let encrypted = format!("servers: {{encryption-provider-config: {KEYS}}}");
+    describe(
+        servers,
+        &format!("backups: {{{}}}\n{encrypted}", storage.setting()),
     );
+    late.push(write("healthy, and Secrets get a new key", &|first| {
+        for providers in [&["identity", "a"][..], &["a"]] {
+            write_keys(first, providers);
+            first.trireme(APPLY);
+        }
+    }));
+    first.kubectl("create secret generic late --from-literal a=b");
     ships(first);
 
-    // Another server takes over from the one that ships.
+    let (shipped, last) = write_during(&servers[0].read("/etc/trireme/admin.conf"), client, |writer| {
+        another_server_takes_over(servers);
+        writer.wait_for(1);
+        let shipped = writer.history();
+        has_shipped(&servers[0]);
+        writer.wait_for(60);
+        assert_eq!(writer.history().failed, shipped.failed);
+        // A power cut takes a moment, in which the remaining server could still upload.
+        client.sh("iptables -I INPUT -p tcp --dport 9000 -j DROP");
+        servers.iter_mut().for_each(Machine::kill);
+        client.sh("iptables -D INPUT -p tcp --dport 9000 -j DROP");
+        shipped
+    });
+    late.push(shipped);
+
+    let began = Instant::now();
+    restored.start_until_ready(&restore);
+    tell("the cluster is back after", began);
+    let names = restored.config_maps();
+    for writes in early.iter().chain(&late) {
+        writes.assert_none_lost(&names);
+    }
+    assert!(names.contains("large-14"));
+    assert_eq!(restored.kubectl("get secrets -o name"), "secret/late\n");
+    let writes = &last.acknowledged;
+    let kept = writes
+        .iter()
+        .take_while(|write| names.contains(&write.name))
+        .count();
+    let lost = last.lost(&names).len();
+    assert_eq!(
+        kept + lost,
+        writes.len(),
+        "a write is lost, but a later one isn't"
+    );
+    let seconds = writes[writes.len() - 1].ended - writes[kept - 1].ended;
+    println!("{kept} writes are kept, and {lost} lost: those of the last {seconds:.1?}");
+
+    restored.start_until_ready(&format!("{restore} --replace --at {moment}"));
+    assert_eq!(
+        restored.kubectl("get secret doomed -o jsonpath={.data.a}"),
+        "Yg=="
+    );
+    let names = restored.config_maps();
+    early.iter().for_each(|writes| writes.assert_none_lost(&names));
+    let mut late = late.iter().flat_map(|writes| &writes.acknowledged);
+    assert!(!late.any(|write| names.contains(&write.name)));
+}
+
+/// Kills the server that ships, and makes it the last of `servers`.
+fn another_server_takes_over(servers: &mut [Machine]) {
     let holder = "get lease -n kube-system trireme-backups -o jsonpath={.spec.holderIdentity}";
-    let name = first.kubectl(holder);
+    let name = servers[0].kubectl(holder);
     servers.sort_by_key(|server| server.name() == name);
     assert_eq!(servers[2].name(), name);
     servers[2].kill();
     let killed = Instant::now();
     servers[0].kubectl_until(holder, |holder| holder != name);
     tell("another server ships after", killed);
-    let load = Load::start(&servers[0], "load");
-    let mut acknowledged = load.take(1000);
-    servers.iter_mut().for_each(Machine::kill);
-    acknowledged.extend(load.rest());
-    drop(servers);
-
-    let (mut restored, line) = replacement(&lan, 4, &key);
-    let began = Instant::now();
-    restored.start_until_ready(&line);
-    tell("the cluster is back after", began);
-    let names = config_maps(&restored);
-    let missing = Vec::from_iter(early.iter().chain(&late).filter(|name| !names.contains(*name)));
-    assert!(missing.is_empty(), "{missing:?}");
-    assert!(names.contains("large-14") && !names.contains("doomed"));
-    let has = |write: &load::Write| names.contains(&write.name);
-    let (kept, lost) = acknowledged.split_at(acknowledged.iter().take_while(|write| has(write)).count());
-    assert!(
-        !kept.is_empty() && !lost.iter().any(has),
-        "{} are kept",
-        kept.len()
-    );
-    let seconds = acknowledged[acknowledged.len() - 1].at - kept[kept.len() - 1].at;
-    println!(
-        "lost: {} of {} writes, those of the last {seconds:.1?}",
-        lost.len(),
-        acknowledged.len()
-    );
-    drop(restored);
-
-    let (mut restored, line) = replacement(&lan, 5, &key);
-    restored.start_until_ready(&format!("{line} --at {moment}"));
-    let names = config_maps(&restored);
-    assert!(names.contains("doomed") && early.iter().all(|name| names.contains(name)));
-    assert!(!late.iter().any(|name| names.contains(name)));
 }
 
 #[test]
 fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
     let lan = lan();
-    let mut storage = Storage::new(&lan);
+    let machine = lan.machine(9);
+    let storage = Storage::new(&machine, &machine.address);
+    let minio = storage.serve();
     let mut server = lan.machine(1);
     let describe = |server: &Machine, more: &str| {
         let text = format!(
-            "apiVersion: trireme.io/v1\nkind: Cluster\nbackups:\n  key-file: /var/log/key\n  {more}\n  \
-             s3: {{url: 's3://bucket/prod', endpoint: 'http://10.77.0.9:9000', credentials-file: /var/log/credentials}}"
+            "apiVersion: trireme.io/v1\nkind: Cluster\nbackups:\n  key-file: /var/log/key\n  {more}\n  {}",
+            storage.setting()
         );
-        put(server, "/var/log/cluster.yaml", &text);
+        server.write("/var/log/cluster.yaml", &text);
     };
     let flags = "--no-node --config /var/log/cluster.yaml";
     let apply = "apply -f /var/log/cluster.yaml";
     describe(&server, "");
-    put(&server, "/var/log/key", "a passphrase");
+    server.write("/var/log/key", "a passphrase");
     assert!(
         server
             .refuses(&format!("init {flags}"))
             .contains("/var/log/credentials")
     );
-    put(&server, "/var/log/credentials", CREDENTIALS);
+    server.write("/var/log/credentials", CREDENTIALS);
     init(&mut server, flags);
     ships(&server);
     assert!(server.trireme(apply).contains("nothing to change"));
@@ -270,7 +275,7 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
     assert!(said.contains("the backups follow the file"));
 
     // The buffer overflows, and the store compacts what is missing. So only a full backup can continue.
-    storage.kill();
+    drop(minio);
     write_large(&server, "large", 45);
     server.kubectl("create configmap compacted");
     let revision = server.kubectl("get configmap compacted -o jsonpath={.metadata.resourceVersion}");
@@ -278,8 +283,8 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
         "cd /etc/trireme; etcdctl --endpoints https://10.77.0.1:2379 --cacert store-ca.crt \
          --cert apiserver-store-client.crt --key apiserver-store-client.key compact {revision}"
     );
-    shell(&server, &compact);
-    storage.server = serve(&storage.machine);
+    server.sh(&compact);
+    let _minio = storage.serve();
     wait("a second full backup", || {
         let all = storage.objects("backup");
         (all.len() == 2).then_some(()).ok_or(format!("{all:?}"))
@@ -301,16 +306,16 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
     has_shipped(&server);
     drop(server);
 
-    let (mut restored, line) = replacement(&lan, 2, "another passphrase");
+    let mut restored = lan.machine(2);
+    let line = storage.prepare_restore(&restored, "another passphrase");
     assert!(restored.refuses(&line).contains("wrong passphrase"));
-    put(&restored, "/var/log/key", "a passphrase");
+    restored.write("/var/log/key", "a passphrase");
     // A missing object isn't taken for the end.
     let mut segments = storage.objects("changes");
     segments.sort_by_key(|path| path.rsplit('/').next().map(str::to_owned));
-    shell(
-        &storage.machine,
-        &format!("rm -r {}", segments[segments.len() - 2]),
-    );
+    storage
+        .machine
+        .sh(&format!("rm -r {}", segments[segments.len() - 2]));
     let said = restored.refuses(&line);
     assert!(said.contains("lacks the changes after"), "{said}");
     restored.start_until_ready(&format!("{line} --at {before}"));
@@ -318,7 +323,7 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
         restored.kubectl("get secret kept -o jsonpath={.data.key}"),
         "dmFsdWU="
     );
-    let names = config_maps(&restored);
+    let names = restored.config_maps();
     assert!(
         names.contains("compacted") && !names.contains("large-1"),
         "{names:?}"

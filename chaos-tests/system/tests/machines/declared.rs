@@ -1,99 +1,124 @@
 //! A cluster from one file: its machines boot together, and follow the changes of that file.
 
-use crate::founding::{init, lan, status_says};
+use crate::founding::{Tokens, init, lan, status_says};
+use crate::writer::while_writing;
 use std::fs::{read_to_string, write};
-use std::sync::atomic::{AtomicBool, Ordering};
 use test_harness::Machine;
 use test_harness::paths;
 
 const FILE: &str = "/var/backups/cluster.yaml";
-const KEYS: &str = "/var/backups/encryption.yaml";
+pub const KEYS: &str = "/var/backups/encryption.yaml";
 const POLICY: &str = "/var/backups/policy.yaml";
 const SERVICE: &str = "/var/backups/service.json";
+const RULES: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata, resources: [{resources: [services]}]}]";
+const PODS: &str = "get nodes -o jsonpath={.items[*].status.capacity.pods}";
+pub const APPLY: &str = "apply -f /var/backups/cluster.yaml";
+pub const FIRST_SETTINGS: &str =
+    "servers: {anonymous-auth: false}\nnodes: {max-pods: 50}\nbackups: {disabled: true}";
+pub const SECOND_SETTINGS: &str = "servers: {anonymous-auth: false, enable-admission-plugins: DenyServiceExternalIPs,
+  audit-policy-file: /var/backups/policy.yaml, audit-log-path: /var/log/audit/api.log}\nnodes: {max-pods: 60}";
 
-#[test]
-fn machines_boot_together_from_one_file_and_follow_its_changes() {
-    let lan = lan();
-    let mut machines: Vec<Machine> = (1..=5).map(|number| lan.machine(number)).collect();
-    let listed = machines[..3].iter().map(|server| {
-        let name = server.name();
-        let address = &server.address;
-        format!("- {{name: {name}, address: {address}, role: server, no-node: true}}\n")
-    });
-    let listed: String = listed.collect();
-    let describe = |machine: &Machine, settings: &str| {
-        let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nmachines:\n{listed}{settings}");
-        write(machine.path(FILE), text).expect("written");
-    };
-    let first = "servers: {anonymous-auth: false}\nnodes: {max-pods: 50}\nbackups: {disabled: true}";
-    machines.iter().for_each(|machine| describe(machine, first));
-    let [for_servers, for_nodes] =
-        ["token generate --server", "token generate"].map(|line| machines[0].trireme(line).trim().to_owned());
-    assert!(
-        machines[1]
-            .refuses(&format!("init --config {FILE}"))
-            .contains("only the first server")
-    );
-    for (index, token) in [(3, &for_nodes), (2, &for_servers), (1, &for_servers)] {
-        machines[index].start(&format!("join --config {FILE} --token {token}"));
+/// Gives each machine a cluster file in which the first three are servers.
+pub fn describe(machines: &[Machine], settings: &str) {
+    let mut text = "apiVersion: trireme.io/v1\nkind: Cluster\nmachines:\n".to_owned();
+    for server in &machines[..3] {
+        text += &format!("- name: {}\n  role: server\n", server.name());
+        // Namespaces have no DNS, and share the processors with other tests.
+        if !server.has_systemd() {
+            text += &format!("  address: {}\n  no-node: true\n", server.address);
+        }
     }
-    machines[0].start(&format!("init --config {FILE} --token {for_servers},{for_nodes}"));
-    for machine in &mut machines[..4] {
-        machine.says("ready", 1);
+    text += settings;
+    machines.iter().for_each(|machine| machine.write(FILE, &text));
+}
+
+pub fn generate_tokens(machine: &Machine) -> Tokens {
+    let [server, node] =
+        ["token generate --server", "token generate"].map(|line| machine.trireme(line).trim().to_owned());
+    Tokens { node, server }
+}
+
+/// Runs each machine's command at the same time, as cloud-init would.
+/// The tokens are in the environment on Debian, and in flags elsewhere.
+pub fn set_up(machines: &mut [Machine], Tokens { node, server }: &Tokens) {
+    for (index, machine) in machines.iter_mut().enumerate().rev() {
+        let (command, variable, token) = match index {
+            0 => ("init", "TRIREME_INIT_TOKENS", &format!("{server},{node}")),
+            1 | 2 => ("join", "TRIREME_TOKEN", server),
+            _ => ("join", "TRIREME_TOKEN", node),
+        };
+        let line = format!("{command} --config {FILE}");
+        if machine.has_systemd() {
+            machine.start_with(&[&format!("{variable}={token}")], &line);
+        } else {
+            machine.start(&format!("{line} --token {token}"));
+        }
     }
+    machines.iter_mut().for_each(Machine::wait_until_ready);
+}
+
+/// The last machine writes meanwhile.
+pub fn a_changed_setting_reaches_all_machines(machines: &[Machine]) {
     let server = &machines[0];
-    let apply = format!("apply -f {FILE}");
-    let pods = "get nodes -o jsonpath={.items[*].status.capacity.pods}";
-    assert_eq!(server.kubectl(pods), "50");
-    assert!(server.trireme(&apply).contains("nothing to change"));
-    assert!(machines[1].trireme("backup schedule --off").contains("unchanged"));
-    let namesake = format!(
-        "join --config {FILE} --token {for_nodes} --name {}",
-        machines[3].name()
-    );
-    assert!(machines[4].refuses(&namesake).contains("is already the node"));
-
-    let second = format!(
-        "servers: {{anonymous-auth: false, enable-admission-plugins: DenyServiceExternalIPs,\n  \
-         audit-policy-file: {POLICY}, audit-log-path: /var/log/audit/api.log}}\nnodes: {{max-pods: 60}}"
-    );
-    let policy = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata, resources: [{resources: [services]}]}]";
-    describe(server, &second);
-    write(server.path(POLICY), policy).expect("written");
-    let preview = server.trireme(&format!("{apply} --dry-run"));
+    describe(machines, SECOND_SETTINGS);
+    server.write(POLICY, RULES);
+    let preview = server.trireme(&format!("{APPLY} --dry-run"));
     assert!(
         preview.contains("nodes: max-pods changes from 50 to 60"),
         "{preview}"
     );
-    let said = while_writing(&mut machines, |server| server.trireme(&apply));
+    let (said, _) = while_writing(server, &machines[4], || server.trireme(APPLY));
     assert!(said.contains("the cluster runs with revision"), "{said}");
-    let server = &machines[0];
-    server.kubectl_until(pods, |pods| pods == "60");
-    let all_refuse = || {
-        for server in &machines[..3] {
-            let service = r#"{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s"},
-                              "spec": {"externalIPs": ["10.78.0.50"], "ports": [{"port": 80}]}}"#;
-            write(server.path(SERVICE), service).expect("written");
-            let line = format!("--kubeconfig /etc/trireme/admin.conf create --validate=false -f {SERVICE}");
-            let said = server.output("kubectl", &Vec::from_iter(line.split(' '))).stderr;
-            assert!(String::from_utf8_lossy(&said).contains("Forbidden"), "{said:?}");
-            assert_eq!(read_to_string(server.path(POLICY)).expect("a copy"), policy);
-        }
-    };
-    all_refuse();
+    server.kubectl_until(PODS, |pods| pods.split(' ').all(|pods| pods == "60"));
+    machines[..3].iter().for_each(has_the_second_settings);
+}
 
-    write(server.path(POLICY), "rules: none").expect("written");
-    let said = server.refuses(&apply);
+pub fn a_setting_with_which_a_server_cannot_start_is_undone(machines: &[Machine]) {
+    let server = &machines[0];
+    server.write(POLICY, "rules: none");
+    let said = server.refuses(APPLY);
     assert!(
         said.contains("was undone") && said.contains("audit policy"),
         "{said}"
     );
     // The user's edit is still on the first server, unless that one has tried it.
-    write(server.path(POLICY), policy).expect("written");
+    server.write(POLICY, RULES);
     status_says(server, &[], 0, &["was undone", "problems: none"]);
-    all_refuse();
-    assert!(server.trireme(&apply).contains("nothing to change"));
-    a_reinstalled_first_server_founds_no_second_cluster(&mut machines[0], &for_servers);
+    machines[..3].iter().for_each(has_the_second_settings);
+    assert!(server.trireme(APPLY).contains("nothing to change"));
+}
+
+fn has_the_second_settings(server: &Machine) {
+    let service = r#"{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s"},
+                      "spec": {"externalIPs": ["10.78.0.50"], "ports": [{"port": 80}]}}"#;
+    server.write(SERVICE, service);
+    let line = format!(
+        "--server https://{}:6443 create --validate=false -f {SERVICE}",
+        server.address
+    );
+    let (code, said) = test_harness::host::attempt(&mut server.kubectl_command(&line));
+    assert!(code != Some(0) && said.contains("Forbidden"), "{said}");
+    assert_eq!(server.read(POLICY), RULES);
+}
+
+#[test]
+fn machines_boot_together_from_one_file_and_follow_its_changes() {
+    let lan = lan();
+    let mut machines: Vec<Machine> = (1..=5).map(|number| lan.machine(number)).collect();
+    describe(&machines, FIRST_SETTINGS);
+    let tokens = generate_tokens(&machines[0]);
+    let said = machines[1].refuses(&format!("init --config {FILE}"));
+    assert!(said.contains("only the first server"), "{said}");
+    set_up(&mut machines[..4], &tokens);
+    assert_eq!(machines[0].kubectl(PODS), "50");
+    assert!(machines[0].trireme(APPLY).contains("nothing to change"));
+    assert!(machines[1].trireme("backup schedule --off").contains("unchanged"));
+    let name = machines[3].name();
+    let join = format!("join --config {FILE} --token {} --name {name}", tokens.node);
+    assert!(machines[4].refuses(&join).contains("is already the node"));
+    a_changed_setting_reaches_all_machines(&machines);
+    a_setting_with_which_a_server_cannot_start_is_undone(&machines);
+    a_reinstalled_first_server_founds_no_second_cluster(&mut machines[0], &tokens.server);
 
     machines[2].stop();
     a_waiting_upgrade_is_shown_and_withdrawn(&machines[..2]);
@@ -150,17 +175,7 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
     let mut server = lan.machine(1);
     init(&mut server, "--no-node");
     let apply = |servers: &str, providers: &[&str]| {
-        let key = |name: &&str| match *name {
-            "identity" => "{identity: {}}".to_owned(),
-            name => format!(
-                "{{aescbc: {{keys: [{{name: {name}, secret: {}}}]}}}}",
-                name.repeat(32)
-            ),
-        };
-        let providers = Vec::from_iter(providers.iter().map(key)).join(", ");
-        let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
-        let text = format!("{head}\nresources: [{{resources: [secrets], providers: [{providers}]}}]");
-        write(server.path(KEYS), text).expect("written");
+        write_keys(&server, providers);
         let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nservers: {{{servers}}}");
         write(server.path(FILE), text).expect("written");
         format!("apply -f {FILE}")
@@ -220,6 +235,21 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
     careless_files_take_nothing_away(&server);
 }
 
+/// Writes an encryption configuration to [`KEYS`]. A provider is `identity`, or a letter that names a key.
+pub fn write_keys(server: &Machine, providers: &[&str]) {
+    let key = |name: &&str| match *name {
+        "identity" => "{identity: {}}".to_owned(),
+        name => format!(
+            "{{aescbc: {{keys: [{{name: {name}, secret: {}}}]}}}}",
+            name.repeat(32)
+        ),
+    };
+    let providers = Vec::from_iter(providers.iter().map(key)).join(", ");
+    let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
+    let text = format!("{head}\nresources: [{{resources: [secrets], providers: [{providers}]}}]");
+    server.write(KEYS, text);
+}
+
 fn careless_files_take_nothing_away(server: &Machine) {
     let apply = |text: &str| {
         write(
@@ -273,44 +303,4 @@ fn a_backup_waits_for_the_trial(server: &Machine, setting: &str) {
     });
     server.trireme("backup save /var/backups/during-trial --key-file /var/backups/key");
     assert!(!settings().contains(setting), "{}", settings());
-}
-
-/// Runs `change` on the first server, while the last machine writes through a balancer. No write may fail.
-fn while_writing(machines: &mut [Machine], change: impl FnOnce(&Machine) -> String) -> String {
-    let kubeconfig = "/var/backups/admin.conf";
-    std::fs::copy(
-        machines[0].path("/etc/trireme/admin.conf"),
-        machines[4].path(kubeconfig),
-    )
-    .expect("copied");
-    machines[4].start(&format!("balancer --kubeconfig {kubeconfig}"));
-    let server = &machines[0];
-    let client = &machines[4];
-    let done = AtomicBool::new(false);
-    test_harness::wait("the balancer's probes", || {
-        let log = read_to_string(client.log()).expect("a log");
-        (log.matches("health=Ready").count() >= 3)
-            .then_some(())
-            .ok_or(log)
-    });
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut writes = 0;
-            while !done.load(Ordering::Relaxed) {
-                let line = format!(
-                    "--kubeconfig {kubeconfig} --server https://127.0.0.1:6443 create configmap c{writes}"
-                );
-                client.run("kubectl", &Vec::from_iter(line.split(' ')));
-                writes += 1;
-            }
-            writes
-        });
-        let said = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| change(server)));
-        done.store(true, Ordering::Relaxed);
-        let writes = writer.join().expect("no failed write");
-        let said = said.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        println!("{said}{writes} writes meanwhile");
-        assert!(writes > 0);
-        said
-    })
 }

@@ -74,7 +74,7 @@ pub fn tell(what: &str, since: Instant) {
 pub fn status_says(server: &Machine, flags: &[&str], code: i32, texts: &[&str]) -> String {
     let mut said = String::new();
     wait(&format!("status {code} with {texts:?}"), || {
-        let output = server.output(paths::trireme(), &[&["status"], flags].concat());
+        let output = server.output(server.program(), &[&["status"], flags].concat());
         said = String::from_utf8_lossy(&output.stdout).into_owned();
         let is_as_wanted = output.status.code() == Some(code) && texts.iter().all(|text| said.contains(text));
         is_as_wanted.then_some(()).ok_or_else(|| said.clone())

@@ -1,8 +1,8 @@
 //! Certificates, authorities and keys, replaced while a cluster works.
 
 use crate::founding::{first_answer, init, lan, tell};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use test_harness::clients::Clients;
 use test_harness::{Machine, wait};
 
 /// Error messages of kubectl when no server answers. With a single server, all clients have to wait while it
@@ -44,23 +44,19 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
     let old_front_proxy = server.kubectl_until(front_proxy, |ca| !ca.is_empty());
 
     let began = Instant::now();
-    let over = AtomicBool::new(false);
-    let mut written = 0;
-    std::thread::scope(|scope| {
-        let writing = scope.spawn(|| write_until(&server, &over));
-        let said = server.trireme("keys rotate --token-grace 1s");
-        over.store(true, Ordering::Relaxed);
-        println!("{said}");
-        written = writing.join().expect("writes");
-        assert!(
-            said.contains("giving pods 1 s to read their new tokens"),
-            "{said}"
-        );
-    });
+    let writer = Clients::writing(server.kubectl_command(""), 1, Duration::from_millis(300));
+    let said = server.trireme("keys rotate --token-grace 1s");
+    let written = writer.stop();
+    println!("{said}");
+    assert!(
+        said.contains("giving pods 1 s to read their new tokens"),
+        "{said}"
+    );
     tell("one server and one node have new keys after", began);
-    let found = server.kubectl("get configmaps -o name");
-    let found = found.lines().filter(|name| name.contains("/during-")).count();
-    assert!(written > 0 && found >= written, "{found} of {written} are there");
+    written.assert_none_lost(&server.config_maps());
+    for said in &written.failed {
+        assert!(AWAY.iter().any(|away| said.contains(away)), "{said}");
+    }
 
     let ca = read(&server, "ca.crt");
     assert_eq!(ca.matches("BEGIN").count(), 1);
@@ -102,27 +98,6 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
 
 fn read(machine: &Machine, name: &str) -> String {
     std::fs::read_to_string(machine.path(&format!("/etc/trireme/{name}"))).expect(name)
-}
-
-/// Writes with stock kubectl. Returns the number of acknowledged writes.
-fn write_until(server: &Machine, over: &AtomicBool) -> usize {
-    let mut written = 0;
-    let kubeconfig = ["--kubeconfig", "/etc/trireme/admin.conf", "create", "configmap"];
-    for number in 0.. {
-        if over.load(Ordering::Relaxed) {
-            break;
-        }
-        let name = format!("during-{number}");
-        let output = server.output("kubectl", &[&kubeconfig[..], &[&name]].concat());
-        if output.status.success() {
-            written += 1;
-        } else {
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            assert!(AWAY.iter().any(|away| said.contains(away)), "{said}");
-        }
-        std::thread::sleep(Duration::from_millis(300));
-    }
-    written
 }
 
 fn certificates_are_renewed_on_demand(server: &Machine) {

@@ -25,3 +25,6 @@ mod sequences;
 mod shipping;
 mod stacked;
 mod systemd;
+#[cfg(feature = "vm")]
+mod vm;
+mod writer;

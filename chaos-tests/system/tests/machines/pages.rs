@@ -2,38 +2,18 @@
 //! placeholders are filled in. These machines have no systemd, so a signal stands for `systemctl stop`, and
 //! the tests are root without `sudo`.
 
-use crate::founding::{Tokens, init, lan};
+use crate::founding::{init, lan};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
-use test_harness::paths;
+use test_harness::pages::{Reader, commands};
 use test_harness::{Lan, Machine, wait};
 
 /// The names on the page, with the last byte of their address.
 const MACHINES: [(&str, u8); 5] = [("m1", 1), ("m2", 2), ("m3", 3), ("w1", 4), ("w2", 5)];
 
-/// The commands of a section: the machine, and what is typed there.
-fn commands(page: &str, heading: &str) -> Vec<(String, String)> {
-    let page = paths::repository(&format!("docs/{page}"));
-    let page = std::fs::read_to_string(page).expect("the page");
-    let section = page.split("\n## ").find(|section| section.starts_with(heading));
-    let blocks = section.expect(heading).split("```console\n").skip(1);
-    let lines = blocks.flat_map(|block| block.split("```").next().unwrap_or_default().lines());
-    let typed = lines.filter_map(|line| {
-        let (machine, command) = line.split_once("$ sudo ")?;
-        let command = command.split("  #").next()?.trim();
-        MACHINES
-            .iter()
-            .any(|(name, _)| *name == machine)
-            .then(|| (machine.to_owned(), command.to_owned()))
-    });
-    typed.collect()
-}
-
 struct Cluster {
     machines: BTreeMap<String, Machine>,
-    tokens: Option<Tokens>,
-    /// The output of the last command.
-    said: String,
+    reader: Reader,
     /// Dropped after its machines.
     lan: Lan,
 }
@@ -47,36 +27,22 @@ impl Cluster {
             machine.resolves(&[("m1", "10.77.0.1")]);
             machine
         });
-        let Some(line) = command.strip_prefix("trireme ") else {
-            self.said = if command == "systemctl stop trireme-server" {
-                machine.stop();
-                String::new()
-            } else {
-                machine.run("sh", &["-c", command])
-            };
-            return;
-        };
-        if line == "init" {
-            self.tokens = Some(init(machine, ""));
-        } else if line.starts_with("join ") {
-            let tokens = self.tokens.as_ref().expect("`init` comes first");
-            let token = if line.contains(" --server") {
-                &tokens.server
-            } else {
-                &tokens.node
-            };
-            machine.start_until_ready(&line.replace("TOKEN", token));
-        } else if line.starts_with("restore ") {
-            machine.start_until_ready(line);
-        } else {
-            // The last line of a list names the newest.
-            let id = self
-                .said
-                .lines()
-                .last()
-                .and_then(|line| line.split_whitespace().next());
-            self.said = machine.trireme(&line.replace(" ID", &format!(" {}", id.unwrap_or_default())));
-            println!("{}", self.said);
+        let command = self.reader.fill_in(command).expect("known placeholders");
+        match command.strip_prefix("trireme ") {
+            Some("init") => {
+                let tokens = init(machine, "");
+                self.reader.server_token = Some(tokens.server);
+                self.reader.node_token = Some(tokens.node);
+            }
+            Some(line) if line.starts_with("join ") || line.starts_with("restore ") => {
+                machine.start_until_ready(line)
+            }
+            Some(line) => {
+                let command = format!("{} {line}", machine.program());
+                self.reader.type_on(machine, &command).expect("a success");
+            }
+            None if command == "systemctl stop trireme-server" => machine.stop(),
+            None => println!("{}", machine.sh(&command)),
         }
     }
 
@@ -85,10 +51,14 @@ impl Cluster {
     }
 
     fn follow(&mut self, page: &str, heading: &str) {
-        let commands = commands(page, heading);
+        let commands = commands(&format!("docs/{page}"), heading);
+        let commands = commands
+            .iter()
+            .filter_map(|typed| Some((typed.machine.as_ref()?, typed.command.strip_prefix("sudo ")?)));
+        let commands = Vec::from_iter(commands);
         assert!(!commands.is_empty(), "no commands below {heading:?}");
         for (machine, command) in commands {
-            self.types(&machine, &command);
+            self.types(machine, command);
         }
     }
 }
@@ -98,8 +68,7 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
     let mut cluster = Cluster {
         lan: lan(),
         machines: BTreeMap::new(),
-        tokens: None,
-        said: String::new(),
+        reader: Reader::default(),
     };
     cluster.follow("operations.md", "Five machines, five commands");
     assert_eq!(cluster.machines.len(), 5);
@@ -131,7 +100,7 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
         cluster.machine(name).kill();
     }
     let token = cluster.machine("m1").trireme("token create --server");
-    cluster.tokens.as_mut().expect("`init` has run").server = token.trim().to_owned();
+    cluster.reader.server_token = Some(token.trim().to_owned());
     cluster.follow("recovery.md", "The former servers");
     cluster.machine("m2").kubectl("get configmap after-backup");
 

@@ -2,9 +2,9 @@
 //!
 //! The list comes from the system's own tools, so it doesn't share Trireme's idea of what it creates.
 
-use super::machine::Machine;
 use anyhow::ensure;
 use std::collections::BTreeSet;
+use test_harness::Machine;
 
 /// Prints a line for each thing, with its kind in front. Directories that systemd, apt, mount and kubectl
 /// change by themselves are left out, and so are the empty directories that all container runtimes share.
@@ -59,8 +59,8 @@ impl Inventory {
                 .split_once(' ')
                 .is_some_and(|(_, path)| paths.contains(&path))
         });
-        ensure!(new.is_empty(), "left on {}:\n{}", machine.name, new.join("\n"));
-        println!("nothing is left on {}", machine.name);
+        ensure!(new.is_empty(), "left on {}:\n{}", machine.name(), new.join("\n"));
+        println!("nothing is left on {}", machine.name());
         Ok(())
     }
 }

@@ -1,19 +1,13 @@
 //! The scenario `kubeadm`: a cluster of kubeadm with three control planes moves in and back, as
 //! `docs/migration.md` says.
 
-use super::machine::Machine;
-use super::network::Network;
-use super::pages::{self, Reader};
-use super::report::{Report, wait};
-use super::scenarios::Inputs;
-use crate::{conda, shell};
+use super::report::Report;
+use super::setup::{boot, input, install};
 use anyhow::{Context as _, ensure};
-use std::path::PathBuf;
-use std::process::Command;
+use test_harness::Machine;
+use test_harness::pages::{self, Reader};
+use test_harness::wait::until;
 
-/// The newest versions in conda-forge. The two scripts name them too.
-const PACKAGES: [&str; 3] = ["kubernetes=1.34.3", "etcd=3.4.16", "coredns=1.8.4"];
-const IMAGES: &str = include_str!("../../../../../xtask/src/vm/kubeadm-images.sh");
 const MACHINE: &str = include_str!("kubeadm-machine.sh");
 const PAGE: &str = "docs/migration.md";
 const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/kubernetes/admin.conf";
@@ -24,20 +18,25 @@ const PROXY: &str = "sudo systemd-run --unit kube-proxy kube-proxy --kubeconfig 
 /// kubeadm's own Corefile needs a later CoreDNS.
 const COREFILE: &str = r#"{"data": {"Corefile": ".:53 {\nhealth\nready\nkubernetes cluster.local\n}\n"}}"#;
 
-pub fn kubeadm(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let programs = programs()?;
-    let network = Network::create(&inputs.root, "kubeadm")?;
-    let all = &inputs.boot(&network, &["m1", "m2", "m3"])?[..];
-    inputs.install(all)?;
+#[test]
+fn kubeadm() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let programs = input("TRIREME_VM_KUBEADM")?;
+    let (_, machines) = boot("kubeadm", &["m1", "m2", "m3"])?;
+    let all = &machines[..];
+    install(all)?;
     for machine in all {
         for program in ["kubeadm", "kubelet", "kube-proxy", "etcdctl"] {
             machine.upload(&programs.join("conda/bin").join(program), program)?;
         }
         machine.upload(&programs.join("images.tar"), "images.tar")?;
-        machine.run_with_input("cat > prepare.sh", MACHINE)?;
-        machine.run(&format!("sudo sh -e prepare.sh {}", machine.address.octets()[3]))?;
+        machine.enter_with_input("cat > prepare.sh", MACHINE)?;
+        machine.enter(&format!(
+            "sudo sh -e prepare.sh {}",
+            machine.address.parse::<std::net::Ipv4Addr>()?.octets()[3]
+        ))?;
     }
-    shell::step("kubeadm creates a cluster", || create(all))?;
+    create(all)?;
     let m1 = &all[0];
     serves(m1, "before")?;
     let containers = || {
@@ -54,18 +53,18 @@ pub fn kubeadm(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     ] {
         report.step(&format!("the cluster moves {name}"), || {
             for heading in headings {
-                for typed in pages::section(&inputs.root, PAGE, heading)? {
+                for typed in pages::commands(PAGE, heading) {
                     reader.follow(&[typed], all)?;
                     let name = format!("w{}", written.len());
-                    m1.run(&format!("{KUBECTL} create configmap {name}"))?;
+                    m1.enter(&format!("{KUBECTL} create configmap {name}"))?;
                     written.push(name);
                 }
             }
             serves(m1, name)?;
             for machine in all {
-                machine.run(&format!("sudo ss -ltnp 'sport = 6443' | grep {program}"))?;
+                machine.enter(&format!("sudo ss -ltnp 'sport = 6443' | grep {program}"))?;
                 let server = format!("--server https://{}:6443", machine.address);
-                m1.run(&format!(
+                m1.enter(&format!(
                     "{KUBECTL} {server} get configmaps {}",
                     written.join(" ")
                 ))?;
@@ -74,42 +73,27 @@ pub fn kubeadm(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
             Ok(())
         });
     }
-    Ok(())
-}
-
-/// Returns the directory with the programs in `conda/`, and their images in `images.tar`.
-fn programs() -> anyhow::Result<PathBuf> {
-    let directory = shell::cache()?
-        .join("kubeadm")
-        .join(PACKAGES.join("_").replace('=', "-"));
-    if !directory.join("images.tar").exists() {
-        conda::install(&directory.join("conda"), &PACKAGES)?;
-        let mut pack = Command::new("sh");
-        shell::output(
-            pack.args(["-ec", IMAGES, "sh", "conda/bin"])
-                .current_dir(&directory),
-        )?;
-    }
-    Ok(directory)
+    report.finish()
 }
 
 fn create(all: &[Machine]) -> anyhow::Result<()> {
     let m1 = &all[0];
     let unchecked = "--ignore-preflight-errors all";
-    let output = m1.run(&format!(
+    let output = m1.enter(&format!(
         "sudo kubeadm init --config kubeadm.yaml --upload-certs --skip-phases addon/kube-proxy {unchecked}"
     ))?;
-    m1.run(&format!(
+    m1.enter(&format!(
         "{KUBECTL} -n kube-system patch configmap coredns -p '{COREFILE}'"
     ))?;
     let output = output.replace("\\\n", "");
     let join = output.lines().find(|line| line.contains("--certificate-key"));
     let join = join.context("kubeadm has printed no command for control planes")?;
     for machine in &all[1..] {
-        machine.run(&format!("sudo {join} --patches patches {unchecked}"))?;
+        machine.enter(&format!("sudo {join} --patches patches {unchecked}"))?;
     }
-    all.iter().try_for_each(|machine| machine.run(PROXY).map(drop))?;
-    m1.run(&format!(
+    all.iter()
+        .try_for_each(|machine| machine.enter(PROXY).map(drop))?;
+    m1.enter(&format!(
         "{KUBECTL} taint nodes --all node-role.kubernetes.io/control-plane-"
     ))
     .map(drop)
@@ -118,7 +102,7 @@ fn create(all: &[Machine]) -> anyhow::Result<()> {
 /// Checks that all nodes are ready, that a new Deployment runs, and that the first pods find its Service
 /// through CoreDNS.
 fn serves(m1: &Machine, name: &str) -> anyhow::Result<()> {
-    m1.run(&format!(
+    m1.enter(&format!(
         "{KUBECTL} wait nodes --all --for condition=Ready --timeout 5m; \
          {KUBECTL} create deployment {name} --image images.test/pause:3.10.1 --replicas 3; \
          {KUBECTL} expose deployment {name} --port 80; {KUBECTL} rollout status deployment {name} --timeout 5m"
@@ -127,7 +111,7 @@ fn serves(m1: &Machine, name: &str) -> anyhow::Result<()> {
         .query(&format!("{KUBECTL} get pods -l app=before -o name"))?
         .lines()
     {
-        wait("the pod finds the Service", || {
+        until("the pod finds the Service", || {
             m1.query(&format!(
                 "{KUBECTL} exec {pod} -- getent hosts {name}.default.svc.cluster.local."
             ))

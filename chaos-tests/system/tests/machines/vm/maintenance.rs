@@ -1,13 +1,14 @@
 //! The scenario `maintenance`: the commands in the tables and the text of the page about operations.
 
 use super::inventory::Inventory;
-use super::machine::Machine;
-use super::network::Network;
-use super::pages::{Page, Reader};
-use super::report::{Report, wait};
-use super::scenarios::{Inputs, OPERATIONS, wait_for_health};
+use super::report::Report;
+use super::scenarios::{OPERATIONS, wait_for_health};
+use super::setup::{boot, install};
 use super::workload::Workload;
 use anyhow::{Context as _, ensure};
+use test_harness::Machine;
+use test_harness::pages::{Page, Reader};
+use test_harness::wait::until;
 
 const STATIC_POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: static}, \
     spec: {containers: [{name: hello, image: 'trireme/hello:1'}]}}";
@@ -18,11 +19,12 @@ const SETTINGS: &str = "sudo sh -c 'sha256sum /etc/trireme/*.yaml'; \
     systemctl show --property MainPID trireme-server trireme-agent";
 
 /// Three servers and a worker go through one task after the other.
-pub fn maintenance(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let page = &Page::read(&inputs.root, OPERATIONS)?;
-    let network = Network::create(&inputs.root, "maintenance")?;
-    let mut machines = inputs.boot(&network, &["m1", "m2", "m3", "w1"])?;
-    let before = inputs.install(&machines)?;
+#[test]
+fn maintenance() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let page = &Page::read(OPERATIONS);
+    let (network, mut machines) = boot("maintenance", &["m1", "m2", "m3", "w1"])?;
+    let before = install(&machines)?;
     let [m1, m2, m3, w1] = &mut machines[..] else {
         anyhow::bail!("a machine is missing");
     };
@@ -42,7 +44,7 @@ pub fn maintenance(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     reader.type_on(m2, "sudo trireme join m1 --server --token TOKEN")?;
     reader.type_on(m3, "sudo trireme join m1 --server --token TOKEN")?;
     reader.type_on(w1, "sudo trireme join m1 --token TOKEN")?;
-    let workload = &Workload::create(m1, &["m2", "w1"])?;
+    let workload = &Workload::create(&network, m1, &["m2", "w1"])?;
     workload.check()?;
     let running = containers(workload)?;
     let mut step = |name: &str, task: &dyn Fn() -> anyhow::Result<()>| {
@@ -63,15 +65,16 @@ pub fn maintenance(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     step("init with other flags", &|| change_flags(page, m1, workload));
     step("a refused leave", &|| refuse_to_leave(page, w1));
     report.step("a server is gone", || {
-        m3.cut_power();
-        remove_server(page, m1, m3.name)?;
-        expect_no_node(workload, m3.name)?;
+        m3.kill();
+        remove_server(page, m1, m3.name())?;
+        expect_no_node(workload, m3.name())?;
         workload.check()
     });
     report.step("the removed server comes back", || {
-        m3.power_on_again()?;
+        m3.power_on(None)?;
+        m3.wait_for_boot()?;
         let status = "systemctl show --value --property ExecMainStatus trireme-server | grep -x 64";
-        wait("the server has ended with status 64", || m3.query(status))?;
+        until("the server has ended with status 64", || m3.query(status))?;
         let output = page.fail_on(m3, &["trireme status"], "", "= 4")?;
         ensure!(output.contains("removed"), "the status doesn't name the removal");
         Ok(())
@@ -79,24 +82,25 @@ pub fn maintenance(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     report.step("leave --force on the server", || {
         leave_by_force(page, m3, &before[2])?;
         // The server's agent has registered its Node again.
-        workload.kubectl(&format!("delete node {} --ignore-not-found", m3.name))?;
+        workload.kubectl(&format!("delete node {} --ignore-not-found", m3.name()))?;
         wait_for_health(m1)?;
         workload.check()
     });
     report.step("a worker is gone", || {
-        let workload = Workload::create(m1, &["m1", "m2"])?;
-        w1.cut_power();
+        let workload = Workload::create(&network, m1, &["m1", "m2"])?;
+        w1.kill();
         let delete = ["kubectl delete node NAME", "--kubeconfig /etc/trireme/admin.conf"];
-        page.type_on(m1, &delete, w1.name)?;
-        expect_no_node(&workload, w1.name)?;
+        page.type_on(m1, &delete, w1.name())?;
+        expect_no_node(&workload, w1.name())?;
         wait_for_health(m1)?;
         workload.check()
     });
     report.step("leave --force on the worker", || {
-        w1.power_on_again()?;
+        w1.power_on(None)?;
+        w1.wait_for_boot()?;
         leave_by_force(page, w1, &before[3])
     });
-    Ok(())
+    report.finish()
 }
 
 fn inspect(page: &Page, server: &Machine, worker: &Machine) -> anyhow::Result<()> {
@@ -114,7 +118,7 @@ fn inspect(page: &Page, server: &Machine, worker: &Machine) -> anyhow::Result<()
         !checks.is_empty() && checks.iter().all(is_complete),
         "a key is missing"
     );
-    worker.upload(&server.network.file("admin.conf"), "admin.conf")?;
+    worker.write("admin.conf", server.read("/etc/trireme/admin.conf"));
     let output = page.type_on(worker, &["trireme doctor --kubeconfig FILE"], "admin.conf")?;
     expect_row(&output, &["ok", "nodes"])?;
     ensure!(!output.contains("disk-space"), "the machine was checked too");
@@ -132,7 +136,7 @@ fn inspect(page: &Page, server: &Machine, worker: &Machine) -> anyhow::Result<()
 fn restart(page: &Page, server: &Machine, worker: &Machine) -> anyhow::Result<()> {
     page.type_on(server, &["systemctl restart trireme-server"], "")?;
     page.type_on(server, &["systemctl restart trireme-agent"], "")?;
-    worker.run("sudo systemctl stop trireme-agent")?;
+    worker.enter("sudo systemctl stop trireme-agent")?;
     let output = page.fail_on(worker, &["trireme doctor"], "", "= 4");
     page.type_on(worker, &["systemctl restart trireme-agent"], "")?;
     expect_row(&output?, &["error", "services"])
@@ -140,13 +144,13 @@ fn restart(page: &Page, server: &Machine, worker: &Machine) -> anyhow::Result<()
 
 fn lose_disk(page: &Page, server: &Machine) -> anyhow::Result<()> {
     let data = page.quote(&["/var/lib/trireme-server"], "")?;
-    server.run(&format!(
+    server.enter(&format!(
         "sudo systemctl stop trireme-server; sudo rm -r {data}; sudo systemctl start trireme-server"
     ))?;
-    wait("the server is a voter", || {
+    until("the server is a voter", || {
         let output = page.type_on(server, &["trireme server list"], "")?;
         ensure!(output.lines().count() == 4, "there aren't three members");
-        expect_row(&output, &[server.name, "voter", "serving"])
+        expect_row(&output, &[server.name(), "voter", "serving"])
     })
 }
 
@@ -159,7 +163,7 @@ fn renew_keys(page: &Page, server: &Machine) -> anyhow::Result<()> {
     };
     let old = served()?;
     page.type_on(server, &["trireme keys renew"], "")?;
-    wait("the server uses a new certificate", || {
+    until("the server uses a new certificate", || {
         ensure!(served()? != old, "it has {old}");
         Ok(())
     })
@@ -168,7 +172,7 @@ fn renew_keys(page: &Page, server: &Machine) -> anyhow::Result<()> {
 /// Exports a built-in image under another name, and runs it on the worker.
 fn load_image(page: &Page, server: &Machine, workload: &Workload) -> anyhow::Result<()> {
     let images = "sudo ctr --address /run/trireme-agent/containerd.sock --namespace k8s.io images";
-    server.run(&format!(
+    server.enter(&format!(
         "{images} tag docker.io/trireme/hello:2 {IMAGE}; {images} export image.tar {IMAGE}; {images} rm {IMAGE}"
     ))?;
     page.type_on(server, &["trireme image load FILE"], "image.tar")?;
@@ -180,52 +184,52 @@ fn load_image(page: &Page, server: &Machine, workload: &Workload) -> anyhow::Res
 
 fn run_static_pod(page: &Page, node: &Machine, workload: &Workload) -> anyhow::Result<()> {
     let setting = page.quote(&["pod-manifest-path: DIRECTORY"], "/home/user/pods")?;
-    node.run_with_input("mkdir pods; cat > pods/static.yaml", STATIC_POD)?;
-    node.run(&format!(
+    node.enter_with_input("mkdir pods; cat > pods/static.yaml", STATIC_POD)?;
+    node.enter(&format!(
         "echo '{setting}' | sudo tee --append /etc/trireme/agent.yaml"
     ))?;
     page.type_on(node, &["systemctl restart trireme-agent"], "")?;
-    wait_for_pod(workload, &format!("static-{}", node.name))
+    wait_for_pod(workload, &format!("static-{}", node.name()))
 }
 
 fn change_flags(page: &Page, server: &Machine, workload: &Workload) -> anyhow::Result<()> {
     let init = ["trireme init", "--config FILE"];
     let before = server.query(SETTINGS)?;
     for (flag, value) in [("service-cidr", "10.43.0.0/16"), ("no-such-flag", "1")] {
-        server.run(&format!(r"printf 'max-pods: 50\n{flag}: {value}\n' > flags.yaml"))?;
+        server.enter(&format!(r"printf 'max-pods: 50\n{flag}: {value}\n' > flags.yaml"))?;
         let output = page.fail_on(server, &init, "flags.yaml", "!= 0")?;
         ensure!(output.contains(flag), "the refusal doesn't name {flag}");
         ensure!(server.query(SETTINGS)? == before, "the machine was changed");
     }
-    server.run("echo 'max-pods: 50' > flags.yaml")?;
+    server.enter("echo 'max-pods: 50' > flags.yaml")?;
     page.type_on(server, &init, "flags.yaml")?;
-    workload.wait_for_node(server.name, ".status.capacity.pods", "50")?;
+    workload.wait_for_node(server.name(), ".status.capacity.pods", "50")?;
     page.type_on(server, &["trireme init", "--endpoint api.example.com"], "")?;
-    let ready = format!("--tls-server-name=api.example.com get node {}", server.name);
-    let pods = wait("the certificate has the name", || {
+    let ready = format!("--tls-server-name=api.example.com get node {}", server.name());
+    let pods = until("the certificate has the name", || {
         workload.kubectl(&format!("{ready} -o jsonpath={{.status.capacity.pods}}"))
     })?;
     ensure!(pods == "50", "the earlier setting was lost");
     server
-        .run("sudo grep -F https://api.example.com /etc/trireme/admin.conf")
+        .enter("sudo grep -F https://api.example.com /etc/trireme/admin.conf")
         .map(drop)
 }
 
 fn refuse_to_leave(page: &Page, node: &Machine) -> anyhow::Result<()> {
     let volume = format!("{}/pvc-1", page.quote(&["/var/lib/trireme-agent/volumes"], "")?);
-    node.run(&format!(
+    node.enter(&format!(
         "sudo mkdir --parents {volume}; sudo touch {volume}/rows"
     ))?;
     let before = node.query(SETTINGS)?;
     let output = page.fail_on(node, &["trireme leave"], "", "!= 0")?;
-    node.run(&format!("sudo rm {volume}/rows; sudo rmdir {volume}"))?;
+    node.enter(&format!("sudo rm {volume}/rows; sudo rmdir {volume}"))?;
     ensure!(output.contains(&volume), "the refusal doesn't list the volume");
     ensure!(node.query(SETTINGS)? == before, "the machine was changed");
     Ok(())
 }
 
 fn remove_server(page: &Page, server: &Machine, gone: &str) -> anyhow::Result<()> {
-    wait("the server is listed as down", || {
+    until("the server is listed as down", || {
         expect_row(
             &page.type_on(server, &["trireme server list"], "")?,
             &[gone, "down"],
@@ -252,7 +256,7 @@ pub fn containers(workload: &Workload) -> anyhow::Result<String> {
 }
 
 fn wait_for_pod(workload: &Workload, name: &str) -> anyhow::Result<()> {
-    wait(&format!("the pod {name} runs"), || {
+    until(&format!("the pod {name} runs"), || {
         let phase = workload.kubectl(&format!("get pod {name} -o jsonpath={{.status.phase}}"))?;
         ensure!(phase == "Running", "it is {phase}");
         Ok(())

@@ -1,37 +1,19 @@
 //! The scenarios, each on machines of its own.
 
-use super::bucket::bucket;
-use super::declared::declared;
 use super::faults;
-use super::image::Image;
 use super::inventory::Inventory;
-use super::kind::Kind;
-use super::kubeadm::kubeadm;
-use super::machine::Machine;
-use super::maintenance::maintenance;
-use super::network::{self, BRIDGE, Daemon, Network};
-use super::pages::{self, Reader, Typed};
-use super::report::{Report, wait};
-use super::workload::{GREETING, Workload};
-use super::writer::while_writing;
-use crate::shell;
+use super::report::Report;
+use super::setup::{boot, input, install};
+use super::workload::Workload;
+use crate::writer::while_writing;
 use anyhow::{Context as _, ensure};
-use std::path::PathBuf;
+use test_harness::Machine;
+use test_harness::debian::network::{self, Network};
+use test_harness::host::{self, Daemon};
+use test_harness::pages::{self, GREETING, Reader, Typed};
+use test_harness::switch::BRIDGE;
+use test_harness::wait::until;
 
-type Scenario = fn(&Inputs, &mut Report) -> anyhow::Result<()>;
-
-pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("readme", readme),
-    ("operations", operations),
-    ("maintenance", maintenance),
-    ("declared", declared),
-    ("bucket", bucket),
-    ("kubeadm", kubeadm),
-    ("faults", faults),
-    ("settings", settings),
-    ("store", external_store),
-    ("upgrade", upgrade),
-];
 /// What `trireme delete` leaves for other local clusters: empty mount points, locks, and root's kubeconfig.
 const LEFT_BY_DELETE: [&str; 22] = [
     "/etc/trireme",
@@ -59,77 +41,31 @@ const LEFT_BY_DELETE: [&str; 22] = [
 ];
 pub const OPERATIONS: &str = "docs/operations.md";
 
-pub struct Inputs {
-    pub root: PathBuf,
-    /// The Debian package.
-    pub package: PathBuf,
-    /// The program of an earlier release.
-    pub previous: Option<PathBuf>,
-    pub kind: Kind,
-    pub image: Image,
-}
-
-impl Inputs {
-    /// Boots stock machines.
-    pub fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
-        let mut machines = Vec::new();
-        let hosts: Vec<(&'static str, u8)> = names.iter().copied().zip(11..).collect();
-        let cores = std::thread::available_parallelism()?.get();
-        let cores_each = (cores / names.len()).clamp(1, 4);
-        // An emulated machine that gets much less than a core gives up waiting for its disk.
-        for group in hosts.chunks(cores) {
-            for &(name, host) in group {
-                machines.push(Machine::create(
-                    network,
-                    self.kind,
-                    &self.image,
-                    name,
-                    host,
-                    cores_each,
-                )?);
-            }
-            machines.iter().try_for_each(Machine::wait_for_boot)?;
-        }
-        Ok(machines)
-    }
-
-    /// Installs the package, and returns what each machine has then.
-    pub fn install(&self, machines: &[Machine]) -> anyhow::Result<Vec<Inventory>> {
-        let name = self.package.file_name().context("the package has no name")?;
-        let name = name.to_string_lossy();
-        let install = |machine: &Machine| {
-            machine.upload(&self.package, &name)?;
-            machine.run(&format!("sudo apt-get install ./{name}"))?;
-            Inventory::take(machine)
-        };
-        machines.iter().map(install).collect()
-    }
-}
-
 /// The README's first five minutes on one machine.
-fn readme(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let network = Network::create(&inputs.root, "readme")?;
-    let machines = inputs.boot(&network, &["laptop"])?;
-    let before = inputs.install(&machines)?;
+#[test]
+fn readme() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let (_, machines) = boot("readme", &["laptop"])?;
+    let before = install(&machines)?;
     let laptop = &machines[0];
-    report.prerequisite("up", || laptop.run("sudo trireme up").map(drop))?;
-    let (on_one_server, on_three) = first_five_minutes(inputs)?;
+    report.prerequisite("up", || laptop.enter("sudo trireme up").map(drop))?;
+    let (on_one_server, on_three) = first_five_minutes()?;
     let mut reader = Reader::default();
     report.step("the first five minutes", || {
         reader.follow(&on_one_server, &machines)
     });
     report.step("the loss of a server", || reader.follow(&on_three, &machines));
     report.step("delete", || {
-        laptop.run("sudo trireme delete -p ha && sudo trireme delete")?;
+        laptop.enter("sudo trireme delete -p ha && sudo trireme delete")?;
         before[0].expect_nothing_new_but(laptop, &LEFT_BY_DELETE)
     });
-    Ok(())
+    report.finish()
 }
 
 /// Returns the commands of the README's first five minutes: those for any cluster, and those that
 /// start another one.
-fn first_five_minutes(inputs: &Inputs) -> anyhow::Result<(Vec<Typed>, Vec<Typed>)> {
-    let mut commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
+fn first_five_minutes() -> anyhow::Result<(Vec<Typed>, Vec<Typed>)> {
+    let mut commands = pages::commands("README.md", "The first five minutes");
     let up = commands
         .iter()
         .position(|typed| typed.command.contains("trireme up"));
@@ -138,16 +74,17 @@ fn first_five_minutes(inputs: &Inputs) -> anyhow::Result<(Vec<Typed>, Vec<Typed>
 }
 
 /// The five machines of the README and of the page about operations.
-fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let commands = pages::section(&inputs.root, OPERATIONS, "Five machines, five commands")?;
-    let in_readme = pages::section(&inputs.root, "README.md", "Clusters on several machines")?;
+#[test]
+fn operations() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let commands = pages::commands(OPERATIONS, "Five machines, five commands");
+    let in_readme = pages::commands("README.md", "Clusters on several machines");
     ensure!(
         in_readme.iter().all(|typed| commands.contains(typed)),
         "the README has commands for several machines that {OPERATIONS} lacks"
     );
-    let network = Network::create(&inputs.root, "operations")?;
-    let machines = inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?;
-    let before = inputs.install(&machines)?;
+    let (network, machines) = boot("operations", &["m1", "m2", "m3", "w1", "w2"])?;
+    let before = install(&machines)?;
     let mut reader = Reader::default();
     for typed in &commands {
         let name = format!(
@@ -157,25 +94,35 @@ fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         );
         report.prerequisite(&name, || reader.follow(std::slice::from_ref(typed), &machines))?;
     }
-    let workload = Workload::create(&machines[0], &["w1", "w2"])?;
+    let workload = Workload::create(&network, &machines[0], &["w1", "w2"])?;
     report.step("five machines, five commands", || {
         workload.check()?;
         wait_for_health(&machines[0])?;
-        machines[0].run("sudo trireme doctor").map(drop)
+        machines[0].enter("sudo trireme doctor").map(drop)
     });
     leave(report, &machines, &before, &workload);
+    report.finish()
+}
+
+/// A cluster outlasts the faults of a real S3 server, and returns from it when all servers are lost.
+#[test]
+fn bucket() -> anyhow::Result<()> {
+    let (_, mut machines) = boot("bucket", &["m1", "m2", "m3", "new", "s3"])?;
+    install(&machines)?;
+    crate::bucket::outlast_faults_and_restore(&mut machines, "s3.test");
     Ok(())
 }
 
 /// A server and a worker, both with pods, go through one fault after the other.
-fn faults(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let network = Network::create(&inputs.root, "faults")?;
-    let mut machines = inputs.boot(&network, &["m1", "w1"])?;
-    let before = inputs.install(&machines)?;
+#[test]
+fn faults() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let (network, mut machines) = boot("faults", &["m1", "w1"])?;
+    let before = install(&machines)?;
     let mut reader = Reader::default();
     reader.type_on(&machines[0], "sudo trireme init")?;
     reader.type_on(&machines[1], "sudo trireme join m1 --token TOKEN")?;
-    let workload = Workload::create(&machines[0], &["m1", "w1"])?;
+    let workload = Workload::create(&network, &machines[0], &["m1", "w1"])?;
     workload.check()?;
     let mut step = |name: &str, fault: &dyn Fn(&mut [Machine]) -> anyhow::Result<()>| {
         report.step(name, || fault(&mut machines).and_then(|()| workload.check()));
@@ -197,62 +144,63 @@ fn faults(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     });
     step("a full disk", &|all| faults::fill_disk(&all[1], &workload));
     step("removing and installing the package", &|all| {
-        all[1].run("sudo apt-get remove --yes trireme && ! systemctl is-active trireme-agent")?;
-        all[1].run("sudo apt-get install ./trireme_*.deb").map(drop)
+        all[1].enter("sudo apt-get remove --yes trireme && ! systemctl is-active trireme-agent")?;
+        all[1].enter("sudo apt-get install ./trireme_*.deb").map(drop)
     });
     leave(report, &machines, &before, &workload);
-    Ok(())
+    report.finish()
 }
 
 /// The kernel's WireGuard, a virtual IP, and the systemd cgroup driver.
 /// The worker uses the machine's own containerd.
-fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let network = Network::create(&inputs.root, "settings")?;
-    let machines = inputs.boot(&network, &["m1", "w1"])?;
+#[test]
+fn settings() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let (network, machines) = boot("settings", &["m1", "w1"])?;
     let server = &machines[0];
     let worker = &machines[1];
-    worker.run(
+    worker.enter(
         "containerd config default | sed -e 's|SystemdCgroup = false|SystemdCgroup = true|' -e 's|/opt/cni/bin|/usr/lib/cni|' \
          -e 's|sandbox_image = .*|sandbox_image = \"localhost/trireme/pause:1\"|' > config.toml; \
          sudo mv config.toml /etc/containerd/; sudo systemctl restart containerd",
     )?;
-    inputs.install(&machines)?;
+    install(&machines)?;
     let virtual_ip = network::address(100);
     let mut reader = Reader::default();
     let init = format!("sudo trireme init --cni wireguard --cgroup-driver systemd --virtual-ip {virtual_ip}");
     report.prerequisite("init", || reader.type_on(server, &init).map(drop))?;
     let join = "sudo trireme join m1 --token TOKEN --container-runtime-endpoint unix:///run/containerd/containerd.sock";
     report.prerequisite("join", || reader.type_on(worker, join).map(drop))?;
-    let mut workload = Workload::create(server, &["m1", "w1"])?;
+    let mut workload = Workload::create(&network, server, &["m1", "w1"])?;
     report.step("the virtual IP", || {
-        workload.server = virtual_ip;
+        workload.server = virtual_ip.to_string();
         workload.check()?;
         let ready = format!("--context=trireme@{virtual_ip} get --raw /readyz");
-        wait("the virtual IP's context works", || {
+        until("the virtual IP's context works", || {
             server.query(&format!(
                 "sudo kubectl --kubeconfig /etc/trireme/admin.conf {ready}"
             ))
         })
         .map(drop)
     });
-    workload.server = server.address;
+    workload.server.clone_from(&server.address);
     report.step("the systemd cgroup driver", || {
         let slices = "systemctl list-units --plain --no-legend 'trireme_*pod*.slice' | grep active";
         machines
             .iter()
-            .try_for_each(|machine| machine.run(slices).map(drop))
+            .try_for_each(|machine| machine.enter(slices).map(drop))
     });
     report.step("WireGuard", || {
-        worker.run("ip -details link show trireme-wg | grep -w wireguard")?;
+        worker.enter("ip -details link show trireme-wg | grep -w wireguard")?;
         expect_encryption(&network, &workload, server, worker)
     });
     report.step("the first five minutes on the machine's own containerd", || {
         worker.upload(&network.file("admin.conf"), "admin.conf")?;
-        worker.run("mkdir .kube && mv admin.conf .kube/config")?;
-        let (commands, _) = first_five_minutes(inputs)?;
+        worker.enter("mkdir .kube && mv admin.conf .kube/config")?;
+        let (commands, _) = first_five_minutes()?;
         reader.follow(&commands, &machines[1..])
     });
-    Ok(())
+    report.finish()
 }
 
 /// Captures the traffic between two nodes while their pods talk.
@@ -266,16 +214,16 @@ fn expect_encryption(network: &Network, workload: &Workload, a: &Machine, b: &Ma
         "-w",
         "capture.pcap",
         "-i",
-        b.name,
+        b.name(),
     ]);
     // The router's requests to node ports are plain HTTP.
     tcpdump.arg(format!("not host {}", network::ROUTER));
     let capture = network.spawn(&mut tcpdump, "tcpdump.log")?;
-    wait("tcpdump runs", || Ok(network.file("capture.pcap").metadata()?))?;
+    until("tcpdump runs", || Ok(network.file("capture.pcap").metadata()?))?;
     workload.check()?;
     drop(capture);
     let read = |filter: &str| {
-        shell::quiet_output(
+        host::output(
             network
                 .command("tcpdump")
                 .args(["-Z", "root", "-nAr", "capture.pcap", filter]),
@@ -290,20 +238,21 @@ fn expect_encryption(network: &Network, workload: &Workload, a: &Machine, b: &Ma
 }
 
 /// Both kinds of external store in the page about operations.
-fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let commands = pages::section(&inputs.root, OPERATIONS, "An external store")?;
+#[test]
+fn store() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let commands = pages::commands(OPERATIONS, "An external store");
     let (on_etcd, on_own): (Vec<Typed>, Vec<Typed>) = commands
         .into_iter()
         .partition(|typed| typed.command.contains("trireme init"));
-    let network = Network::create(&inputs.root, "store")?;
-    let machines = inputs.boot(&network, &["m1", "t1"])?;
-    let before = inputs.install(&machines)?;
+    let (network, machines) = boot("store", &["m1", "t1"])?;
+    let before = install(&machines)?;
     let server = &machines[0];
     let member = &machines[1];
     let etcd = start_etcd(&network, server)?;
     report.step("an existing etcd", || {
         Reader::default().follow(&on_etcd, &machines)?;
-        Workload::create(server, &["m1"])?.check()?;
+        Workload::create(&network, server, &["m1"])?.check()?;
         wait_for_health(server)
     });
     report.step("m1 leaves etcd", || delete_cluster(server, &before[0]));
@@ -312,23 +261,23 @@ fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         let mut reader = Reader::default();
         reader.type_on(server, "sudo trireme init")?;
         // The objects are written before the store moves, so they have to move with it.
-        let workload = Workload::create(server, &["m1"])?;
+        let workload = Workload::create(&network, server, &["m1"])?;
         workload.check()?;
         reader.type_on(server, "sudo trireme token create --store")?;
         reader.follow(&on_own, &machines)?;
         let has_moved = format!("sudo grep -F {}:2379 /etc/trireme/server.yaml", member.address);
-        wait("the server has given up its member", || server.query(&has_moved))?;
+        until("the server has given up its member", || server.query(&has_moved))?;
         let is_named = format!("sudo trireme status | grep -E '^ +m1 +{}:6443'", server.address);
-        wait("the status names the server", || server.run(&is_named))?;
+        until("the status names the server", || server.enter(&is_named))?;
         workload.check()?;
         wait_for_health(server)
     });
     for (machine, before) in machines.iter().zip(&before) {
-        report.step(&format!("{} leaves", machine.name), || {
+        report.step(&format!("{} leaves", machine.name()), || {
             delete_cluster(machine, before)
         });
     }
-    Ok(())
+    report.finish()
 }
 
 /// Starts Debian's etcd on the router, at the addresses on the page, and gives `server` its
@@ -342,7 +291,7 @@ fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
         let request = format!(
             "req -x509 -newkey rsa:2048 -noenc -subj /CN={name} -keyout {name}.key -out {name}.crt {options}"
         );
-        shell::quiet_output(network.command("openssl").args(request.split_whitespace()))?;
+        host::output(network.command("openssl").args(request.split_whitespace()))?;
     }
     for file in ["ca.crt", "client.crt", "client.key"] {
         server.upload(&network.file(file), file)?;
@@ -364,14 +313,15 @@ fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
 }
 
 /// Three servers and a worker of an earlier release get the package, while pods run and a client writes.
-fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
-    let previous = inputs.previous.as_ref().context("there is no earlier release")?;
-    let network = Network::create(&inputs.root, "upgrade")?;
-    let machines = inputs.boot(&network, &["m1", "m2", "m3", "w1"])?;
-    let before = inputs.install(&machines)?;
+#[test]
+fn upgrade() -> anyhow::Result<()> {
+    let report = &mut Report::default();
+    let previous = &input("TRIREME_VM_PREVIOUS")?;
+    let (network, machines) = boot("upgrade", &["m1", "m2", "m3", "w1"])?;
+    let before = install(&machines)?;
     for machine in &machines {
         machine.upload(previous, "previous")?;
-        machine.run("sudo install previous /usr/bin/trireme && trireme --version")?;
+        machine.enter("sudo install previous /usr/bin/trireme && trireme --version")?;
     }
     let mut reader = Reader::default();
     report.prerequisite("init of the earlier release", || {
@@ -384,22 +334,22 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
             reader.type_on(machine, &join).map(drop)
         })?;
     }
-    let workload = Workload::create(&machines[0], &["m1", "w1"])?;
+    let workload = Workload::create(&network, &machines[0], &["m1", "w1"])?;
     report.step("pods on the earlier release", || workload.check());
     report.step("an upgrade", || {
         let containers = || workload.kubectl("get pods -o jsonpath={..containerID}");
         let running = containers()?;
         ensure!(!running.is_empty(), "no container runs");
         let install = "sudo apt-get install --reinstall --yes ./trireme_*.deb";
-        machines.iter().try_for_each(|machine| machine.run(install).map(drop))?;
+        machines.iter().try_for_each(|machine| machine.enter(install).map(drop))?;
         while_writing(&machines[0], &machines[3], || {
-            machines.iter().try_for_each(|machine| machine.run("sudo trireme upgrade").map(drop))
-        })?;
+            machines.iter().try_for_each(|machine| machine.enter("sudo trireme upgrade").map(drop))
+        }).0?;
         for machine in &machines {
-            machine.run("pids=$(pgrep --exact trireme); for pid in $pids; do sudo test /proc/$pid/exe -ef /usr/bin/trireme; done")?;
+            machine.enter("pids=$(pgrep --exact trireme); for pid in $pids; do sudo test /proc/$pid/exe -ef /usr/bin/trireme; done")?;
         }
-        wait("the cluster has a desired state", || {
-            machines[0].run("test $(sudo trireme status | grep -c 'up to date') = 7")
+        until("the cluster has a desired state", || {
+            machines[0].enter("test $(sudo trireme status | grep -c 'up to date') = 7")
         })?;
         workload.check()?;
         ensure!(containers()? == running, "containers were restarted");
@@ -410,18 +360,18 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let delete_copy =
         "test ! -e /etc/trireme || sudo sh -ec 'rm -r /etc/trireme/replaced-*; rmdir /etc/trireme'";
     leave_then(report, &machines, &before, &workload, delete_copy);
-    Ok(())
+    report.finish()
 }
 
 /// Waits until `trireme status` calls the cluster healthy.
 /// After a restart, the leaders have yet to be elected.
 pub fn wait_for_health(server: &Machine) -> anyhow::Result<()> {
-    wait("the cluster is healthy", || server.run("sudo trireme status")).map(drop)
+    until("the cluster is healthy", || server.enter("sudo trireme status")).map(drop)
 }
 
 /// Removes a machine that has the last copy of a cluster's data or keys.
 fn delete_cluster(machine: &Machine, before: &Inventory) -> anyhow::Result<()> {
-    machine.run("sudo trireme leave --delete-cluster")?;
+    machine.enter("sudo trireme leave --delete-cluster")?;
     before.expect_nothing_new(machine)
 }
 
@@ -439,13 +389,13 @@ fn leave_then(
     then: &str,
 ) {
     for (index, (machine, before)) in machines.iter().zip(before).enumerate().rev() {
-        let name = machine.name;
+        let name = machine.name();
         report.step(&format!("{name} leaves"), || {
             if index == 0 {
-                machine.run("sudo trireme leave --delete-cluster")?;
+                machine.enter("sudo trireme leave --delete-cluster")?;
             } else {
                 workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
-                machine.run("sudo trireme leave")?;
+                machine.enter("sudo trireme leave")?;
                 workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
             }
             machine.query(then)?;

@@ -1,15 +1,13 @@
 //! Pods, Services and a NetworkPolicy that must work after each fault. kubectl runs on the router.
 
-use super::machine::Machine;
-use super::network::Network;
-use super::report::wait;
-use crate::shell;
 use anyhow::{Context as _, bail, ensure};
-use std::net::Ipv4Addr;
 use std::process::Command;
+use test_harness::Machine;
+use test_harness::debian::network::Network;
+use test_harness::host;
+use test_harness::pages::GREETING;
+use test_harness::wait::until;
 
-/// Every response of the pods contains this text.
-pub const GREETING: &str = "Hello, world!";
 const NODE_PORT: u16 = 30080;
 const HOST_PORT: u16 = 8080;
 const MANIFEST: &str = include_str!("workload.yaml");
@@ -17,7 +15,7 @@ const MANIFEST: &str = include_str!("workload.yaml");
 pub struct Workload<'a> {
     network: &'a Network,
     /// The address at which kubectl reaches the API.
-    pub server: Ipv4Addr,
+    pub server: String,
     /// The nodes that run the pods.
     nodes: Vec<&'static str>,
 }
@@ -33,14 +31,13 @@ impl<'a> Workload<'a> {
     ///
     /// # Errors
     /// When the server has no kubeconfig, or rejects an object.
-    pub fn create(server: &Machine<'a>, nodes: &[&'static str]) -> anyhow::Result<Self> {
-        let network = server.network;
+    pub fn create(network: &'a Network, server: &Machine, nodes: &[&'static str]) -> anyhow::Result<Self> {
         let kubeconfig = server.query("sudo cat /etc/trireme/admin.conf")?;
         std::fs::write(network.file("admin.conf"), kubeconfig)?;
         std::fs::write(network.file("workload.yaml"), MANIFEST)?;
         let workload = Self {
             network,
-            server: server.address,
+            server: server.address.clone(),
             nodes: nodes.to_vec(),
         };
         let label = format!("label --overwrite node {} workload=yes", nodes.join(" "));
@@ -54,7 +51,7 @@ impl<'a> Workload<'a> {
     /// # Errors
     /// When kubectl fails.
     pub fn kubectl(&self, arguments: &str) -> anyhow::Result<String> {
-        shell::quiet_output(self.command().args(arguments.split(' ')))
+        host::output(self.command().args(arguments.split(' ')))
     }
 
     /// Waits until a field of a node has the value `expected`.
@@ -62,7 +59,7 @@ impl<'a> Workload<'a> {
     /// # Errors
     /// When it keeps another value.
     pub fn wait_for_node(&self, node: &str, path: &str, expected: &str) -> anyhow::Result<()> {
-        wait(&format!("{path} of {node} is {expected}"), || {
+        until(&format!("{path} of {node} is {expected}"), || {
             let value = self.kubectl(&format!("get node {node} -o jsonpath={{{path}}}"))?;
             ensure!(value == expected, "it is {value:?}");
             Ok(())
@@ -74,7 +71,7 @@ impl<'a> Workload<'a> {
     /// # Errors
     /// When an allowed connection keeps failing, or a forbidden one works.
     pub fn check(&self) -> anyhow::Result<()> {
-        let (web, strangers) = wait("the pods respond", || {
+        let (web, strangers) = until("the pods respond", || {
             let web = self.pods("web")?;
             let strangers = self.pods("stranger")?;
             for pod in &web {
@@ -84,13 +81,11 @@ impl<'a> Workload<'a> {
                 self.connect(pod, &targets("stranger", &strangers))?;
                 for port in [NODE_PORT, HOST_PORT] {
                     let url = format!("http://{}:{port}/", pod.node_address);
-                    shell::quiet_output(self.network.command("curl").args([
-                        "-fso",
-                        "/dev/null",
-                        "-m",
-                        "20",
-                        &url,
-                    ]))
+                    host::output(
+                        self.network
+                            .command("curl")
+                            .args(["-fso", "/dev/null", "-m", "20", &url]),
+                    )
                     .with_context(|| format!("failed to get {url}"))?;
                 }
             }
@@ -151,7 +146,7 @@ impl<'a> Workload<'a> {
     }
 
     fn connect(&self, pod: &Pod, targets: &[&str]) -> anyhow::Result<()> {
-        let output = responses(&mut self.get(pod, targets))?;
+        let (_, output) = host::attempt(&mut self.get(pod, targets));
         let responses = output.matches(GREETING).count();
         ensure!(responses == targets.len(), "from {}: {output}", pod.name);
         Ok(())
@@ -169,16 +164,10 @@ impl<'a> Workload<'a> {
     }
 }
 
-/// Runs a command of [`Workload::get`]. Returns the responses and errors.
-fn responses(get: &mut Command) -> anyhow::Result<String> {
-    let output = get.output()?;
-    Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
 fn expect_no_connection(pod: &Pod, mut get: Command) -> anyhow::Result<()> {
     // A failed `exec` or name lookup says nothing about the policy. A single response disproves it.
-    let output = wait("the forbidden connection has been tried", || {
-        let output = responses(&mut get)?;
+    let output = until("the forbidden connection has been tried", || {
+        let (_, output) = host::attempt(&mut get);
         ensure!(
             output.contains("connection timed out") || output.contains(GREETING),
             "{output}"

@@ -3,9 +3,11 @@
 //! It sees the host's files through an overlay that is discarded at the end. The data directory of containers
 //! is on a real disk.
 
-use crate::host::{quietly, remove_cgroups};
+use super::Backend;
+use crate::host::{Daemon, quietly, remove_cgroups};
+use crate::switch::Namespace;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 /// The script that creates the machine's cgroups and starts it. Its arguments are a directory, the host name,
 /// and the data directory of its nodes.
@@ -57,74 +59,52 @@ done
 exec env -i container=other PATH="$PATH" /lib/systemd/systemd --unit=basic.target
 "#;
 
-pub struct Booted {
-    namespace: String,
-    pub address: String,
+pub struct Systemd {
+    namespace: Namespace,
     directory: PathBuf,
     /// The parent process of systemd.
-    parent: Child,
+    parent: Daemon,
 }
 
-impl Booted {
-    pub(crate) fn new(directory: PathBuf, namespace: String, address: String, data: &str) -> Self {
-        std::fs::create_dir_all(&directory).expect("a folder");
-        // `ip netns exec` would hide the control groups.
-        let parent = Command::new("nsenter")
-            .arg(format!("--net=/run/netns/{namespace}"))
-            .args(["sh", "-c", ENTER, "sh"])
-            .arg(&directory)
-            .args([&namespace, data])
-            .env("BOOT", BOOT)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("ip");
+impl Systemd {
+    pub fn new(directory: PathBuf, namespace: Namespace, data: &str) -> Self {
+        let mut boot = namespace.command("sh");
+        boot.args(["-c", ENTER, "sh"]).arg(&directory);
+        boot.args([namespace.name(), data]).env("BOOT", BOOT);
+        let parent = boot.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
         Self {
             namespace,
-            address,
             directory,
-            parent,
+            parent: Daemon(parent.expect("nsenter")),
         }
     }
+}
 
-    /// The host name of the machine and name of its node.
-    pub fn name(&self) -> &str {
-        &self.namespace
-    }
-
-    /// Runs a shell command on the machine.
-    pub fn output(&self, line: &str) -> Output {
-        let parent = self.parent.id();
+impl Backend for Systemd {
+    fn command(&self, program: &str, args: &[&str]) -> Command {
+        let parent = self.parent.0.id();
         let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
         let systemd = children.unwrap_or_default().trim().to_owned();
         let mut command = Command::new("nsenter");
-        command.args(["--target", &systemd, "--all", "--", "sh", "-c", line]);
-        command.stdin(Stdio::null()).output().expect("nsenter")
+        command
+            .args(["--target", &systemd, "--all", "--", program])
+            .args(args);
+        command
     }
 
-    /// Runs a shell command that must succeed. Returns its output.
-    ///
-    /// # Panics
-    /// If the command fails.
-    pub fn run(&self, line: &str) -> String {
-        let output = self.output(line);
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let said = text(&output.stdout);
-        if !output.status.success() {
-            let units = self.output("journalctl --no-pager -n 60 --unit 'trireme*'");
-            panic!("{line}: {said}{}\n{}", text(&output.stderr), text(&units.stdout));
-        }
-        said
+    fn has_systemd(&self) -> bool {
+        true
+    }
+
+    fn cut_power(&mut self) {
+        // systemd is killed with its parent, and all other processes with systemd.
+        let _ended = self.parent.0.kill().and_then(|()| self.parent.0.wait());
     }
 }
 
-impl Drop for Booted {
+impl Drop for Systemd {
     fn drop(&mut self) {
-        // systemd is killed with its parent, and all other processes with systemd.
-        let _ended = self.parent.kill();
-        let _status = self.parent.wait();
-        quietly("ip", &["netns", "delete", &self.namespace]);
-        remove_cgroups(&format!("*/{}*", self.namespace));
+        remove_cgroups(&format!("*/{}*", self.namespace.name()));
         remove(&self.directory);
     }
 }

@@ -1,0 +1,46 @@
+//! A client that writes to three servers through `trireme balancer`.
+
+use std::time::Duration;
+use test_harness::clients::{Clients, History};
+use test_harness::{Machine, wait};
+
+const KUBECONFIG: &str = "/var/backups/admin.conf";
+
+/// Runs `change` while `client`, which isn't a server, writes with this kubeconfig.
+pub fn write_during<T>(
+    kubeconfig: &str,
+    client: &Machine,
+    change: impl FnOnce(&Clients) -> T,
+) -> (T, History) {
+    client.write(KUBECONFIG, kubeconfig);
+    let balancer = client.spawn(
+        "balancer",
+        &format!("{} balancer --kubeconfig {KUBECONFIG}", client.program()),
+    );
+    wait("the balancer's probes", || {
+        let log = balancer.log();
+        (log.matches("health=Ready").count() >= 3)
+            .then_some(())
+            .ok_or(log)
+    });
+    let flags = [
+        "--kubeconfig",
+        KUBECONFIG,
+        "--server=https://127.0.0.1:6443",
+        "--request-timeout=60s",
+    ];
+    let writer = Clients::writing(client.command("kubectl", &flags), 1, Duration::from_millis(50));
+    (change(&writer), writer.stop())
+}
+
+/// Like [`write_during`], but no write may fail or be lost.
+pub fn while_writing<T>(server: &Machine, client: &Machine, change: impl FnOnce() -> T) -> (T, History) {
+    let (changed, history) = write_during(&server.read("/etc/trireme/admin.conf"), client, |writer| {
+        let changed = change();
+        writer.wait_for(30_usize.saturating_sub(writer.history().acknowledged.len()));
+        changed
+    });
+    history.assert_none_failed();
+    history.assert_none_lost(&server.config_maps());
+    (changed, history)
+}
