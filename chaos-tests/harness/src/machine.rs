@@ -152,6 +152,14 @@ impl Machine {
         self.directory.join(format!("{}.log", self.name))
     }
 
+    /// Waits until the log contains `words`, even if their process has ended.
+    pub fn logs(&self, words: &str) {
+        wait(&format!("{} doesn't log {words:?}", self.name), || {
+            let log = text(&self.logged());
+            log.contains(words).then_some(()).ok_or_else(|| tail(&log))
+        });
+    }
+
     fn logged(&self) -> Vec<u8> {
         std::fs::read(self.log()).unwrap_or_default()
     }

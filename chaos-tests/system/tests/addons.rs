@@ -8,7 +8,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
+use test_harness::host::Daemon;
 use test_harness::images::Image;
 use test_harness::world::{World, get, has_words, succeed, text, wait};
 
@@ -135,7 +136,7 @@ fn push(world: &World, image: &str, name: &str) {
 
 /// A running `kubectl port-forward`.
 struct Forward {
-    kubectl: Child,
+    _kubectl: Daemon,
     /// Kept open, because kubectl prints a line for each connection.
     _output: BufReader<ChildStdout>,
     address: String,
@@ -163,16 +164,10 @@ impl Forward {
         // `Forwarding from 127.0.0.1:PORT -> PORT`
         output.read_line(&mut line).unwrap();
         Self {
-            kubectl,
+            _kubectl: Daemon(kubectl),
             _output: output,
             address: line.split_whitespace().nth(2).expect("an address").to_owned(),
         }
-    }
-}
-
-impl Drop for Forward {
-    fn drop(&mut self) {
-        let _ended = self.kubectl.kill().and_then(|()| self.kubectl.wait());
     }
 }
 

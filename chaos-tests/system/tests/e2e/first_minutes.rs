@@ -106,9 +106,7 @@ fn a_rolling_update_loses_no_request(world: &World) {
     world.kubectl(&["set", "image", "deployment/hw", "hello=trireme/hello:2"]);
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("version 2"))));
-    let requests = clients.stop();
-    requests.assert_none_failed();
-    let answers = requests.acknowledged.len();
+    clients.stop().assert_none_failed();
     let history = world.kubectl(&["rollout", "history", "deployment/hw"]);
     assert!(history.lines().any(|line| line.starts_with('2')), "{history}");
     world.kubectl(&["rollout", "undo", "deployment/hw"]);

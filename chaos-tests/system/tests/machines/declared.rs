@@ -133,10 +133,7 @@ fn a_waiting_upgrade_is_shown_and_withdrawn(servers: &[Machine]) {
     }
     let all_log = |words: &str| {
         for server in servers {
-            test_harness::wait(words, || {
-                let log = read_to_string(server.log()).expect("a log");
-                log.contains(words).then_some(()).ok_or(log)
-            });
+            server.logs(words);
         }
     };
     let server = &servers[0];

@@ -5,7 +5,7 @@
 use crate::founding::lan;
 use crate::migration::{SAMPLE, unpack};
 use std::path::PathBuf;
-use std::process::Child;
+use test_harness::host::Daemon;
 use test_harness::paths;
 use test_harness::{Machine, wait};
 
@@ -16,16 +16,9 @@ const ALL: &str =
     "etcd.yaml kube-apiserver.yaml kube-controller-manager.yaml kube-scheduler.yaml kube-vip.yaml";
 
 struct ControlPlane {
+    /// Its children end with the machine.
+    _kubelet: Daemon,
     machine: Machine,
-    kubelet: Child,
-}
-
-impl Drop for ControlPlane {
-    fn drop(&mut self) {
-        // Its children end with the machine.
-        let _ended = self.kubelet.kill();
-        let _status = self.kubelet.wait();
-    }
 }
 
 impl ControlPlane {
@@ -58,7 +51,7 @@ impl ControlPlane {
         let log = std::fs::File::create(machine.path("/var/log/kubelet")).expect("a log");
         let kubelet = machine.command("sh", &[&script, KUBEADM]).stderr(log).spawn();
         Self {
-            kubelet: kubelet.expect("started"),
+            _kubelet: Daemon(kubelet.expect("started")),
             machine,
         }
     }

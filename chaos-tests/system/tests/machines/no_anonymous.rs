@@ -3,7 +3,6 @@
 use crate::founding::{init, lan};
 use std::fs;
 use test_harness::paths;
-use test_harness::wait;
 
 #[test]
 fn start_join_balancer_upgrade_and_status_work_without_anonymous_requests() {
@@ -28,10 +27,7 @@ fn start_join_balancer_upgrade_and_status_work_without_anonymous_requests() {
     server.trireme(&format!("upgrade --binary {}", paths::trireme()));
 
     server.start("balancer --kubeconfig /etc/trireme/admin.conf --listen 127.0.0.1:7443");
-    wait("a successful probe of the balancer", || {
-        let log = fs::read_to_string(server.log()).expect("a log");
-        log.contains("health=Ready").then_some(()).ok_or(log)
-    });
+    server.logs("health=Ready");
     server.kubectl("--server https://127.0.0.1:7443 create deployment hw --image=trireme/hello:1");
     server.kubectl("rollout status deployment/hw --timeout=120s");
     let status = server.trireme("status");

@@ -133,11 +133,8 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
 const STOPPED: &str = "the cluster was recovered without this member";
 
 fn stops(server: &Machine) {
-    wait("a former server stops", || {
-        let said = std::fs::read_to_string(server.log()).unwrap_or_default();
-        let has_stopped = said.contains(STOPPED) && said.contains("it is not started again");
-        has_stopped.then_some(()).ok_or(said)
-    });
+    server.logs(STOPPED);
+    server.logs("it is not started again");
 }
 
 fn revision(server: &Machine) -> u64 {

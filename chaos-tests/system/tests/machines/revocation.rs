@@ -7,10 +7,7 @@ const REVOKED: &str = "the client certificate has been revoked";
 
 /// Waits until the agent of a machine has been refused.
 pub fn is_refused(machine: &Machine) {
-    wait("a refused agent", || {
-        let log = std::fs::read_to_string(machine.log()).unwrap_or_default();
-        log.contains(REVOKED).then_some(()).ok_or(log)
-    });
+    machine.logs(REVOKED);
 }
 
 #[test]

@@ -232,26 +232,12 @@ fn one_machine_is_a_cluster_and_a_lost_store_is_not_founded_again() {
     machine.trireme(&format!("token delete {}", tokens.node));
     let mut late = lan.machine(2);
     late.start(&format!("join {} --token {}", machine.address, tokens.node));
-    wait("a revoked token", || {
-        let said = std::fs::read_to_string(late.log()).unwrap_or_default();
-        if said.contains("has expired or was revoked") {
-            Ok(())
-        } else {
-            Err(said)
-        }
-    });
+    late.logs("has expired or was revoked");
 
     machine.kill();
     machine.wipe("/var/lib/trireme-server");
     machine.start("init");
-    wait("a server without its store", || {
-        let said = std::fs::read_to_string(machine.log()).unwrap_or_default();
-        if said.contains("does not begin an empty one") {
-            Ok(())
-        } else {
-            Err(said)
-        }
-    });
+    machine.logs("does not begin an empty one");
 }
 
 #[test]
