@@ -56,7 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("api-faults", &[]),
     ("delta", &[]),
     ("disk", &[]),
-    ("trireme-host", &["disk", "support", "yaml"]),
+    ("trireme-host", &["disk", "duration", "support", "yaml"]),
     ("duration", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),

@@ -1,9 +1,11 @@
 //! API clients and requests that commands use as the cluster's administrator.
 
+pub use trireme_host::requests::{bounded, get, is_status, wait_for, with_retries};
+
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
 use crate::store_error::StoreError;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
@@ -11,23 +13,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use kubeclient::{ClientConfig, Credentials};
 use kuberules::status::node_readiness;
-use std::fmt::Display;
-use std::time::Duration;
 use support::Env;
-use tokio::time::Instant;
 use trireme_host::output::explain;
-
-/// Timeout for probes and retried requests. A healthy cluster responds in milliseconds.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The API server's own timeout for a request.
-const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many times a command retries a request after a server error.
-const RETRIES: usize = 5;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The shortest and longest pause between two polls.
-/// The pause grows as the wait goes on, so that polling doesn't slow a busy machine.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The readiness path without the `stored-objects` check.
 /// One unreadable stored value fails that check on all servers, and must not keep the cluster from starting.
@@ -92,11 +79,6 @@ pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
     get(client, "/readyz").await.map(drop)
 }
 
-/// Sends a GET request with a short timeout, and returns the response body.
-pub fn get<'a>(client: &'a kube::Client, path: &'a str) -> BoxFuture<'a, anyhow::Result<String>> {
-    Box::pin(async move { bounded(client.request_text(http::Request::get(path).body(Vec::new())?)).await })
-}
-
 /// Checks whether the node is ready. The inner error is the reason why it isn't.
 pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), NotReady>> {
     Ok(ready_condition(client, name).await?.and_then(is_true))
@@ -153,11 +135,6 @@ pub async fn delete_node(client: &kube::Client, name: &str) -> anyhow::Result<()
     }
 }
 
-/// Whether the error is an API server response with this HTTP status code.
-pub fn is_status(error: &anyhow::Error, code: u16) -> bool {
-    matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == code)
-}
-
 /// Whether a write was refused because a budget or the store is full.
 pub fn is_full(error: &anyhow::Error) -> bool {
     if matches!(error.downcast_ref(), Some(StoreError::NoSpace { .. })) {
@@ -193,65 +170,10 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
         }))
 }
 
-/// Polls `attempt` until it returns a value, for at most `time_limit`.
-///
-/// # Errors
-/// Fails if the timeout expires, with the last reason that `attempt` gave.
-/// An outer error from `attempt` is returned at once.
-pub async fn wait_for<T, R, F>(time_limit: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
-where
-    R: Display,
-    F: Future<Output = anyhow::Result<Result<T, R>>>,
-{
-    let start = Instant::now();
-    loop {
-        match attempt().await? {
-            Ok(value) => return Ok(value),
-            Err(reason) if start.elapsed() >= time_limit => {
-                bail!("timed out after {} s: {reason}", time_limit.as_secs())
-            }
-            Err(_) => {
-                tokio::time::sleep((start.elapsed() / 20).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await
-            }
-        }
-    }
-}
-
-/// Sends a request with a short timeout. Use it for probes and for requests that are repeated.
-pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
-    within(REQUEST_TIMEOUT, request).await
-}
-
-/// Sends an idempotent request whose failure would end the command. Uses the API server's own long timeout,
-/// because a busy machine is slow. Retries after status 429 and 5xx, which a server returns while the store
-/// changes its leader.
-pub async fn with_retries<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
-where
-    F: Future<Output = kube::Result<T>>,
-{
-    for _ in 0..RETRIES {
-        match within(SERVER_TIMEOUT, request()).await {
-            Err(error) if [429, 500, 503, 504].iter().any(|code| is_status(&error, *code)) => {}
-            result => return result,
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-    within(SERVER_TIMEOUT, request()).await
-}
-
-async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
-    match tokio::time::timeout(limit, request).await {
-        Ok(response) => Ok(response?),
-        Err(_) => bail!("the API server did not answer within {} s", limit.as_secs()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{StoreError, is_full, is_status, with_retries};
+    use super::{StoreError, is_full};
     use kube::core::Status;
-    use std::cell::Cell;
-    use std::time::Duration;
 
     #[test]
     fn a_full_store_is_told_from_other_failures() {
@@ -280,28 +202,5 @@ mod tests {
                 expected
             );
         }
-    }
-
-    /// Sends a request that takes 10 s and fails with `codes` first.
-    /// Returns the result and the number of attempts.
-    async fn send(codes: &[u16]) -> (anyhow::Result<()>, usize) {
-        let attempts = Cell::new(0);
-        let request = || async {
-            tokio::time::sleep(Duration::from_secs(10)).await;
-            match codes.get(attempts.replace(attempts.get() + 1)) {
-                Some(&code) => Err(kube::Error::Api(
-                    Status::failure("failed", "").with_code(code).boxed(),
-                )),
-                None => Ok(()),
-            }
-        };
-        (with_retries(request).await, attempts.get())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_command_outlasts_a_slow_server_and_a_change_of_leader() {
-        assert!(matches!(send(&[500, 429, 503]).await, (Ok(()), 4)));
-        assert!(matches!(send(&[403]).await, (Err(error), 1) if is_status(&error, 403)));
-        assert!(matches!(send(&[500; 9]).await, (Err(error), 6) if is_status(&error, 500)));
     }
 }

@@ -3,7 +3,6 @@
 
 mod api;
 mod containers;
-mod durations;
 mod endpoint;
 mod eviction;
 pub mod location;
@@ -32,6 +31,7 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_host::durations;
 
 /// The name of a server that was given none.
 pub(crate) const UNNAMED: &str = "member-1";

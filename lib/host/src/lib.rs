@@ -1,11 +1,13 @@
 //! Operating system support for commands: files, processes, external programs and the terminal.
 
 pub mod command;
+pub mod durations;
 pub mod files;
 pub mod ip;
 pub mod leftovers;
 pub mod output;
 pub mod process;
+pub mod requests;
 pub mod runtime;
 pub mod steps;
 pub mod sudo;

@@ -12,7 +12,7 @@ pub fn duration(text: &str) -> anyhow::Result<Duration> {
 }
 
 /// Parses a duration that may be zero.
-pub(crate) fn period(text: &str) -> anyhow::Result<Duration> {
+pub fn period(text: &str) -> anyhow::Result<Duration> {
     let with_days = || {
         text.parse::<Span>()
             .ok()?
