@@ -14,7 +14,7 @@ mod tips;
 
 pub use listings::Listing;
 
-use crate::{dashboard, debug, history, manual, undo, version, why};
+use crate::{manual, version};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
@@ -41,6 +41,9 @@ pub struct Cli {
     pub command: Command,
     #[arg(skip)]
     pub listing: Listing,
+    /// The arguments of the innermost subcommand, with those that this module has added to it.
+    #[arg(skip)]
+    pub arguments: clap::ArgMatches,
     #[arg(skip)]
     pub invocation: enclosure::Invocation,
 }
@@ -50,14 +53,8 @@ pub struct Cli {
 pub enum Command {
     #[command(flatten)]
     Local(trireme_local::cli::Command),
-    /// Show what is broken in a cluster, a namespace or an object, with cause, evidence and remedy
-    Why(why::Why),
-    /// List who changed what, or show one change
-    History(history::History),
-    /// Restore a changed or deleted object or namespace from the history, after a preview
-    Undo(undo::Undo),
-    /// Open the web console, signed in as the user of the kubeconfig
-    Dashboard(dashboard::Dashboard),
+    #[command(flatten)]
+    Client(trireme_client::Command),
     #[command(flatten)]
     Bootstrap(trireme_machines::cli::Command),
     /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if
@@ -67,9 +64,6 @@ pub enum Command {
     Operations(trireme_machines::cli::operations::Command),
     #[command(flatten)]
     Minikube(minikube::Command),
-    /// Collect diagnostic data for a bug report
-    #[command(subcommand)]
-    Debug(debug::Command),
     #[command(flatten)]
     Manual(manual::Command),
     #[command(flatten)]
@@ -134,6 +128,10 @@ impl Cli {
         }
         cli.listing = Listing::of(&matches);
         cli.invocation = enclosure::Invocation::of(&program, &matches);
+        cli.arguments = matches;
+        while let Some((_, inner)) = cli.arguments.remove_subcommand() {
+            cli.arguments = inner;
+        }
         Ok(cli)
     }
 }

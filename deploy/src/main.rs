@@ -4,17 +4,14 @@
 //! The commands for local clusters start them in the background, with each node in its own network namespace.
 
 mod cli;
-mod dashboard;
-mod debug;
-mod history;
+mod connection;
 mod manual;
 mod operations;
-mod subject;
-mod undo;
 mod version;
-mod why;
 
+use clap::FromArgMatches as _;
 use cli::{Cli, Command};
+use connection::ChosenCluster;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_config::flags::{self, ServerAction, ServerRole};
@@ -23,6 +20,7 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
 use trireme_local::{choice, commands, enclosure, minikube};
+use trireme_machines::cli::Target;
 use trireme_machines::commands::doctor;
 use trireme_machines::{advice, bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
@@ -68,6 +66,7 @@ fn run(
     Cli {
         command,
         listing,
+        arguments,
         invocation,
     }: Cli,
 ) -> anyhow::Result<ExitCode> {
@@ -81,14 +80,10 @@ fn run(
     match command {
         Command::Enclosure(command) => enclosure::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Local(command) => commands::run(command),
-        Command::Dashboard(options) => single_threaded()?
-            .block_on(dashboard::open(&options))
-            .map(|()| ExitCode::SUCCESS),
-        Command::Why(options) => single_threaded()?.block_on(why::run(&options)),
-        Command::History(options) => single_threaded()?
-            .block_on(history::run(&options))
-            .map(|()| ExitCode::SUCCESS),
-        Command::Undo(options) => single_threaded()?.block_on(undo::run(&options)),
+        Command::Client(command) => {
+            let cluster = ChosenCluster::new(Target::from_arg_matches(&arguments)?);
+            single_threaded()?.block_on(command.run(&cluster))
+        }
         Command::Doctor(options) => single_threaded()?.block_on(doctor(&options)),
         Command::Bootstrap(command) => {
             bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())
@@ -96,7 +91,6 @@ fn run(
         }
         Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
-        Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
         Command::Role(flags::Command::Server(ServerRole::Manage(ServerAction::List { directories }))) => {
             output::end_with_reader();

@@ -1,8 +1,8 @@
 //! `trireme apply`, for local clusters and others.
 
-use crate::addons::declared;
 use crate::cluster::Cluster;
-use crate::{access, twin};
+use crate::{access, choice, twin};
+use trireme_client::addons::declared;
 use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{self, ClusterFile};
 use trireme_host::output::print_json;
@@ -75,7 +75,7 @@ async fn apply(
     }
     let mut differs = commands::follow(access, &file, &how).await?;
     if let Some(wanted) = addons {
-        differs |= declared::apply(&access.client, &wanted, which, how.is_dry_run).await?;
+        differs |= declared::apply(&access.client, &wanted, &choice::names(which), how.is_dry_run).await?;
     }
     Ok(differs)
 }

@@ -41,10 +41,7 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
         Cluster::Local(_) => true,
     };
     if has_name && !rule::is_obvious(&flags, &facts) {
-        advice::set(Names {
-            trireme: choice.cluster.clone(),
-            kubectl: for_kubectl(&choice.cluster),
-        });
+        advice::set(names(&choice.cluster));
     }
     Ok(match choice.cluster {
         Cluster::Local(name) => Some(name),
@@ -66,11 +63,15 @@ pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow:
     Ok(())
 }
 
-/// Returns the context with which kubectl reaches a cluster.
-pub(crate) fn for_kubectl(cluster: &Cluster) -> Source {
-    match cluster {
-        Cluster::Local(name) => Source::of_context(&profile::context(name)),
-        Cluster::Any(source) => source.clone(),
+/// Returns the flags with which this program and kubectl reach a cluster.
+pub fn names(cluster: &Cluster) -> Names {
+    Names {
+        trireme: cluster.flags(),
+        kubectl: match cluster {
+            Cluster::Local(name) => Source::of_context(&profile::context(name)).flags(),
+            Cluster::Any(source) => source.flags(),
+        },
+        is_local: matches!(cluster, Cluster::Local(_)),
     }
 }
 

@@ -6,10 +6,11 @@ use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
 use crate::load::{self, load_archive};
 use crate::twin;
-use crate::{addons, chaos, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
+use crate::{chaos, choice, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
+use trireme_client::addons;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
@@ -114,7 +115,9 @@ async fn up(mut options: Up) -> anyhow::Result<()> {
         Some(file) => twin::up(&options, file).await?,
         None => cluster::up(&options).await?,
     }
-    addons::after_up(&options.selected.profile, &wanted, &options.disable).await?;
+    let connect = || cluster::Cluster::open(&options.selected.profile)?.client();
+    let names = choice::names(&Which::Local(options.selected.profile.clone()));
+    addons::after_up(connect, &names, &wanted, &options.disable).await?;
     if is_for_person() {
         let flag = match &*options.selected.profile {
             DEFAULT_PROFILE => String::new(),

@@ -2,7 +2,6 @@
 //! is a background process.
 
 pub mod access;
-pub mod addons;
 pub mod apply;
 mod chaos;
 pub mod choice;

@@ -11,7 +11,7 @@ pub use engine::{build as build_image, saved as saved_image};
 
 use crate::cli::{Format, Selected, Shown};
 use crate::cluster::{Cluster, pause};
-use crate::{addons, profile, simulated};
+use crate::{profile, simulated};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
@@ -37,9 +37,6 @@ pub enum Command {
     /// Manage the defaults for the flags of `trireme up`; they apply to new clusters
     #[command(subcommand)]
     Config(Config),
-    /// Add an Ingress controller, a registry, monitoring or logging to a cluster
-    #[command(subcommand)]
-    Addons(addons::Command),
     /// Print the address of a local cluster's first node
     Ip(Shown),
     /// Run kubectl on a local cluster, whatever the current context is
@@ -186,7 +183,6 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Config(command) => defaults::run(&command),
-        Command::Addons(command) => single_threaded()?.block_on(addons::run(&command)),
         Command::Ip(Shown { selected, format }) => {
             let profile = Cluster::open(&selected.profile)?.profile;
             let node = profile.with_runtime().next().context("the cluster has no node")?;

@@ -5,10 +5,11 @@ pub mod protection;
 pub mod revocation;
 
 pub use crate::chosen::Cluster;
+pub use trireme_client::output::Output;
 
 use crate::given_flags::GivenFlags;
 use crate::token::{Token, TokenParser};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -283,11 +284,4 @@ impl Target {
     pub fn cluster(&self) -> Cluster {
         crate::chosen::get().clone()
     }
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    #[default]
-    Text,
-    Json,
 }

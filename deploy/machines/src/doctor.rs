@@ -20,7 +20,6 @@ pub use network::choose_pod_range;
 pub use subject::{Node, Subject};
 
 use crate::advice::{self, Names};
-use crate::chosen::Cluster;
 use crate::cli::Output;
 use crate::discovery;
 use crate::given_flags::GivenFlags;
@@ -90,8 +89,9 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
     let findings = match Some(source).filter(Source::is_given) {
         Some(source) => {
             advice::set(Names {
-                trireme: Cluster::Any(source.clone()),
-                kubectl: source.clone(),
+                trireme: source.flags(),
+                kubectl: source.flags(),
+                is_local: false,
             });
             ensure!(
                 !options.describes_machine(),

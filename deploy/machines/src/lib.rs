@@ -6,7 +6,6 @@
 
 pub mod access;
 mod address;
-pub mod advice;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
@@ -17,7 +16,6 @@ pub mod commands;
 pub mod convergence;
 pub mod daemon;
 pub mod desired;
-pub mod diagnosis;
 mod discovery;
 pub mod doctor;
 pub mod foreground;
@@ -25,7 +23,6 @@ pub mod given_flags;
 pub mod images;
 pub mod integrity;
 pub mod keys;
-pub mod leaders;
 mod leave;
 mod maintenance;
 pub mod migration;
@@ -54,3 +51,5 @@ pub mod token;
 pub mod tokens;
 mod unfinished;
 pub mod upgrade;
+
+pub use trireme_client::{advice, diagnosis, leaders};

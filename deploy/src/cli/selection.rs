@@ -1,5 +1,5 @@
-//! Gives the flags that select a cluster to the commands that only read a machine's files.
-//! Such a command doesn't see them: it isn't run if they name a cluster whose files it can't use.
+//! Gives the flags that select a cluster to the commands that don't see them. The client's commands are handed
+//! the cluster. Those that read a machine's files aren't run for a cluster whose files they can't use.
 
 use clap::{Args as _, Command};
 use trireme_machines::cli::Target;
@@ -8,6 +8,7 @@ use trireme_machines::cli::Target;
 const COMMANDS: &[&str] = &[
     "remove", "backup schedule", "backup key", "keys list", "keys rotate", "keys revoke", "keys revoked",
     "keys unrevoke", "server list", "server remove",
+    "why", "history", "undo", "dashboard", "addons list", "addons enable", "addons disable", "debug bundle",
 ];
 
 pub(super) fn add(command: Command) -> Command {

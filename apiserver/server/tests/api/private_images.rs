@@ -5,7 +5,7 @@ use crate::pods::with_running_pod;
 use http::Method;
 use serde_json::{Value, json};
 
-const OBJECTS: &str = include_str!("../../../../deploy/addons/registry/objects.yaml");
+const OBJECTS: &str = include_str!("../../../../client/addons/registry/objects.yaml");
 const FOREIGN: &str = "localhost:5000/trireme-private/default-2/app:1";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,8 @@
 #[cfg(test)]
 mod tests;
 
+pub use trireme_client::cluster::Revision as Changed;
+
 use super::settings::{Settings, Values, changes, to_take};
 use super::state::{Failure, NodeSettings, Report, State};
 use anyhow::Context as _;
@@ -53,15 +55,6 @@ pub(crate) enum Stage {
     Done,
     /// The settings are those from before this revision.
     Undone(u64),
-}
-
-/// The settings that a revision has changed. Nodes may read it, so it has no values.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
-    pub revision: u64,
-    /// In seconds since the Unix epoch.
-    pub time: i64,
-    pub keys: BTreeSet<String>,
 }
 
 /// A node that reports its settings.

@@ -1,0 +1,39 @@
+//! The client's part of the command line. The binary adds the flags that select a cluster.
+
+use crate::cluster::Cluster;
+use crate::{addons, dashboard, debug, history, undo, why};
+use clap::Subcommand;
+use std::process::ExitCode;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show what is broken in a cluster, a namespace or an object, with cause, evidence and remedy
+    Why(why::Why),
+    /// List who changed what, or show one change
+    History(history::History),
+    /// Restore a changed or deleted object or namespace from the history, after a preview
+    Undo(undo::Undo),
+    /// Open the web console, signed in as the user of the kubeconfig
+    Dashboard(dashboard::Dashboard),
+    /// Add an Ingress controller, a registry, monitoring or logging to a cluster
+    #[command(subcommand)]
+    Addons(addons::Command),
+    /// Collect diagnostic data for a bug report
+    #[command(subcommand)]
+    Debug(debug::Command),
+}
+
+impl Command {
+    /// Runs the command, and returns its exit code.
+    pub async fn run(&self, cluster: &dyn Cluster) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Why(options) => return why::run(options, cluster).await,
+            Self::Undo(options) => return undo::run(options, cluster).await,
+            Self::History(options) => history::run(options, cluster).await?,
+            Self::Dashboard(options) => dashboard::open(options, cluster).await?,
+            Self::Addons(command) => addons::run(command, cluster).await?,
+            Self::Debug(command) => debug::run(command, cluster).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

@@ -1,0 +1,33 @@
+//! Collects the facts that a bug report needs.
+
+mod archive;
+mod bundle;
+mod harmless;
+mod mask;
+mod secret_index;
+
+use crate::cluster::Cluster;
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Write a support bundle for a bug report: versions, state, objects and logs, without Secrets
+    Bundle(Bundle),
+}
+
+#[derive(Debug, Args)]
+pub struct Bundle {
+    /// File to write [default: trireme-debug-TIME.tar.gz in the current directory]
+    pub file: Option<PathBuf>,
+    /// Number of recent lines of each log
+    #[arg(long, value_name = "LINES", default_value_t = 5000)]
+    pub tail: usize,
+}
+
+/// Runs a `trireme debug` subcommand.
+pub async fn run(command: &Command, cluster: &dyn Cluster) -> anyhow::Result<()> {
+    match command {
+        Command::Bundle(options) => bundle::write(options, cluster).await,
+    }
+}

@@ -1,0 +1,19 @@
+//! The commands that use a cluster through its API: `why`, `history`, `undo`, `dashboard`, `addons` and `debug`.
+//!
+//! This crate doesn't know how clusters are set up. The binary hands each command a [`cluster::Cluster`].
+
+pub mod addons;
+pub mod advice;
+pub mod cluster;
+mod command;
+mod dashboard;
+mod debug;
+pub mod diagnosis;
+mod history;
+pub mod leaders;
+pub mod output;
+mod subject;
+mod undo;
+mod why;
+
+pub use command::Command;
