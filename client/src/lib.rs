@@ -12,6 +12,7 @@ pub mod diagnosis;
 mod history;
 pub mod leaders;
 pub mod output;
+pub mod status;
 mod subject;
 mod undo;
 mod why;

@@ -8,9 +8,10 @@ use super::cluster_dns::ClusterDns;
 use super::images::Images;
 use super::manifest::{ADDON_LABEL, CLAIM, DEFAULT_CLASS, INGRESS_CLASS, Manifest, NAMESPACE, Object};
 use super::readiness::{Observed, Obstacle, Working};
+use crate::diagnosis;
 use anyhow::{Context as _, bail};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{Event, Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::networking::v1::IngressClass;
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Resource, ResourceExt as _};
@@ -234,7 +235,6 @@ impl Installation {
             deployments: self.existing().await?,
             daemon_sets: self.existing().await?,
             services: self.existing().await?,
-            claims: self.existing().await?,
             pods: api::bounded(pods.list(&own)).await?.items,
             nodes: api::bounded(nodes.list(&real)).await?.items,
         })
@@ -250,20 +250,19 @@ impl Installation {
         for object in &self.manifest.objects {
             if object.is(&K::kind(&())) {
                 let found = api::bounded(of_kind.get_opt(object.name())).await?;
-                existing.extend(found.filter(|found| object.is(CLAIM) || self.owns(found)));
+                existing.extend(found.filter(|found| self.owns(found)));
             }
         }
         Ok(existing)
     }
 
-    /// Adds the newest event to an obstacle, if it can be read.
+    /// Adds the diagnosis to an obstacle, if the API server gives one.
     async fn describe(&self, obstacle: Obstacle) -> String {
-        let Some(uid) = &obstacle.events_of else {
+        let Some(query) = &obstacle.query else {
             return obstacle.text;
         };
-        let of_object = ListParams::default().fields(&format!("involvedObject.uid={uid}"));
-        let events = api::bounded(self.namespaced::<Event>().list(&of_object)).await;
-        obstacle.with_events(&events.map(|events| events.items).unwrap_or_default())
+        let report = diagnosis::fetch(&self.client, query).await;
+        obstacle.explain(report.unwrap_or_default().problems.first())
     }
 
     /// The name of a default IngressClass that would compete with this add-on's.

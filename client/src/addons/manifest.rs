@@ -22,8 +22,6 @@ use std::fmt;
 pub const NAMESPACE: &str = "kube-system";
 /// The label that marks an object as part of an add-on. Its value is the add-on's name.
 pub const ADDON_LABEL: &str = "trireme.io/addon";
-/// The label of a pod whose value is the name of its Deployment or DaemonSet.
-pub const WORKLOAD_LABEL: &str = "app.kubernetes.io/name";
 pub const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The annotation that restarts an add-on's pods when its files change.
 pub const FILES_HASH: &str = "trireme.io/files-hash";

@@ -1,14 +1,14 @@
-//! Decides whether an add-on works, and names the obstacle if it doesn't.
+//! Decides whether an add-on works. If it doesn't, the API server's diagnosis says why.
 //!
 //! The probes in the manifests test each add-on's function, so ready pods mean a working add-on.
 
-use super::manifest::{WORKLOAD_LABEL, images_of};
+use super::manifest::{NAMESPACE, images_of};
+use crate::{advice, diagnosis};
+use diagnosis_core::Problem;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
-use k8s_openapi::api::core::v1::{ContainerStatus, Event, Node, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::{Resource, ResourceExt as _};
-use kuberules::status::{is_node_ready, is_pod_ready, pod_condition};
-
-const PULL_FAILURES: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
+use kuberules::status::is_node_ready;
 
 /// An add-on's objects in a cluster, and the nodes on which it may run.
 #[derive(Default)]
@@ -16,7 +16,6 @@ pub struct Observed {
     pub deployments: Vec<Deployment>,
     pub daemon_sets: Vec<DaemonSet>,
     pub services: Vec<Service>,
-    pub claims: Vec<PersistentVolumeClaim>,
     pub pods: Vec<Pod>,
     pub nodes: Vec<Node>,
 }
@@ -31,36 +30,37 @@ pub struct Working {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Obstacle {
     pub text: String,
-    /// The UID of an object whose events say more.
-    pub events_of: Option<String>,
+    /// The query for the diagnosis of the object that isn't ready.
+    pub query: Option<String>,
 }
 
 impl Obstacle {
     pub fn plain(text: String) -> Self {
+        Self { text, query: None }
+    }
+
+    fn new<K: Resource<DynamicType = ()>>(object: &K, state: &str) -> Self {
+        let (group, resource, name) = (K::group(&()), K::plural(&()), object.name_any());
         Self {
-            text,
-            events_of: None,
+            text: format!("{} `{name}` {state}", K::kind(&())),
+            query: Some(format!(
+                "group={group}&resource={resource}&namespace={NAMESPACE}&name={name}"
+            )),
         }
     }
 
-    fn of(object: &impl Resource, text: String) -> Self {
-        Self {
-            text,
-            events_of: object.meta().uid.clone(),
+    /// Returns the text with the worst problem of the object's diagnosis.
+    pub fn explain(self, problem: Option<&Problem>) -> String {
+        let Some(problem) = problem else {
+            let hint = format!("`kubectl -n {NAMESPACE} get pods,events` shows more");
+            return format!("{}; {}", self.text, advice::text(&hint));
+        };
+        let mut problem = problem.clone();
+        if problem.rule == "pull" {
+            problem.remedy += " `--image-registry` or `--image` of `addons enable` names another source.";
         }
-    }
-
-    /// The text with the message of the newest event. Warnings take precedence.
-    pub fn with_events(self, events: &[Event]) -> String {
-        let newest = events.iter().max_by_key(|event| {
-            let time = event.last_timestamp.as_ref().map(|time| time.0);
-            let time = time.or(event.event_time.as_ref().map(|time| time.0));
-            (event.type_.as_deref() == Some("Warning"), time)
-        });
-        match newest.and_then(|event| event.message.as_deref()) {
-            Some(message) => format!("{}: {}", self.text, message.trim()),
-            None => self.text,
-        }
+        let details = diagnosis::details(&problem, &[]).join("\n");
+        format!("{}\n{}\n{details}", self.text, diagnosis::headline(&problem))
     }
 }
 
@@ -77,15 +77,17 @@ impl Observed {
     pub fn verdict(&self) -> Result<Working, Obstacle> {
         let mut working = Working::default();
         for deployment in &self.deployments {
+            if wanted_replicas(deployment) == 0 {
+                return Err(Obstacle::new(deployment, "is scaled to 0"));
+            }
             if !is_rolled_out(deployment) {
-                return Err(self.obstacle(deployment, deployment_obstacle(deployment)));
+                return Err(Obstacle::new(deployment, "isn't rolled out"));
             }
         }
         let down = self.nodes_down();
         for set in &self.daemon_sets {
             if !runs_everywhere(set, down.len()) {
-                let text = format!("DaemonSet `{}` isn't ready on every node", set.name_any());
-                return Err(self.obstacle(set, Obstacle::of(set, text)));
+                return Err(Obstacle::new(set, "isn't ready on every node"));
             }
         }
         if !self.daemon_sets.is_empty() && !down.is_empty() {
@@ -96,8 +98,8 @@ impl Observed {
             working.notes.push(note);
         }
         for service in self.services.iter().filter(|service| is_load_balancer(service)) {
-            let text = format!("Service `{}` has no external address", service.name_any());
-            working.address = address(service).ok_or_else(|| Obstacle::of(service, text))?;
+            working.address =
+                address(service).ok_or_else(|| Obstacle::new(service, "has no external address"))?;
         }
         Ok(working)
     }
@@ -115,72 +117,6 @@ impl Observed {
         let is_down = |node: &&Node| !is_node_ready(node);
         self.nodes.iter().filter(is_down).map(Node::name_any).collect()
     }
-
-    /// The obstacle of one of the workload's pods, or `otherwise`.
-    fn obstacle(&self, workload: &impl Resource, otherwise: Obstacle) -> Obstacle {
-        self.reachable_pods()
-            .filter(|pod| pod.labels().get(WORKLOAD_LABEL) == workload.meta().name.as_ref())
-            .filter(|pod| pod.metadata.deletion_timestamp.is_none())
-            .find_map(|pod| self.pod_obstacle(pod))
-            .unwrap_or(otherwise)
-    }
-
-    fn pod_obstacle(&self, pod: &Pod) -> Option<Obstacle> {
-        let name = pod.name_any();
-        let status = pod.status.as_ref()?;
-        if is_pod_ready(pod) {
-            return None;
-        }
-        if pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
-            let mut text = format!("pod `{name}` has no node");
-            if let Some(why) =
-                pod_condition(pod, "PodScheduled").and_then(|scheduled| scheduled.message.as_ref())
-            {
-                text = format!("{text} ({why})");
-            }
-            return Some(match self.claims.iter().find(|claim| is_pending(claim)) {
-                Some(claim) => Obstacle::of(
-                    claim,
-                    format!("{text}, and its claim `{}` is pending", claim.name_any()),
-                ),
-                None => Obstacle::plain(text),
-            });
-        }
-        let mut containers = status.container_statuses.iter().flatten();
-        Some(
-            match containers.find_map(|container| container_failure(&name, container)) {
-                Some(text) => Obstacle::plain(text),
-                None => Obstacle::of(pod, format!("pod `{name}` isn't ready")),
-            },
-        )
-    }
-}
-
-fn container_failure(pod: &str, container: &ContainerStatus) -> Option<String> {
-    let name = &container.name;
-    let state = container.state.as_ref()?;
-    if state.running.is_some() {
-        return None;
-    }
-    if let Some(waiting) = &state.waiting
-        && let Some(reason) = waiting.reason.as_deref()
-        && PULL_FAILURES.contains(&reason)
-    {
-        return Some(format!(
-            "pod `{pod}` can't pull `{}` ({}); load it with `trireme image load`, or name another source with \
-             `trireme addons enable --image-registry` or `--image`",
-            container.image,
-            waiting.message.as_deref().unwrap_or(reason)
-        ));
-    }
-    let earlier = container.last_state.as_ref();
-    let ended = (state.terminated.as_ref()).or(earlier.and_then(|state| state.terminated.as_ref()))?;
-    Some(format!(
-        "container `{name}` of pod `{pod}` ended with code {} ({}); `kubectl -n kube-system logs {pod} -c {name}` \
-         shows its output",
-        ended.exit_code,
-        (ended.message.as_deref().or(ended.reason.as_deref())).unwrap_or("no reason given")
-    ))
 }
 
 fn wanted_replicas(deployment: &Deployment) -> i32 {
@@ -188,30 +124,17 @@ fn wanted_replicas(deployment: &Deployment) -> i32 {
     spec.and_then(|spec| spec.replicas).unwrap_or(1)
 }
 
-/// Follows `kubectl rollout status` (`polymorphichelpers/rollout_status.go`), but needs at least one pod.
+/// Follows `kubectl rollout status` (`polymorphichelpers/rollout_status.go`).
 fn is_rolled_out(deployment: &Deployment) -> bool {
     let wanted = wanted_replicas(deployment);
     deployment.status.as_ref().is_some_and(|status| {
-        wanted > 0
-            && status.observed_generation >= deployment.metadata.generation
+        status.observed_generation >= deployment.metadata.generation
             && [
                 status.replicas,
                 status.updated_replicas,
                 status.available_replicas,
             ] == [Some(wanted); 3]
     })
-}
-
-fn deployment_obstacle(deployment: &Deployment) -> Obstacle {
-    let statuses = deployment.status.iter();
-    let mut conditions = statuses.flat_map(|status| status.conditions.iter().flatten());
-    let failure = conditions.find(|condition| condition.type_ == "ReplicaFailure");
-    let why = match failure.and_then(|failure| failure.message.as_ref()) {
-        Some(message) => format!("can't create its pod: {message}"),
-        None if wanted_replicas(deployment) == 0 => "is scaled to 0".to_owned(),
-        None => "isn't rolled out".to_owned(),
-    };
-    Obstacle::plain(format!("Deployment `{}` {why}", deployment.name_any()))
 }
 
 /// Whether the current pod is available on all nodes but those that are down.
@@ -223,11 +146,6 @@ fn runs_everywhere(set: &DaemonSet, nodes_down: usize) -> bool {
             && status.updated_number_scheduled >= needed
             && status.number_available >= needed
     })
-}
-
-fn is_pending(claim: &PersistentVolumeClaim) -> bool {
-    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-    phase.is_none_or(|phase| phase == "Pending")
 }
 
 fn is_load_balancer(service: &Service) -> bool {

@@ -193,74 +193,23 @@ fn an_installed_addon_has_the_images_of_its_workloads() {
     assert_eq!(observed.images(), ["mirror/a:1", "mirror/b:1"]);
 }
 
-/// A Deployment whose only pod is in this state.
-fn starting(node: Option<&str>, status: &Value) -> Observed {
-    Observed {
-        deployments: vec![typed(json!({
-            "metadata": {"name": "d", "generation": 1},
-            "status": {"observedGeneration": 1, "replicas": 1, "updatedReplicas": 1},
-        }))],
-        pods: vec![typed(json!({
-            "metadata": {"name": "p", "uid": "pod", "labels": {"app.kubernetes.io/name": "d"}},
-            "spec": {"nodeName": node, "containers": []},
-            "status": status,
-        }))],
+#[test]
+fn the_diagnosis_says_why_a_workload_is_not_ready() {
+    let observed = Observed {
+        deployments: vec![typed(json!({"metadata": {"name": "d"}}))],
         ..Observed::default()
-    }
-}
-
-fn container(state: &Value, last: &Value) -> Value {
-    json!({"containerStatuses": [{
-        "name": "c", "image": "i:1", "imageID": "", "ready": false, "restartCount": 0, "state": state, "lastState": last,
-    }]})
-}
-
-#[test]
-fn a_failed_pull_and_a_crash_are_named() {
-    let why = |state: Value, last: Value| {
-        let observed = starting(Some("n"), &container(&state, &last));
-        observed.verdict().unwrap_err().text
     };
-    let pull = why(
-        json!({"waiting": {"reason": "ErrImagePull", "message": "no such host"}}),
-        json!({}),
-    );
-    assert!(
-        pull.starts_with("pod `p` can't pull `i:1` (no such host)"),
-        "{pull}"
-    );
-    let crash = why(
-        json!({"waiting": {"reason": "CrashLoopBackOff"}}),
-        json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}}),
-    );
-    assert!(crash.contains("ended with code 137 (OOMKilled)"), "{crash}");
-}
-
-#[test]
-fn a_pending_claim_is_named_with_its_warning() {
-    let unscheduled =
-        json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "unbound"}]});
-    let mut observed = starting(None, &unscheduled);
-    observed.claims = vec![typed(
-        json!({"metadata": {"name": "data", "uid": "claim"}, "status": {"phase": "Pending"}}),
-    )];
-    let obstacle = observed.verdict().unwrap_err();
-    assert_eq!(obstacle.events_of.as_deref(), Some("claim"));
-    let event = |kind: &str, second: u8, message: &str| {
-        typed(json!({
-            "metadata": {}, "involvedObject": {}, "type": kind, "message": message,
-            "lastTimestamp": format!("2026-01-01T00:00:0{second}Z"),
-        }))
-    };
-    let events = [
-        event("Warning", 2, "no such class"),
-        event("Warning", 1, "older"),
-        event("Normal", 3, "waiting"),
-    ];
+    let obstacle = || observed.verdict().unwrap_err();
     assert_eq!(
-        obstacle.with_events(&events),
-        "pod `p` has no node (unbound), and its claim `data` is pending: no such class"
+        obstacle().query.unwrap(),
+        "group=apps&resource=deployments&namespace=kube-system&name=d"
     );
+    let pull = typed(json!({"rule": "pull", "cause": "No image.", "evidence": ["no such host"]}));
+    let text = obstacle().explain(Some(&pull));
+    for words in ["Deployment `d`", "No image.", "no such host", "--image-registry"] {
+        assert!(text.contains(words), "{text}");
+    }
+    assert!(obstacle().explain(None).contains("get pods,events"));
 }
 
 #[test]

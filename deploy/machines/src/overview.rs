@@ -15,8 +15,8 @@ mod tests;
 mod text;
 mod verdict;
 
-pub use servers::answers;
 pub use store::{StoreMember, store};
+pub use trireme_client::status::answers;
 pub use verdict::{MachineNeeded, MachineUnhealthy};
 
 use crate::access::Access;
@@ -33,6 +33,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
+use trireme_client::status::{Depth, Reports};
 use trireme_config::api;
 use trireme_config::flags::Location;
 use trireme_config::identity::Identity;
@@ -103,12 +104,6 @@ pub enum Section {
     Diagnosis,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Depth {
-    Cluster,
-    Status,
-}
-
 /// Why no API server can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ApiUnavailable {
@@ -166,7 +161,7 @@ impl Overview {
 
     async fn examine(access: &Access, keys: &[PathBuf], depth: Depth) -> Self {
         // The API server waits for the same silent members as this command, so both wait at the same time.
-        let mut early = pin!(maybe_done(problems::request(&access.client, depth)));
+        let mut early = pin!(maybe_done(Reports::request(&access.client, depth)));
         let mut parts = pin!(Self::of_parts(access, depth));
         let (mut overview, client) = tokio::select! {
             found = &mut parts => found,
@@ -176,8 +171,9 @@ impl Overview {
             Ok(client) => {
                 early.as_mut().await;
                 let reports = match early.take_output() {
-                    Some(reports) if !reports.may_be_outdated(&overview) => reports,
-                    _ => problems::request(&client, depth).await,
+                    Some(reports) if !reports.fail_cluster() || !overview.is_healthy() => reports,
+                    // The parts worked after the reports were made, as after a change of leaders.
+                    _ => Reports::request(&client, depth).await,
                 };
                 overview.add_reports(reports);
             }

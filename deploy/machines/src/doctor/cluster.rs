@@ -4,7 +4,7 @@ use super::Subject;
 use super::finding::{Check, Finding};
 use crate::access::Access;
 use crate::diagnosis;
-use crate::overview::{AFTER_REMOVAL, Overview, Section};
+use crate::overview::{Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;
 use apiserver_server::store_health::host;
@@ -29,7 +29,7 @@ const CLUSTER: Check = Check("cluster");
 /// The other machines that this one must be able to reach are added to `subject`.
 pub async fn examine(source: &Source, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::of(source)?;
-    let overview = Overview::of(&access, &[]).await;
+    let mut overview = Overview::of(&access, &[]).await;
     let own = subject.address.map(|address| address.to_string());
     let is_other = |address: &str| Some(address) != own.as_deref();
     let servers = overview.servers.iter().map(|server| server.name.clone());
@@ -46,14 +46,10 @@ pub async fn examine(source: &Source, mut subject: Subject) -> anyhow::Result<(V
             .peers
             .extend(agents.map(|address| ("node agent", format!("{address}:{AGENT_PORT}"))));
     }
-    let mut findings = evaluate(&overview);
-    if let Some(own) = own.filter(|own| !subject.listen.is_empty() && overview.lacks(own)) {
-        findings.push(SERVERS.error(
-            format!("this server, {own}, isn't part of the cluster"),
-            AFTER_REMOVAL,
-        ));
+    if let Some(own) = own.filter(|_| !subject.listen.is_empty()) {
+        overview.seen_from(&own);
     }
-    Ok((findings, subject))
+    Ok((evaluate(&overview), subject))
 }
 
 /// Checks a worker's own node, which is all that a worker can see of the cluster.
@@ -121,10 +117,6 @@ fn evaluate(overview: &Overview) -> Vec<Finding> {
         );
         if findings.len() == before {
             findings.push(match overview.unknown.get(&section) {
-                Some(reason) if section == Section::Servers => check.error(
-                    format!("none is known to work: {reason}"),
-                    "run `trireme doctor` on a server",
-                ),
                 Some(reason) => check.unknown(reason),
                 None => check.ok(if_well),
             });
@@ -137,7 +129,7 @@ fn evaluate(overview: &Overview) -> Vec<Finding> {
 fn finding(problem: &Problem) -> Finding {
     let check = match &*problem.rule {
         "store" | "quorum" => STORE,
-        "apiserver" => SERVERS,
+        "apiserver" | "membership" => SERVERS,
         "node" => NODES,
         _ => CLUSTER,
     };

@@ -1,13 +1,13 @@
-//! Combines the API server's diagnosis with what this command has seen for itself.
+//! Judges a cluster's health, for all commands. These are the rules for the facts that only a command sees, and
+//! their problems join those of the API server's diagnosis.
 //!
 //! The command reaches the store and the servers by other paths than an API server does.
 //! And it is the only witness if no API server responds, or if they run an earlier release.
 
-use super::{Depth, Overview, Part, Section};
-use crate::diagnosis::{self, Error, fails_cluster, failure};
-use diagnosis_core::{Gap, Problem, Report};
-use std::time::Duration;
-use tokio::time::timeout;
+use super::{AFTER_REMOVAL, Overview, Section};
+use diagnosis_core::Problem;
+use trireme_client::diagnosis::{Error, fails_cluster, failure};
+use trireme_client::status::{Reports, add_unless_reported, gap};
 
 const ON_ITS_MACHINE: &str =
     "Check that the machine is up and can be reached, and run `trireme doctor` on it.";
@@ -16,78 +16,27 @@ const WITHOUT_RECORD: &str = "Run `trireme doctor` on that machine. If it has be
 const ASK_THE_MAJORITY: &str =
     "First run `trireme status` on the silent members, which may be working together. ";
 const MOST_NODES: usize = 10;
-/// The workloads of a large cluster must not hold up its verdict.
-const WORKLOADS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The cluster has a report of its own, so that its verdict doesn't depend on the number or state
-/// of the workloads.
-pub(super) struct Reports {
-    pub cluster: Result<Report, Error>,
-    pub everything: Option<Result<Report, Error>>,
-}
-
-pub(super) async fn request(client: &kube::Client, depth: Depth) -> Reports {
-    let everything = async {
-        match depth {
-            Depth::Cluster => None,
-            Depth::Status => {
-                let late = |_| {
-                    Err(Error::Unavailable(
-                        "no response yet; `trireme why -A` waits longer".to_owned(),
-                    ))
-                };
-                Some(
-                    timeout(WORKLOADS_TIMEOUT, diagnosis::fetch(client, diagnosis::EVERYTHING))
-                        .await
-                        .unwrap_or_else(late),
-                )
-            }
-        }
-    };
-    let (cluster, everything) = tokio::join!(diagnosis::fetch(client, diagnosis::CLUSTER), everything);
-    Reports { cluster, everything }
-}
-
-impl Reports {
-    /// Whether these reports alone would fail a cluster whose parts worked afterwards, as after a
-    /// change of leaders.
-    pub fn may_be_outdated(&self, later: &Overview) -> bool {
-        let is_missing = self
-            .cluster
-            .as_ref()
-            .is_err_and(|error| *error != Error::Unsupported);
-        let reports = self.cluster.iter().chain(self.everything.iter().flatten());
-        let fails = reports.flat_map(|report| &report.problems).any(fails_cluster);
-        (is_missing || fails) && later.is_healthy()
-    }
-}
 
 impl Overview {
+    /// Whether the diagnosis finds no failure of the cluster, and has all the facts that it needs.
+    ///
+    /// It doesn't need store members that can't be queried from here, because the API servers are only ready if
+    /// the store works.
+    pub fn is_healthy(&self) -> bool {
+        let needed = [Section::Leaders, Section::Nodes, Section::Diagnosis];
+        let own = self.own_problems();
+        needed.iter().all(|section| !self.unknown.contains_key(section))
+            && !self.diagnosis.problems.iter().chain(&own).any(fails_cluster)
+    }
+
     pub(super) fn add_reports(&mut self, reports: Reports) {
-        let mut report = match reports.cluster {
-            Ok(report) => report,
-            Err(error) => return self.lacks_diagnosis(&error),
-        };
-        match reports.everything {
-            Some(Ok(everything)) => {
-                // The larger report also says which workloads a problem affects.
-                report.problems.retain(|problem| {
-                    !everything
-                        .problems
-                        .iter()
-                        .any(|other| other.about == problem.about && covers(other, problem))
-                });
-                report.problems.extend(everything.problems);
-                report.omitted = report.omitted.max(everything.omitted);
-                report.gaps.extend(everything.gaps);
-                report.gaps.sort();
-                report.gaps.dedup();
+        match reports.merge() {
+            Ok(report) => {
+                let own = std::mem::replace(&mut self.diagnosis, report).problems;
+                add_unless_reported(&mut self.diagnosis, own);
             }
-            Some(Err(error)) => report.gaps.push(gap("workloads", &error)),
-            None => {}
+            Err(error) => self.lacks_diagnosis(&error),
         }
-        let own = std::mem::replace(&mut self.diagnosis, report).problems;
-        self.add_unless_reported(own);
     }
 
     /// Servers of earlier releases are judged by their parts alone.
@@ -98,7 +47,14 @@ impl Overview {
         }
     }
 
-    /// Adds a problem for the API servers, leaders and nodes that don't work.
+    /// Records that the overview was taken on the server with this IP address.
+    /// A removed server can still query the others, whose health says nothing about its own.
+    pub fn seen_from(&mut self, address: &str) {
+        self.unlisted_server = self.lacks(address).then(|| address.to_owned());
+        self.add_own_problems();
+    }
+
+    /// Applies the rules to the facts so far. It can be repeated.
     pub(crate) fn add_own_problems(&mut self) {
         if self.has_silent_majority()
             && let Some(lost) = self
@@ -106,10 +62,16 @@ impl Overview {
                 .problems
                 .iter_mut()
                 .find(|problem| problem.rule == "quorum")
+            && !lost.remedy.starts_with(ASK_THE_MAJORITY)
         {
             "No quorum of the store can be reached from here. Pods keep running.".clone_into(&mut lost.cause);
             lost.remedy.insert_str(0, ASK_THE_MAJORITY);
         }
+        let own = self.own_problems();
+        add_unless_reported(&mut self.diagnosis, own);
+    }
+
+    fn own_problems(&self) -> Vec<Problem> {
         let mut own = Vec::new();
         for server in self.servers.iter().filter(|server| !server.healthy) {
             let remedy = if server.machine.is_some() {
@@ -121,7 +83,8 @@ impl Overview {
                 "The API server {} isn't ready.",
                 server.machine.as_ref().unwrap_or(&server.name)
             );
-            own.push(failure("apiserver", cause, vec![evidence(server)], remedy));
+            let evidence = evidence(&server.name, server.message.as_deref());
+            own.push(failure("apiserver", cause, vec![evidence], remedy));
         }
         for leader in self.leaders.iter().filter(|leader| !leader.healthy) {
             let cause = format!("No leader of the {} is known to work.", leader.of);
@@ -133,52 +96,51 @@ impl Overview {
                 remedy,
             ));
         }
-        let unready = || self.nodes.iter().filter(|node| !node.healthy);
-        if unready().next().is_some() {
-            let cause = format!(
-                "{} of {} nodes aren't ready.",
-                unready().count(),
-                self.nodes.len()
-            );
-            own.push(failure(
-                "node",
+        own.extend(self.unknown.get(&Section::Servers).map(|reason| {
+            let cause = "No API server is known to work.".to_owned();
+            failure(
+                "apiserver",
                 cause,
-                unready().take(MOST_NODES).map(evidence).collect(),
-                ON_ITS_MACHINE,
-            ));
-        }
+                vec![reason.clone()],
+                "Run `trireme doctor` on a server.",
+            )
+        }));
+        own.extend(self.unlisted_server.as_ref().map(|address| {
+            let cause = format!("This server, {address}, isn't part of the cluster.");
+            failure("membership", cause, Vec::new(), &format!("{AFTER_REMOVAL}."))
+        }));
+        own.extend(self.store_problem());
+        own.extend(self.node_problem());
         own.extend(self.settings.as_ref().and_then(|settings| settings.problem()));
-        self.add_unless_reported(own);
+        own
     }
 
-    fn add_unless_reported(&mut self, mut own: Vec<Problem>) {
-        let reported = &mut self.diagnosis.problems;
-        own.retain(|own| !reported.iter().any(|other| covers(other, own)));
-        // The diagnosis only infers from a missing lease what this command has tried.
-        if own.iter().any(|own| own.rule == "apiserver") {
-            reported.retain(|other| other.rule != "apiserver");
+    /// The API server's rule for the store says more, but finds no failure while the quorum is unknown.
+    fn store_problem(&self) -> Option<Problem> {
+        let failing = self
+            .store
+            .iter()
+            .filter(|member| !member.healthy && !member.was_skipped);
+        let failing = failing.map(|member| evidence(&member.endpoint, member.message.as_deref()));
+        let evidence = Vec::from_iter(failing.chain(self.alarms.iter().cloned()));
+        let is_explained = self.diagnosis.problems.iter().any(|other| other.rule == "quorum");
+        let cause = "A member of the store doesn't work.".to_owned();
+        (!evidence.is_empty() && !is_explained).then(|| failure("store", cause, evidence, ON_ITS_MACHINE))
+    }
+
+    fn node_problem(&self) -> Option<Problem> {
+        let unready = self.nodes.iter().filter(|node| !node.healthy);
+        let (mut count, mut total) = (unready.clone().count(), self.nodes.len());
+        for zone in self.simulated_nodes.values() {
+            count += zone.total - zone.ready;
+            total += zone.total;
         }
-        reported.extend(own);
-        diagnosis::conclude(&mut self.diagnosis);
+        let cause = format!("{count} of {total} nodes aren't ready.");
+        let evidence = unready.map(|node| evidence(&node.name, node.message.as_deref()));
+        (count > 0).then(|| failure("node", cause, evidence.take(MOST_NODES).collect(), ON_ITS_MACHINE))
     }
 }
 
-fn covers(one: &Problem, other: &Problem) -> bool {
-    one.rule == other.rule && one.severity <= other.severity
-}
-
-fn evidence(part: &Part) -> String {
-    format!(
-        "{}: {}",
-        part.name,
-        part.message.as_deref().unwrap_or("not ready")
-    )
-}
-
-fn gap(what: &str, error: &Error) -> Gap {
-    Gap {
-        what: what.to_owned(),
-        forbidden: false,
-        reason: error.to_string(),
-    }
+fn evidence(name: &str, message: Option<&str>) -> String {
+    format!("{name}: {}", message.unwrap_or("not ready"))
 }

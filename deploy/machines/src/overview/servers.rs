@@ -6,7 +6,7 @@ use apiserver_server::store_health::{Machine, StoreHealth, host};
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::time::timeout;
-use trireme_config::api;
+use trireme_client::status::answers;
 use trireme_config::flags::Location;
 use trireme_host::output::explain;
 
@@ -61,42 +61,4 @@ pub(super) async fn complete(access: &Access, listed: &[Part], store: Option<&St
 async fn send_probe(access: &Access, address: &str) -> Result<(), String> {
     let client = access.client_of(address).map_err(|error| explain(&error))?;
     answers(&client).await
-}
-
-/// Checks that an API server is ready. The error is a one-line reason.
-pub async fn answers(client: &kube::Client) -> Result<(), String> {
-    api::healthy(client).await.map_err(
-        |error| match error.root_cause().downcast_ref::<std::io::Error>() {
-            Some(cause) => format!("unreachable: {cause}"),
-            None => failed_checks(&explain(&error)),
-        },
-    )
-}
-
-/// Summarizes the failed checks in a `/readyz` response.
-/// Text in any other format is returned on a single line.
-pub(super) fn failed_checks(response: &str) -> String {
-    let failed = response
-        .lines()
-        .filter_map(|line| line.strip_prefix("[-]")?.split_once(" failed: "));
-    let say = |(check, reason): (&str, &str)| {
-        let what = match check {
-            "etcd" => "can't use the store".to_owned(),
-            "shutdown" => "is shutting down".to_owned(),
-            "audit-log" => "can't write its audit log, whose disk doesn't respond".to_owned(),
-            "stored-objects" => "can't read a stored value; its log names the key".to_owned(),
-            "informer-sync" => "is filling its caches".to_owned(),
-            "poststarthook/start-up-objects" => "is starting".to_owned(),
-            other => format!("fails the check {other}"),
-        };
-        match reason {
-            "reason withheld" => what,
-            reason => format!("{what} ({reason})"),
-        }
-    };
-    let said: Vec<String> = failed.map(say).collect();
-    if said.is_empty() {
-        return response.split_whitespace().collect::<Vec<_>>().join(" ");
-    }
-    said.join("; ")
 }

@@ -1,12 +1,11 @@
-use super::problems::Reports;
 use super::round_trips::mean_ms;
-use super::servers::failed_checks;
 use super::{Leader, Overview, Part, Section, StoreMember, regions};
 use crate::desired::rollout::{self, Progress, Rollout};
 use crate::desired::state::Report;
 use crate::diagnosis::Error;
 use apiserver_server::store_health::Quorum;
 use serde_json::json;
+use trireme_client::status::Reports;
 use trireme_config::flags::Location;
 
 /// Builds an overview in which machine `n` has the address `10.0.0.n`.
@@ -39,9 +38,17 @@ fn a_cluster_is_healthy_only_if_all_parts_are_known_to_work() {
             message: None,
         });
         change(&mut overview);
+        overview.add_own_problems();
+        let is_explained = overview.lines().concat().contains("FAILING") || !overview.unknown.is_empty();
+        assert_eq!(is_explained, !overview.is_healthy());
         overview.is_healthy()
     };
     assert!(is_healthy(|_| {}));
+    assert!(!is_healthy(|overview| overview
+        .simulated_nodes
+        .entry(String::new())
+        .or_default()
+        .total = 1));
     assert!(!is_healthy(|overview| overview.store[2].healthy = false));
     assert!(!is_healthy(|overview| overview.servers[2].healthy = false));
     assert!(!is_healthy(|overview| overview.leaders[0].healthy = false));
@@ -149,8 +156,6 @@ fn without_a_quorum_nothing_is_counted_as_zero() {
         assert!(text.contains(wanted), "{text}");
     }
     assert!(!text.contains("0 of 0"), "{text}");
-    let readyz = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]shutdown ok\nreadyz check failed\n";
-    assert_eq!(failed_checks(readyz), "can't use the store");
 }
 
 #[test]

@@ -3,13 +3,9 @@
 use super::regions::{Left, Region};
 use super::{AFTER_REMOVAL, Overview, Part, Section, StoreMember};
 use crate::desired::rollout::{self, Progress};
-use crate::diagnosis;
 use apiserver_server::store_health::Quorum;
-use diagnosis_core::{Scope, Verdict};
+use trireme_client::status::problem_lines;
 use trireme_host::output::printable;
-
-/// How many problems are listed.
-const MOST_PROBLEMS: usize = 10;
 
 const SILENT_MAJORITY: [&str; 2] = [
     "  The members that can't be reached from here are a majority, and may be working without this machine.",
@@ -62,7 +58,7 @@ impl Overview {
                     .iter()
                     .map(|schedule| format!("backups: {schedule}")),
             ),
-            self.problem_lines(),
+            problem_lines(&self.diagnosis),
         ]
         .iter()
         .flatten()
@@ -107,28 +103,6 @@ impl Overview {
             lines.extend(SILENT_MAJORITY.map(str::to_owned));
         }
         lines
-    }
-
-    /// Formats the cluster's problems in full, and those of workloads with one line each.
-    fn problem_lines(&self) -> Vec<String> {
-        let report = &self.diagnosis;
-        let head = match report.problems.len() + report.omitted {
-            0 if report.verdict == Verdict::Healthy => "problems: none".to_owned(),
-            0 => "problems: unknown".to_owned(),
-            count => format!("problems: {count}; `trireme why -A` explains them"),
-        };
-        let mut lines = Vec::new();
-        for problem in report.problems.iter().take(MOST_PROBLEMS) {
-            lines.push(diagnosis::headline(problem));
-            if problem.scope == Scope::Cluster {
-                lines.extend(diagnosis::details(problem, &[]));
-            }
-        }
-        lines.extend(diagnosis::footer(report, MOST_PROBLEMS));
-        [head]
-            .into_iter()
-            .chain(lines.iter().map(|line| format!("  {line}")))
-            .collect()
     }
 
     fn server_lines(&self) -> Vec<String> {

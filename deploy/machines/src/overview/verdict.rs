@@ -1,7 +1,6 @@
-//! Evaluates an overview: whether the cluster is healthy, and whether a machine can be stopped safely.
+//! Evaluates an overview: whether a machine works, and whether it can be stopped safely.
 
 use super::{Overview, Section, StoreMember};
-use crate::diagnosis::fails_cluster;
 use apiserver_server::store_health::{host, majority};
 
 /// Why a machine can't be stopped now.
@@ -25,43 +24,12 @@ pub enum MachineUnhealthy {
 }
 
 impl Overview {
-    /// Whether all components are known to be healthy, and the diagnosis finds no failure of the cluster.
-    ///
-    /// Store members that can't be queried from here are ignored, because the API servers are only ready if
-    /// the store works.
-    pub fn is_healthy(&self) -> bool {
-        let mut parts = self.servers.iter().chain(&self.nodes);
-        let needed = [
-            Section::Servers,
-            Section::Leaders,
-            Section::Nodes,
-            Section::Diagnosis,
-        ];
-        needed.iter().all(|section| !self.unknown.contains_key(section))
-            && !self.diagnosis.problems.iter().any(fails_cluster)
-            && parts.all(|part| part.healthy)
-            && self.simulated_nodes.values().all(|zone| zone.ready == zone.total)
-            && self.leaders.iter().all(|leader| leader.healthy)
-            && self.alarms.is_empty()
-            && self.unlisted_server.is_none()
-            && self
-                .store
-                .iter()
-                .all(|member| member.healthy || member.was_skipped)
-    }
-
     /// Whether the cluster is known to have neither a store member nor an API server at this IP address.
     pub fn lacks(&self, address: &str) -> bool {
         let members = self.store.iter().map(|member| &member.endpoint);
         let servers = self.servers.iter().map(|server| &server.name);
         !self.unknown.contains_key(&Section::Servers)
             && members.chain(servers).all(|endpoint| host(endpoint) != address)
-    }
-
-    /// Records that the overview was taken on the server with this IP address.
-    /// A removed server can still query the others, whose health says nothing about its own.
-    pub fn seen_from(&mut self, address: &str) {
-        self.unlisted_server = self.lacks(address).then(|| address.to_owned());
     }
 
     /// Checks that the store and the API stay available without the machine at this IP address.

@@ -42,7 +42,7 @@ pub fn an_addon_says_why_it_fails_and_leaves_data_and_foreign_objects_alone(worl
         pods.contains("ErrImagePull") || pods.contains("ImagePullBackOff")
     });
     let why = enable();
-    assert!(why.contains("can't pull `127.0.0.1:1/library/registry:"), "{why}");
+    assert!(why.contains("The image 127.0.0.1:1/library/registry:"), "{why}");
     let generation = "jsonpath={.metadata.generation}";
     assert_eq!(
         system(&["get", "deployment", "trireme-registry", "-o", generation]),
