@@ -19,9 +19,7 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
     match command {
         Command::Apply(options) => single_threaded()?.block_on(apply::run(&options)),
         Command::Keys(options) => keys::run(&options, |name| Ok(Cluster::open(name)?.profile.pki())),
-        Command::Remove(options) => {
-            single_threaded()?.block_on(trireme_machines::revocation::remove(&options))
-        }
+        Command::Remove(options) => single_threaded()?.block_on(servers::remove_machine(&options)),
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }

@@ -180,7 +180,7 @@ fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
 }
 
 /// Reads the server configuration in the PKI directory `keys`, if there is one.
-fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
+pub(crate) fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
     let file = keys.join("server.yaml");
     if !file.exists() {
         return Ok(None);

@@ -128,7 +128,9 @@ fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
 async fn manage_servers(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { directories } => servers::list(directories, Output::Text).await,
-        ServerAction::Remove { name, directories } => servers::remove(name, directories).await,
+        ServerAction::Remove { name, directories } => {
+            servers::remove(name, &directories.server()?, &directories.admin()).await
+        }
         ServerAction::Rejoin { directories } => rejoin(directories).await,
         ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }

@@ -1,10 +1,11 @@
-//! `trireme server list | remove`: manages the store members.
+//! Lists and removes servers and store members.
 
-use crate::access::{Access, client_of};
+use crate::access::{Access, client_of, saved_server};
 use crate::cli::Output;
+use crate::cli::revocation::Remove;
 use crate::overview::{self, Overview};
 use crate::records;
-use crate::revocation::{is_running, revoke_node, wait_for_readiness};
+use crate::revocation::{self, is_running, revoke_node, wait_for_readiness};
 use crate::setup::CONTROL_PLANE;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Machine, Quorum, host};
@@ -13,12 +14,13 @@ use kube::ResourceExt as _;
 use proto::etcdserverpb::Member;
 use serde_json::json;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
 use trireme_config::flags::Server;
-use trireme_config::machine::Directories;
+use trireme_config::machine::{Directories, admin_conf};
 use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::StoreClient;
@@ -170,16 +172,58 @@ pub fn address(member: &Member) -> &str {
     member.peer_ur_ls.first().map_or("", |url| host(url))
 }
 
-pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
+/// Runs `trireme remove`, for a machine of any role.
+pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
     let env = Env::production();
-    let server = directories.server()?;
-    let notes = StoreClient::new(&env, &server)?;
+    let name = &options.name;
+    let server = saved_server(&options.pki)?.context("run this command as root on a server")?;
+    let members = match server.external.is_ours() {
+        true => store(&env, &server)?.list().await?,
+        false => Vec::new(),
+    };
+    let machines = records::all(&StoreClient::new(&env, &server)?).await?;
+    let Some(endpoints) = server_endpoints(name, &members, &machines) else {
+        return revocation::remove(options).await;
+    };
+    for endpoint in endpoints {
+        ensure!(
+            options.force || !is_listening(&env, &endpoint).await,
+            "{name} is a server and still running; run `trireme leave` on it, or add --force"
+        );
+    }
+    remove(name, &server, &admin_conf(&options.pki)).await
+}
+
+/// Returns where the server with this name or address listens while it runs, or `None` if there is no such server.
+fn server_endpoints(name: &str, members: &[Member], machines: &[Machine]) -> Option<Vec<String>> {
+    let members = members
+        .iter()
+        .filter(|member| member.name == name || address(member) == name);
+    let machines = machines
+        .iter()
+        .filter(|machine| machine.name == name || machine.address == name);
+    let peers = members.map(|member| Some(member.peer_ur_ls.first()?.split_once("://")?.1.to_owned()));
+    let found = Vec::from_iter(peers.chain(machines.map(|machine| machine.api.clone())));
+    (!found.is_empty()).then(|| found.into_iter().flatten().collect())
+}
+
+async fn is_listening(env: &Env, endpoint: &str) -> bool {
+    matches!(
+        timeout(CONNECT_TIMEOUT, env.net.connect(endpoint)).await,
+        Ok(Ok(_))
+    )
+}
+
+/// Removes a server. `server` and the kubeconfig `admin` are those of this machine.
+pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow::Result<()> {
+    let env = Env::production();
+    let notes = StoreClient::new(&env, server)?;
     let dedicated = format!("{DEDICATED}{name}");
     let is_meant = |own: &str, address: &str| own == name || own == dedicated || address == name;
     let store = server
         .external
         .is_ours()
-        .then(|| store(&env, &server))
+        .then(|| store(&env, server))
         .transpose()?;
     let members = match &store {
         Some(store) => store.list().await?,
@@ -207,7 +251,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         // A dedicated store member has no access to the API.
         (None, []) if server.store_only => return Err(NotRemovable::Unknown(name.to_owned()).into()),
         (None, []) => {
-            let nodes = kube::Api::<Node>::all(client_of(&env, &directories.admin())?);
+            let nodes = kube::Api::<Node>::all(client_of(&env, admin)?);
             let node = wait_for_readiness(async || api::bounded(nodes.get_opt(name)).await).await?;
             check_former_server(name, node.as_ref())?;
             name
@@ -223,20 +267,15 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         // Check that the API server is down: unlike a store member, an API server doesn't notice
         // that it was removed.
         ensure!(
-            !matches!(timeout(CONNECT_TIMEOUT, env.net.connect(api)).await, Ok(Ok(_))),
+            !is_listening(&env, api).await,
             "{name} is still running; run `trireme leave` on it"
         );
     }
     if has_node {
         revoke_node(&notes, name).await.with_context(|| {
-            let command = if machines.is_empty() {
-                "remove"
-            } else {
-                "server remove"
-            };
-            format!("failed to revoke the node's certificate; run `trireme {command} {name}`")
+            format!("failed to revoke the node's certificate; run `trireme remove {name}`")
         })?;
-        let client = client_of(&env, &directories.admin())?;
+        let client = client_of(&env, admin)?;
         api::delete_node(&client, name)
             .await
             .context("failed to remove the server's Node object")?;
@@ -280,6 +319,29 @@ fn owns_node(name: &str, own: &[Machine], current: &[Machine]) -> bool {
 mod tests {
     use super::{CONTROL_PLANE, Machine, Node, NotRemovable, SERVER_LABEL, check_former_server, owns_node};
     use serde_json::json;
+
+    #[test]
+    fn a_server_is_known_by_its_member_or_its_record_and_a_worker_by_neither() {
+        let members = [super::Member {
+            name: "store-w".to_owned(),
+            peer_ur_ls: vec!["https://192.0.2.1:2380".to_owned()],
+            ..Default::default()
+        }];
+        let machines = [Machine {
+            name: "m".to_owned(),
+            api: Some("192.0.2.2:6443".to_owned()),
+            ..Machine::default()
+        }];
+        for (name, expected) in [
+            ("store-w", Some("192.0.2.1:2380")),
+            ("192.0.2.1", Some("192.0.2.1:2380")),
+            ("m", Some("192.0.2.2:6443")),
+            ("w", None),
+        ] {
+            let endpoints = super::server_endpoints(name, &members, &machines);
+            assert_eq!(endpoints.map(|all| all.concat()).as_deref(), expected);
+        }
+    }
 
     #[test]
     fn without_a_record_only_the_silent_node_of_a_server_is_removed() {

@@ -16,7 +16,7 @@ pub enum Command {
     Apply(Apply),
     /// List, renew, revoke or rotate certificates, or create the PKI of a cluster that runs without `init`
     Keys(Keys),
-    /// Remove a lost worker node from the cluster, and revoke its certificates
+    /// Remove a lost worker, server or store member from the cluster, and revoke its certificates
     Remove(super::revocation::Remove),
     /// Back up a cluster with its keys to an encrypted file
     #[command(subcommand)]

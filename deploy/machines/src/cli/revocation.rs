@@ -67,7 +67,7 @@ pub struct Selection {
 
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// Name of the worker's node
+    /// Name of its node, or a name or address from `trireme server list`
     pub name: String,
     /// Remove it even if it is running; its pods then keep running until you stop the machine
     #[arg(long)]

@@ -1,18 +1,21 @@
-//! Keeps removed machines out: `trireme remove`, and a step of `trireme server remove`.
+//! Keeps removed machines out: `trireme remove` revokes their certificates.
 
-use super::{NODE_PREFIX, is_server, open, stored};
+use super::{NODE_PREFIX, open, stored};
 use crate::cli::revocation::Remove;
+use crate::setup::CONTROL_PLANE;
 use anyhow::{Context as _, ensure};
 use apiserver_server::{Revocation, Revoked};
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use kuberules::status::node_readiness;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
 use trireme_config::store::StoreClient;
+use trireme_roles::server_label::SERVER_LABEL;
 
 /// Covers the election of a controller manager, and a node's default grace period.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -22,10 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let name = &options.name;
     let (server, store) = open(&options.pki)?;
-    ensure!(
-        !is_server(&store, name).await?,
-        "{name} is a server; `trireme server remove {name}` removes it"
-    );
     let client = api::of_server(&Env::production(), &server)?;
     let nodes = kube::Api::<Node>::all(client.clone());
     let get = async || api::bounded(nodes.get_opt(name)).await;
@@ -47,6 +46,13 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let deleted = api::delete_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;
     println!("node {name} is removed");
+    // After a restore, the Node is all that is left of a former server.
+    if [SERVER_LABEL, CONTROL_PLANE]
+        .iter()
+        .any(|label| node.labels().contains_key(*label))
+    {
+        println!("{name} was a server: unless you erase its disk, run `trireme keys rotate`");
+    }
     println!("a join token that it may still have works until it expires: see `trireme token list`");
     Ok(())
 }
