@@ -5,11 +5,19 @@ use std::sync::OnceLock;
 
 #[rustfmt::skip]
 const FOR_ANY_CLUSTER: &[&str] = &[
-    "status", "why", "history", "undo", "dashboard", "service", "image", "addons", "apply", "token", "backup",
+    "status", "why", "history", "undo", "dashboard", "service", "image", "addons", "apply", "token",
+    "backup save", "backup list", "backup verify", "backup schedule", "backup key",
     "remove", "keys rotate", "keys revoke", "keys unrevoke", "server list", "server remove",
 ];
 const FOR_LOCAL_CLUSTERS: &[&str] = &[
-    "start", "stop", "unpause", "delete", "node", "logs", "fault", "snapshot",
+    "start",
+    "stop",
+    "profile unpause",
+    "delete",
+    "node",
+    "logs",
+    "fault",
+    "snapshot",
 ];
 
 static NAMES: OnceLock<Names> = OnceLock::new();
@@ -126,6 +134,7 @@ mod tests {
             "`trireme status` on a server",
             "`trireme stop`",
             "`trireme leave`",
+            "`trireme backup restore FILE`",
             "kubectl is old",
         ] {
             assert_eq!(remote.in_text(text), text);

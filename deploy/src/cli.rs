@@ -11,6 +11,7 @@ mod selection;
 #[cfg(test)]
 mod tests;
 mod tips;
+pub mod tree;
 
 pub use listings::Listing;
 
@@ -76,9 +77,18 @@ pub enum Command {
 }
 
 impl Cli {
-    /// Returns the definition of the command line, with the headings and examples of its help.
+    /// Returns the command line as users see it, with the headings and examples of its help.
     pub fn with_help() -> clap::Command {
-        help::complete(Self::command())
+        help::complete(tree::visible(&Self::command()))
+    }
+
+    /// Turns the parser's error or help page into that of the visible tree. Hidden commands keep theirs.
+    fn explain(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+        let is_unknown = |error: &clap::Error| error.kind() == ErrorKind::InvalidSubcommand;
+        match Self::with_help().try_get_matches_from(tree::to_visible(arguments.to_vec())) {
+            Err(visible) if !is_unknown(&visible) || is_unknown(&error) => tips::add(visible, arguments),
+            _ => error,
+        }
     }
 
     /// Parses the arguments and the configuration file that they name.
@@ -88,9 +98,9 @@ impl Cli {
     /// When the file can't be used, or a URL is given for a path.
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
         let typed = Vec::from_iter(arguments);
-        let arguments = config_file::expand(&Self::command(), typed.clone())?;
+        let mut program = Self::command();
+        let arguments = config_file::expand(&program, typed.clone())?;
         let arguments = minikube::defaults::expand(arguments)?;
-        let mut program = Self::with_help();
         let file = config_file::named_in(&arguments);
         let matches = program
             .try_get_matches_from_mut(&arguments)
@@ -101,7 +111,7 @@ impl Cli {
                         file.display()
                     );
                 }
-                tips::add(error, &arguments).exit()
+                Self::explain(error, &arguments).exit()
             });
         paths::refuse_urls(&program, &matches)?;
         let mut cli =

@@ -41,6 +41,7 @@ fn main() -> ExitCode {
         Some(ETCD) => return member::run(ETCD, &Vec::from_iter(arguments)),
         Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&Vec::from_iter(arguments)),
         _ => foreground::follow_parent()
+            .and_then(|()| cli::tree::execute_original())
             .and_then(|()| minikube::accept_leading_profile())
             .and_then(|()| {
                 // The parser leaves a sparse heap behind.

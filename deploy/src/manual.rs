@@ -96,6 +96,8 @@ mod tests {
             String::from_utf8_lossy(&output.stdout).trim().to_owned()
         };
         assert_eq!(complete(&["trireme", "fau"]), "fault");
+        assert_eq!(complete(&["trireme", "backup", "res"]), "restore");
+        assert_eq!(complete(&["trireme", "res"]), "");
         assert_eq!(complete(&["trireme", "up", "--topo"]), "--topology");
     }
 

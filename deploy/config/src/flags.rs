@@ -47,7 +47,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
-    /// Run a control plane: store, API server, scheduler and controllers; or manage the servers of a cluster
+    /// Run a control plane: store, API server, scheduler and controllers
     Server(ServerRole),
     /// Run a store member; it speaks etcd v3 and takes etcd's flags
     #[command(disable_help_flag = true, disable_version_flag = true)]
@@ -567,7 +567,8 @@ pub enum ServerAction {
         #[command(flatten)]
         directories: Directories,
     },
-    /// Remove a lost server or store member from the cluster
+    /// Remove a server or store member from the cluster; `trireme remove` replaces this command
+    #[command(hide = true)]
     Remove {
         /// Name or address
         name: String,

@@ -16,7 +16,8 @@ const UP: &[&str] = &["up", "start"];
 const CHAOS: &[&str] = &["chaos run", "chaos operator"];
 #[rustfmt::skip]
 const MACHINES: &[&str] = &[
-    "init", "join", "restore", "import", "doctor", "server", "agent", "apiserver", "controllers",
+    "init", "join", "backup restore", "kubeadm import", "doctor", "run server", "run agent", "run apiserver",
+    "run controllers",
 ];
 
 /// In the order of the help. Other flags come first, under "Options".
@@ -51,8 +52,8 @@ pub(super) const HEADINGS: &[Heading] = &[
     ], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },
-    Heading { title: "The original cluster", commands: &["restore"], flags: &["take-over", "copy", "replace"] },
-    Heading { title: "S3", commands: &["backup schedule", "backup list", "backup verify", "restore"], flags: &["s3*"] },
+    Heading { title: "The original cluster", commands: &["backup restore"], flags: &["take-over", "copy", "replace"] },
+    Heading { title: "S3", commands: &["backup schedule", "backup list", "backup verify", "backup restore"], flags: &["s3*"] },
     Heading { title: "Join tokens", commands: &["init"], flags: &["token", "token-hours", "no-tokens"] },
     Heading { title: "Networking", commands: MACHINES, flags: &[
         "endpoint", "virtual-ip", "cni", "pod-cidr", "service-cidr", "service-node-port-range",
@@ -65,7 +66,7 @@ pub(super) const HEADINGS: &[Heading] = &[
         "member", "store-state", "store-only", "store-quota", "heartbeat-interval", "election-timeout",
         "lease-reads",
     ] },
-    Heading { title: "External store", commands: &["init", "server", "apiserver"], flags: &[
+    Heading { title: "External store", commands: &["init", "run server", "run apiserver"], flags: &[
         "store", "store-ca", "store-cert", "store-key", "plain-store",
     ] },
     Heading { title: "Security", commands: MACHINES, flags: &[

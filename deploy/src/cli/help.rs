@@ -8,15 +8,12 @@ use clap::Command;
 #[rustfmt::skip]
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Local clusters", &[
-        "up", "start", "stop", "pause", "unpause", "delete", "profile", "config", "node", "logs", "ssh", "cp", "mount", "ip",
-        "kubectl", "update-context", "snapshot", "fault", "chaos",
+        "up", "start", "stop", "delete", "profile", "node", "logs", "kubectl", "snapshot", "fault", "chaos",
     ]),
     ("Any cluster", &["status", "why", "history", "undo", "dashboard", "service", "image", "addons"]),
-    ("Machines", &["init", "join", "apply", "leave", "remove", "token", "doctor"]),
-    ("Maintenance", &["upgrade", "backup", "restore", "keys", "import", "export", "debug"]),
-    ("Components", &[
-        "server", "agent", "kvstore", "apiserver", "scheduler", "controllers", "balancer", "simulated-nodes",
-    ]),
+    ("Machines", &["init", "join", "apply", "leave", "remove", "server", "token", "doctor"]),
+    ("Maintenance", &["upgrade", "backup", "keys", "kubeadm", "debug"]),
+    ("Components", &["run", "kvstore"]),
     ("This program", &["version", "completion", "man"]),
 ];
 

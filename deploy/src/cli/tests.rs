@@ -1,6 +1,7 @@
 use super::headings::{HEADINGS, matching};
 use super::help::GROUPS;
-use super::{Cli, Command, Listing, examples, flags, tips};
+use super::{Cli, Command, Listing, examples, flags, tips, tree};
+use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,13 +14,13 @@ const WITHOUT_CLUSTER: [&str; 6] = [
     "completion",
     "version",
     "profile list",
-    "config get",
-    "config view",
+    "profile defaults get",
+    "profile defaults view",
     "doctor",
 ];
 
 /// Returns the visible commands below `command`, each with the words that lead to it.
-fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Command)> {
+pub(super) fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Command)> {
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
     let with_children = |command: &'a clap::Command| {
         let path = format!("{path} {}", command.get_name()).trim().to_owned();
@@ -30,6 +31,7 @@ fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Com
 
 #[test]
 fn the_command_line_is_sound() {
+    Cli::command().debug_assert();
     Cli::with_help().debug_assert();
 }
 
@@ -45,7 +47,7 @@ fn everything_behind_kvstore_is_left_to_the_store() {
 
 #[test]
 fn the_help_has_each_command_in_one_group() {
-    let program = Cli::command();
+    let program = Cli::with_help();
     let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
     let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
     let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
@@ -74,7 +76,7 @@ fn long_lists_of_flags_have_headings() {
 
 #[test]
 fn headings_name_only_flags_that_exist() {
-    let program = Cli::command();
+    let program = Cli::with_help();
     let commands = BTreeMap::from_iter(all(&program, ""));
     for heading in HEADINGS {
         for pattern in heading.flags {
@@ -108,7 +110,7 @@ fn a_help_page_has_options_then_headings_then_notes_then_examples() {
 
 #[test]
 fn every_command_that_runs_has_examples_of_itself() {
-    let program = Cli::command();
+    let program = Cli::with_help();
     let mut examples = examples::all();
     for (path, command) in all(&program, "") {
         if command.has_subcommands() && command.get_arguments().next().is_none() {
@@ -125,7 +127,7 @@ fn every_command_that_runs_has_examples_of_itself() {
 
 #[test]
 fn commands_that_show_something_take_the_same_flags() {
-    let program = Cli::command();
+    let program = Cli::with_help();
     let mut showing = 0;
     for (path, command) in all(&program, "") {
         let flag = |long| command.get_arguments().find(|flag| flag.get_long() == Some(long));
@@ -169,19 +171,18 @@ fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
         "join",
         "leave",
         "doctor",
-        "restore",
-        "import",
+        "backup restore",
+        "kubeadm import",
         "keys",
         "keys renew",
         "server rejoin",
         "server reset-quorum",
     ];
-    let (_, components) = GROUPS.iter().find(|(title, _)| *title == "Components").unwrap();
-    let program = Cli::command();
+    let program = Cli::with_help();
     for (path, command) in all(&program, "") {
         let has = |long| command.get_arguments().any(|flag| flag.get_long() == Some(long));
         let flags = ["profile", "kubeconfig", "context", "pki"].map(has);
-        if flags[1..].contains(&true) && !of_machine.contains(&&*path) && !components.contains(&&*path) {
+        if flags[1..].contains(&true) && !of_machine.contains(&&*path) && !path.starts_with("run ") {
             assert_eq!(flags, [true; 4], "{path}");
         }
     }
@@ -232,4 +233,78 @@ fn doctor_with_a_profile_names_the_commands_for_local_clusters() {
     assert!(has_tip("trireme doctor --profile=blue"));
     assert!(!has_tip("trireme doctor -x"));
     assert!(!has_tip("trireme version -p blue"));
+}
+
+fn words(line: &str) -> Vec<OsString> {
+    ["trireme"]
+        .into_iter()
+        .chain(line.split_whitespace())
+        .map(Into::into)
+        .collect()
+}
+
+#[test]
+fn every_command_and_flag_of_0_3_0_is_parsed() {
+    let mut program = Cli::command();
+    for entry in include_str!("commands-0.3.0.txt").lines().skip(1) {
+        let (path, flags) = entry.split_once(':').unwrap();
+        for flag in flags.split_whitespace().chain([""]) {
+            let line = words(&format!("{path} {flag} --help").replace('=', "=1"));
+            assert_eq!(tree::to_original(line.clone()), line);
+            match program
+                .try_get_matches_from_mut(&line)
+                .map_err(|error| error.kind())
+            {
+                Err(ErrorKind::DisplayHelp) => {}
+                Err(ErrorKind::InvalidValue | ErrorKind::ValueValidation) if flag.ends_with('=') => {}
+                Ok(_) if path == "kvstore" => {}
+                other => panic!("{path} {flag}: {other:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_command_runs_under_its_original_name() {
+    for (typed, original) in [
+        ("backup restore f --copy", "restore f --copy"),
+        ("-p node backup restore f", "-p node restore f"),
+        ("--profile=a node ssh -- node ip", "--profile=a ssh -- node ip"),
+        ("run server --config f", "server --config f"),
+        ("profile defaults view", "config view"),
+    ] {
+        assert_eq!(tree::to_original(words(typed)), words(original));
+        assert_eq!(tree::to_visible(words(original)), words(typed));
+    }
+    for line in [
+        "",
+        "-p",
+        "kubectl run server",
+        "run server remove m1",
+        "node delete ip",
+    ] {
+        assert_eq!(tree::to_original(words(line)), words(line));
+    }
+}
+
+#[test]
+fn help_and_errors_show_the_visible_name_of_either_spelling() {
+    for (line, usage) in [
+        ("restore --help", "backup restore "),
+        ("help backup restore", "backup restore "),
+        ("import --wrong", "kubeadm import "),
+        ("server --help", "server <COMMAND>"),
+        ("server --pki p", "run server "),
+        ("run server -h", "run server "),
+        ("help run server", "run server "),
+        ("run", "run <COMMAND>"),
+        ("server remove --help", "server remove "),
+    ] {
+        let words = tree::to_original(words(line));
+        let text = Cli::explain(Cli::try_parse_from(&words).expect_err(line), &words).to_string();
+        assert!(
+            text.contains(&format!("Usage: trireme {usage}")),
+            "{line}: {text}"
+        );
+    }
 }

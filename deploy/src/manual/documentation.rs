@@ -1,7 +1,7 @@
 //! Checks the README, the pages in `docs` and the help's examples against the command line: commands, flags
 //! and configuration files.
 
-use crate::cli::Cli;
+use crate::cli::{Cli, tree};
 use clap::{Command, CommandFactory as _, Parser as _};
 use std::path::{Path, PathBuf};
 use trireme_config::config_file;
@@ -126,7 +126,7 @@ fn parse(command: &[String]) -> Result<Cli, clap::Error> {
         "A" | "B" | "C" => "10.0.0.1",
         word => word,
     });
-    Cli::try_parse_from(words)
+    Cli::try_parse_from(tree::to_original(words.map(Into::into).collect()))
 }
 
 #[test]
@@ -171,11 +171,12 @@ fn the_command_line_accepts_every_command_in_a_block() {
 
 #[test]
 fn commands_and_flags_in_the_text_exist() {
+    let visible = Cli::with_help();
     let program = Cli::command();
     let mut checked = 0;
     for (page, text) in pages() {
         for span in code(&text).iter().filter(|span| span.starts_with("trireme ")) {
-            let unknown = unknown_word(&program, span);
+            let unknown = unknown_word(&visible, span).and(unknown_word(&program, span));
             assert_eq!(unknown, None, "{}: {span}", page.display());
             checked += 1;
         }

@@ -18,7 +18,7 @@ pub enum Command {
     Keys(Keys),
     /// Remove a lost worker, server or store member from the cluster, and revoke its certificates
     Remove(super::revocation::Remove),
-    /// Back up a cluster with its keys to an encrypted file
+    /// Back up a cluster with its keys, or restore it
     #[command(subcommand)]
     Backup(Backup),
     /// Restore a backup: make this machine the first server of the cluster; others join it

@@ -3,6 +3,7 @@
 use super::flags::{self, Description};
 use super::markdown::{code, link, row, sentence, table};
 use crate::cli::help::GROUPS;
+use crate::cli::tree::PATHS;
 use clap::{Command, Subcommand as _};
 use std::collections::BTreeMap;
 use trireme_roles::member::{self, SnapshotCommand};
@@ -15,6 +16,12 @@ information. A flag that several commands share is described once, and the other
 [Configuration](configuration.md) lists the keys of the configuration files.
 
 The environment variable `TRIREME_LOG` sets the log level, such as `debug` or `info,apiserver_server=debug`.";
+
+const ALIASES: &str = "\
+## Aliases
+
+These shorter names work too, with the same flags. Use them with 0.3.0 and earlier, which know no others. There,
+`trireme server remove` removes a server; it still does.";
 
 #[derive(Default)]
 struct Page {
@@ -38,6 +45,13 @@ pub fn page(program: &Command) -> Vec<String> {
             page.add_command(program.find_subcommand(name).expect("a command"), name);
         }
     }
+    let aliases = PATHS
+        .iter()
+        .map(|(alias, path)| row(&[&code(alias), &link("", &path.join(" "))]));
+    page.blocks.extend([
+        ALIASES.to_owned(),
+        table(&["alias", "command"], &Vec::from_iter(aliases)),
+    ]);
     page.blocks
 }
 

@@ -30,10 +30,10 @@ A [cluster file](cluster-file.md) describes a whole cluster, for `trireme init`,
 
 /// Returns the Markdown blocks of the page.
 pub fn page(program: &Command) -> Vec<String> {
-    let readers = program
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set() && has_flag(command, "config"));
-    let mut links = Vec::from_iter(readers.map(|command| link("commands.md", command.get_name())));
+    let readers = crate::cli::tests::all(program, "")
+        .into_iter()
+        .filter(|(_, command)| has_flag(command, "config"));
+    let mut links = Vec::from_iter(readers.map(|(path, _)| link("commands.md", &path)));
     links.sort();
     let mut blocks = vec![
         INTRODUCTION.to_owned(),
@@ -41,7 +41,7 @@ pub fn page(program: &Command) -> Vec<String> {
     ];
     for role in ROLES {
         blocks.push(format!("## {role}.yaml"));
-        for group in flags::groups(program.find_subcommand(role).expect("a role")) {
+        for group in flags::groups(find(program, role).expect("a role")) {
             let keys = group
                 .flags
                 .into_iter()
@@ -97,8 +97,14 @@ fn section(program: &Command, schema: &Value, prefix: &str) -> Vec<String> {
 
 /// Returns the flag of `command` from which a property of the schema is derived.
 fn source<'a>(program: &'a Command, command: &str, key: &str, property: &Value) -> Option<&'a Arg> {
-    let mut all = program.find_subcommand(command)?.get_arguments();
+    let mut all = find(program, command)?.get_arguments();
     all.find(|flag| flag.get_long() == Some(key) && property["description"] == flags::help(flag))
+}
+
+/// Finds a role, or else a top-level command.
+fn find<'a>(program: &'a Command, name: &str) -> Option<&'a Command> {
+    let role = program.find_subcommand("run")?.find_subcommand(name);
+    role.or(program.find_subcommand(name))
 }
 
 fn flag_row(flag: &Arg) -> String {
