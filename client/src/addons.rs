@@ -191,7 +191,7 @@ async fn list(options: &List, cluster: &dyn Cluster) -> anyhow::Result<()> {
             eprintln!("the state of the add-ons is unknown: {}", explain(&error));
             let mut states = Vec::new();
             for addon in ADDONS {
-                states.push(("available", manifest::Manifest::of(addon)?.images()));
+                states.push(("available", manifest::Manifest::new(addon)?.images()));
             }
             (None, states)
         }

@@ -22,7 +22,7 @@ use trireme_host::requests as api;
 /// How long to wait for the browser's request. A browser that has to start first needs a few seconds.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of the browser's request, in bytes.
-const MOST_REQUEST: u64 = 32 << 10;
+const MAX_REQUEST: u64 = 32 << 10;
 const OPENER: &str = "xdg-open";
 const TOKEN_PATH: &str = "/console/api/token";
 
@@ -165,7 +165,7 @@ async fn hand_over(connection: TcpStream, redirect: Redirect<'_>) -> std::io::Re
     let Redirect { secret, url, users } = redirect;
     let client = connection.peer_addr()?;
     let server = connection.local_addr()?;
-    let mut connection = BufReader::new(connection.take(MOST_REQUEST));
+    let mut connection = BufReader::new(connection.take(MAX_REQUEST));
     let mut first = String::new();
     let mut line = String::new();
     connection.read_line(&mut first).await?;
@@ -174,7 +174,7 @@ async fn hand_over(connection: TcpStream, redirect: Redirect<'_>) -> std::io::Re
     }
     let asked = first.split(' ').nth(1).and_then(|path| path.strip_prefix('/'));
     let known =
-        asked == Some(secret) && socket_owner::of(client, server).is_some_and(|user| users.contains(&user));
+        asked == Some(secret) && socket_owner::uid(client, server).is_some_and(|user| users.contains(&user));
     let head = if known {
         format!("302 Found\r\nlocation: {url}\r\ncache-control: no-store\r\nreferrer-policy: no-referrer")
     } else {

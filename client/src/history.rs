@@ -142,7 +142,7 @@ fn remarks(listing: &Listing, since: Option<Timestamp>) -> Vec<String> {
 /// Prints one change with the difference between the whole objects.
 async fn show(client: &kube::Client, revision: i64, output: Output) -> anyhow::Result<()> {
     let entry = requests::change(client, revision).await?;
-    let catalog = Catalog::of(&subject::groups(client).await?);
+    let catalog = Catalog::new(&subject::groups(client).await?);
     let mut values: Option<[Option<Value>; 2]> = None;
     // The store may still have a Secret's values, but they don't belong on a terminal.
     if let Some(resource) = catalog

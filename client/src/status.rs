@@ -8,7 +8,7 @@ use trireme_host::output::explain;
 use trireme_host::requests;
 
 /// How many problems are listed.
-const MOST_PROBLEMS: usize = 10;
+const MAX_PROBLEMS: usize = 10;
 /// The workloads of a large cluster must not hold up its verdict.
 const WORKLOADS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -105,13 +105,13 @@ pub fn problem_lines(report: &Report) -> Vec<String> {
         count => format!("problems: {count}; `trireme why -A` explains them"),
     };
     let mut lines = Vec::new();
-    for problem in report.problems.iter().take(MOST_PROBLEMS) {
+    for problem in report.problems.iter().take(MAX_PROBLEMS) {
         lines.push(diagnosis::headline(problem));
         if problem.scope == Scope::Cluster {
             lines.extend(diagnosis::details(problem, &[]));
         }
     }
-    lines.extend(diagnosis::footer(report, MOST_PROBLEMS));
+    lines.extend(diagnosis::footer(report, MAX_PROBLEMS));
     [head]
         .into_iter()
         .chain(lines.iter().map(|line| format!("  {line}")))

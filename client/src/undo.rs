@@ -6,7 +6,6 @@
 //! - Every write is an ordinary request, so RBAC, admission and the audit log apply.
 
 mod access;
-mod aim;
 mod cascade;
 mod case;
 mod claims;
@@ -20,6 +19,7 @@ mod revert;
 mod stateful_set;
 mod step;
 mod survey;
+mod target;
 mod volumes;
 mod writer;
 
@@ -27,7 +27,6 @@ use crate::cluster::{Cluster, Connection};
 use crate::history::catalog::Catalog;
 use crate::history::{self, words};
 use crate::subject::{self, Subject, text};
-use aim::Aim;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
@@ -35,6 +34,7 @@ use plan::Plan;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
+use target::Target;
 use trireme_host::output::{explain, printable};
 use trireme_host::requests as api;
 
@@ -87,8 +87,8 @@ pub async fn run(options: &Undo, cluster: &dyn Cluster) -> anyhow::Result<ExitCo
         client, namespace, ..
     } = cluster.connect()?;
     let groups = subject::groups(&client).await?;
-    let aim = if let Some(revision) = options.change {
-        Aim::of_change(history::requests::change(&client, revision).await?)?
+    let target = if let Some(revision) = options.change {
+        Target::from_change(history::requests::change(&client, revision).await?)?
     } else {
         let given = options.namespace.clone().filter(|name| !name.is_empty());
         subject.namespace = given.unwrap_or(namespace);
@@ -96,18 +96,18 @@ pub async fn run(options: &Undo, cluster: &dyn Cluster) -> anyhow::Result<ExitCo
             .resolve(&groups)
             .map_err(|error| anyhow!("{error}; if its CRD was deleted, undo that"))?;
         match options.to {
-            Some(time) => Aim::of_time(&subject, time)?,
-            None => Aim::of_last_change(&client, &subject).await?,
+            Some(time) => Target::from_time(&subject, time)?,
+            None => Target::from_last_change(&client, &subject).await?,
         }
     };
-    println!("{}", aim.headline());
-    let catalog = Catalog::of(&groups);
-    let plan = survey::plan(&client, &catalog, &aim).await?;
+    println!("{}", target.headline());
+    let catalog = Catalog::new(&groups);
+    let plan = survey::plan(&client, &catalog, &target).await?;
     preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
-    let mut resources = aim
-        .of_custom_resources()
+    let mut resources = target
+        .for_custom_resources()
         .filter(|_| plan.is_complete() || !plan.steps.is_empty());
-    if resources.is_some() && !survey::was_deleted(&client, &aim).await? {
+    if resources.is_some() && !survey::was_deleted(&client, &target).await? {
         resources = None;
     }
     let mut is_complete = plan.is_complete();
@@ -117,24 +117,26 @@ pub async fn run(options: &Undo, cluster: &dyn Cluster) -> anyhow::Result<ExitCo
     if resources.is_none() || !plan.steps.is_empty() {
         is_complete &= write(&client, &catalog, &plan, options).await?;
     }
-    if let Some(aim) = resources.filter(|_| !options.dry_run || plan.steps.is_empty()) {
-        is_complete &= return_resources(&client, &aim, options).await?;
+    if let Some(target) = resources.filter(|_| !options.dry_run || plan.steps.is_empty()) {
+        is_complete &= return_resources(&client, &target, options).await?;
     }
     Ok(ExitCode::from(if is_complete { 0 } else { INCOMPLETE }))
 }
 
 /// Brings back the custom resources of a CRD, whose history can be read only while it is served.
 /// Returns whether all are back.
-async fn return_resources(client: &kube::Client, aim: &Aim, options: &Undo) -> anyhow::Result<bool> {
+async fn return_resources(client: &kube::Client, target: &Target, options: &Undo) -> anyhow::Result<bool> {
     let served = async || {
-        let catalog = Catalog::of(&subject::groups(client).await?);
-        let is_served = catalog.find(&aim.scope.group, &aim.scope.resource).is_some();
+        let catalog = Catalog::new(&subject::groups(client).await?);
+        let is_served = catalog
+            .find(&target.scope.group, &target.scope.resource)
+            .is_some();
         Ok(is_served
             .then_some(catalog)
             .ok_or_else(|| "the CRD isn't served".to_owned()))
     };
     let catalog = api::wait_for(CRD_ESTABLISHED_TIMEOUT, &served).await?;
-    let plan = survey::plan(client, &catalog, aim).await?;
+    let plan = survey::plan(client, &catalog, target).await?;
     preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
     Ok(write(client, &catalog, &plan, options).await? && plan.is_complete())
 }

@@ -20,7 +20,7 @@ const FAILING: u8 = 4;
 const ABSENT: u8 = 5;
 const UNCERTAIN: u8 = 6;
 /// The logs of so many problems are read.
-const MOST_LOGS: usize = 20;
+const MAX_LOGS: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(
@@ -108,7 +108,7 @@ fn exit_code(report: &Report) -> u8 {
 
 async fn print(cluster: &dyn Cluster, client: &kube::Client, subject: &Subject, report: &Report) {
     let log = async |(place, problem): (usize, &Problem)| match &problem.log {
-        Some(log) if place < MOST_LOGS => last_lines(client, log).await,
+        Some(log) if place < MAX_LOGS => last_lines(client, log).await,
         Some(_) => vec!["ask about this object alone to see it".to_owned()],
         None => Vec::new(),
     };

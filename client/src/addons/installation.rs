@@ -40,7 +40,7 @@ impl Installation {
         Ok(Self {
             addon,
             client: client.clone(),
-            manifest: Manifest::of(addon)?,
+            manifest: Manifest::new(addon)?,
         })
     }
 

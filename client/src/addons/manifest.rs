@@ -111,7 +111,7 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    pub fn of(addon: &Addon) -> anyhow::Result<Self> {
+    pub fn new(addon: &Addon) -> anyhow::Result<Self> {
         let mut objects = Vec::new();
         if !addon.files.is_empty() {
             let files = json!({

@@ -18,7 +18,7 @@ fn objects(manifest: &Manifest) -> Vec<Value> {
 }
 
 fn templates(addon: &Addon) -> Vec<Value> {
-    let objects = objects(&Manifest::of(addon).unwrap());
+    let objects = objects(&Manifest::new(addon).unwrap());
     let templates = objects
         .iter()
         .filter_map(|object| object.pointer("/spec/template"));
@@ -32,7 +32,7 @@ fn typed<T: DeserializeOwned>(object: Value) -> T {
 #[test]
 fn every_object_has_the_label_of_its_addon() {
     for addon in ADDONS {
-        for object in objects(&Manifest::of(addon).unwrap()) {
+        for object in objects(&Manifest::new(addon).unwrap()) {
             assert_eq!(object["metadata"]["labels"][ADDON_LABEL], addon.name, "{object}");
         }
     }
@@ -71,7 +71,7 @@ fn pods_are_unprivileged_and_stay_off_simulated_nodes() {
 #[test]
 fn only_the_ingress_controller_has_a_service_outside_the_cluster() {
     for addon in ADDONS {
-        let objects = objects(&Manifest::of(addon).unwrap());
+        let objects = objects(&Manifest::new(addon).unwrap());
         let is_exposed = |object: &Value| object["kind"] == "Service" && !object["spec"]["type"].is_null();
         assert_eq!(objects.iter().any(is_exposed), addon.name == "ingress");
     }
@@ -92,7 +92,7 @@ fn the_manual_names_every_image() {
     let manual = include_str!("../../../docs/addons.md");
     for image in ADDONS
         .iter()
-        .flat_map(|addon| Manifest::of(addon).unwrap().images())
+        .flat_map(|addon| Manifest::new(addon).unwrap().images())
     {
         assert!(manual.contains(&format!("`{image}`")), "{image}");
     }
@@ -100,7 +100,7 @@ fn the_manual_names_every_image() {
 
 #[test]
 fn a_named_image_takes_precedence_over_the_mirror() {
-    let mut manifest = Manifest::of(&ADDONS[1]).unwrap();
+    let mut manifest = Manifest::new(&ADDONS[1]).unwrap();
     let images = Images {
         replacements: vec![("traefik".to_owned(), "my/traefik:1".to_owned())],
         image_registry: Some("mirror.example:5000/hub".to_owned()),
@@ -111,7 +111,7 @@ fn a_named_image_takes_precedence_over_the_mirror() {
         manifest.images(),
         ["mirror.example:5000/hub/library/registry:3.1.1", "my/traefik:1"]
     );
-    let refusal = images.check(&Manifest::of(&ADDONS[2]).unwrap().images());
+    let refusal = images.check(&Manifest::new(&ADDONS[2]).unwrap().images());
     assert_eq!(
         refusal.unwrap_err().to_string(),
         "--image names `traefik`, but these add-ons run only: prometheus"
@@ -120,7 +120,7 @@ fn a_named_image_takes_precedence_over_the_mirror() {
 
 #[test]
 fn beside_another_default_class_only_ingresses_of_its_own_are_served() {
-    let mut manifest = Manifest::of(&ADDONS[0]).unwrap();
+    let mut manifest = Manifest::new(&ADDONS[0]).unwrap();
     let facts = |manifest: &Manifest| {
         let objects = objects(manifest);
         let class = objects
@@ -163,7 +163,7 @@ fn every_part_has_a_switch_under_its_own_name() {
 
 #[test]
 fn coredns_gets_the_address_and_the_domain_of_its_cluster() {
-    let mut manifest = Manifest::of(&ADDONS[4]).unwrap();
+    let mut manifest = Manifest::new(&ADDONS[4]).unwrap();
     manifest.set_cluster_dns(&ClusterDns {
         address: [10, 43, 0, 10].into(),
         domain: "k.test".to_owned(),

@@ -9,7 +9,7 @@ const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 const ESTABLISHED: &str = "01";
 
 /// Returns the user ID of the socket at `client` that is connected to `server`, if it is known.
-pub fn of(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+pub fn uid(client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let mut tables = TABLES
         .iter()
         .filter_map(|path| std::fs::read_to_string(path).ok());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use trireme_host::output::printable;
 
 /// How many unchecked resources are named for one reason.
-const MOST_GAPS: usize = 6;
+const MAX_GAPS: usize = 6;
 
 /// Returns the severity, the object and the cause on one line.
 pub fn headline(problem: &Problem) -> String {
@@ -61,11 +61,11 @@ pub fn footer(report: &Report, shown: usize) -> Vec<String> {
         by_reason.entry(reason).or_default().push(&gap.what);
     }
     let gaps = by_reason.into_iter().map(|(reason, mut names)| {
-        let rest = match names.len().saturating_sub(MOST_GAPS) {
+        let rest = match names.len().saturating_sub(MAX_GAPS) {
             0 => String::new(),
             further => format!(" and {further} more"),
         };
-        names.truncate(MOST_GAPS);
+        names.truncate(MAX_GAPS);
         printable(&format!("not checked: {}{rest} ({reason})", names.join(", ")))
     });
     let omitted = report.omitted + report.problems.len().saturating_sub(shown);

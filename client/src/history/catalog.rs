@@ -41,7 +41,7 @@ pub struct Catalog(Vec<Resource>);
 
 impl Catalog {
     /// Reads aggregated discovery, in which the preferred version of a group comes first.
-    pub fn of(groups: &[Value]) -> Self {
+    pub fn new(groups: &[Value]) -> Self {
         let mut resources = Vec::new();
         for group in groups {
             for version in items(&group["versions"]) {
@@ -63,7 +63,7 @@ impl Catalog {
             .find(|found| found.group == group && found.plural == plural)
     }
 
-    pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
+    pub fn find_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         self.0
             .iter()

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use trireme_host::durations;
 use trireme_host::output::printable;
 
-const MOST_NAMED: usize = 6;
+const MAX_NAMED: usize = 6;
 /// A longer value is left to `trireme history --change`.
 const MAX_VALUE: usize = 40;
 
@@ -89,7 +89,7 @@ pub fn sentence(Entry { subject, change, .. }: &Entry) -> String {
 }
 
 pub fn some_of(names: &[String]) -> String {
-    match names.split_at_checked(MOST_NAMED) {
+    match names.split_at_checked(MAX_NAMED) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
     }

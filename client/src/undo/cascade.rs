@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use trireme_host::requests as api;
 
-const MOST_CHANGES: usize = 200_000;
+const MAX_CHANGES: usize = 200_000;
 /// Dependents are sought among the deletions of so long after their owner's.
 const WINDOW_MS: i64 = 3_600_000;
 /// An object with unknown owners is suspected if a controller deleted it so soon after.
@@ -29,7 +29,7 @@ pub struct Collection {
 }
 
 impl Collection {
-    pub fn of(entry: &Entry) -> Self {
+    pub fn new(entry: &Entry) -> Self {
         Self {
             namespace: entry.subject.namespace.clone(),
             group: entry.subject.group.clone(),
@@ -88,11 +88,11 @@ pub async fn find(
         derived: true,
         ..Query::default()
     };
-    let mut listing = requests::changes(client, &query, MOST_CHANGES).await?;
+    let mut listing = requests::changes(client, &query, MAX_CHANGES).await?;
     if listing.before.is_some() {
-        cascade.unknown.push(format!(
-            "what it owned: more than {MOST_CHANGES} changes followed"
-        ));
+        cascade
+            .unknown
+            .push(format!("what it owned: more than {MAX_CHANGES} changes followed"));
     }
     // A custom resource may own anything. Built-in controllers make their dependents again.
     listing
@@ -113,7 +113,7 @@ pub async fn find(
     for entry in &listing.changes {
         if entry.change.r#type == ChangeType::Deleted && is_in_reach(&entry.subject.namespace) {
             deletions
-                .entry(Collection::of(entry))
+                .entry(Collection::new(entry))
                 .or_default()
                 .insert(&entry.subject.name, entry);
         }

@@ -10,7 +10,7 @@ const POLICIES: [&str; 3] = ["persistentVolumeReclaimPolicy", "reclaimPolicy", "
 const KEEPS_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 
 /// Says what the update from `present` to `next` would destroy.
-pub fn of_update(present: &Value, next: &Value) -> Option<String> {
+pub fn data_loss(present: &Value, next: &Value) -> Option<String> {
     let [now, then] = [present, next].map(|object| &object["spec"]);
     for field in POLICIES {
         let policy = text(&then[field]);
@@ -80,7 +80,7 @@ fn pruned_field(now: &Value, then: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{KEEPS_UNKNOWN, of_update};
+    use super::{KEEPS_UNKNOWN, data_loss};
     use serde_json::{Value, json};
 
     #[test]
@@ -120,9 +120,9 @@ mod tests {
             let status = json!({"replicas": 3, "conditions": [{"type": "Complete", "status": "True"}]});
             let [safe, harmful] =
                 [safe, harmful].map(|spec| json!({"kind": kind, "spec": spec, "status": status}));
-            assert!(of_update(&safe, &harmful).is_some(), "{harmful}");
-            assert_eq!(of_update(&harmful, &safe), None);
-            assert_eq!(of_update(&harmful, &harmful), None);
+            assert!(data_loss(&safe, &harmful).is_some(), "{harmful}");
+            assert_eq!(data_loss(&harmful, &safe), None);
+            assert_eq!(data_loss(&harmful, &harmful), None);
         }
     }
 }

@@ -58,7 +58,7 @@ enum Fate {
 }
 
 impl Plan {
-    pub fn of(cases: &[Case]) -> Self {
+    pub fn new(cases: &[Case]) -> Self {
         let deleted = cases.iter().filter_map(Case::deleted);
         let returning = BTreeSet::from_iter(deleted.filter(|object| !is_derived(object)).map(uid));
         let mut plan = Self::default();
@@ -180,7 +180,7 @@ fn fate(case: &Case, earlier: &Value, returning: &BTreeSet<&str>) -> Fate {
                 object["metadata"]["ownerReferences"] = json!(Vec::from_iter(owners(earlier)));
                 Fate::Written(Action::Adopt(present.clone()), object)
             }
-            None => of_existing(case, earlier, present),
+            None => fate_of_existing(case, earlier, present),
         },
     }
 }
@@ -198,7 +198,7 @@ fn needs_owners(case: &Case, earlier: &Value, present: &Value, returning: &BTree
     }
 }
 
-fn of_existing(case: &Case, earlier: &Value, present: &Value) -> Fate {
+fn fate_of_existing(case: &Case, earlier: &Value, present: &Value) -> Fate {
     let is_same_object = case.deleted().is_none();
     let after = match &case.extent {
         Extent::Fields(after) => after,
@@ -251,7 +251,7 @@ fn guarded(case: &Case, earlier: &Value, fate: Fate) -> Fate {
                 words::some_of(&case.taken_back())
             ))
         }
-        Fate::Written(Action::Update(present), object) => match hazards::of_update(present, object) {
+        Fate::Written(Action::Update(present), object) => match hazards::data_loss(present, object) {
             Some(harm) => Fate::Refused(format!("{harm}. If you want that, change it with kubectl")),
             None => fate,
         },

@@ -1,10 +1,10 @@
 //! Reads what a plan needs: which objects have changed, and their earlier and present states.
 
-use super::aim::{Aim, Point};
 use super::cascade::{self, Collection};
 use super::case::{Case, Extent, Role};
 use super::manifest::{built_in_kind, is_derived, is_terminating};
 use super::plan::Plan;
+use super::target::{Point, Target};
 use super::{helm, stateful_set, volumes};
 use crate::history::catalog::{Catalog, Resource};
 use crate::history::requests::{self, Query};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use trireme_host::output::printable;
 use trireme_host::requests as api;
 
-const MOST_CHANGES: usize = 200_000;
+const MAX_CHANGES: usize = 200_000;
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The changes of one resource's objects by name, oldest first.
@@ -27,7 +27,7 @@ type Stories = BTreeMap<String, Vec<Entry>>;
 struct Survey<'a> {
     client: &'a kube::Client,
     catalog: &'a Catalog,
-    aim: &'a Aim,
+    target: &'a Target,
     /// The point of return.
     revision: i64,
     cases: Vec<Case>,
@@ -35,9 +35,9 @@ struct Survey<'a> {
     lost: Vec<String>,
 }
 
-pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow::Result<Plan> {
-    let role = if aim.scope.resource.is_empty() {
-        let name = &aim.scope.namespace;
+pub async fn plan(client: &kube::Client, catalog: &Catalog, target: &Target) -> anyhow::Result<Plan> {
+    let role = if target.scope.resource.is_empty() {
+        let name = &target.scope.namespace;
         await_termination(
             client,
             &format!("/api/v1/namespaces/{}", escaped(name)),
@@ -45,18 +45,18 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
         )
         .await?;
         Role::InNamespace
-    } else if aim.scope.name.is_empty() {
+    } else if target.scope.name.is_empty() {
         Role::OfNamedKind
     } else {
         Role::Named
     };
-    let mut listing = changes(client, aim).await?;
+    let mut listing = changes(client, target).await?;
     let before_first = listing.changes.last().map(|first| first.change.at.revision - 1);
     let mut survey = Survey {
         client,
         catalog,
-        aim,
-        revision: aim.point.after().or(before_first).unwrap_or_default(),
+        target,
+        revision: target.point.after().or(before_first).unwrap_or_default(),
         cases: Vec::new(),
         kept: Vec::new(),
         lost: Vec::new(),
@@ -71,7 +71,7 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
     for case in &mut survey.cases {
         catch_up(client, case).await?;
     }
-    let mut plan = Plan::of(&survey.cases);
+    let mut plan = Plan::new(&survey.cases);
     plan.kept.append(&mut survey.kept);
     plan.lost.append(&mut survey.lost);
     volumes::settle(client, catalog, &mut plan).await?;
@@ -79,18 +79,18 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
 }
 
 /// Lists the changes since the point of return, newest first.
-async fn changes(client: &kube::Client, aim: &Aim) -> anyhow::Result<Listing> {
-    let since = aim.point.since();
-    let after = aim.point.after();
+async fn changes(client: &kube::Client, target: &Target) -> anyhow::Result<Listing> {
+    let since = target.point.since();
+    let after = target.point.after();
     let query = Query {
         since,
         after,
-        ..aim.scope.clone()
+        ..target.scope.clone()
     };
-    let listing = requests::changes(client, &query, MOST_CHANGES).await?;
+    let listing = requests::changes(client, &query, MAX_CHANGES).await?;
     ensure!(
         listing.before.is_none(),
-        "there are more than {MOST_CHANGES} changes since then; undo one kind at a time"
+        "there are more than {MAX_CHANGES} changes since then; undo one kind at a time"
     );
     ensure!(
         since.is_none_or(|since| since.as_millisecond() >= listing.oldest.time)
@@ -102,10 +102,10 @@ async fn changes(client: &kube::Client, aim: &Aim) -> anyhow::Result<Listing> {
 }
 
 /// Whether the undo takes a deletion back, even if the object has been created again.
-pub async fn was_deleted(client: &kube::Client, aim: &Aim) -> anyhow::Result<bool> {
-    let all = changes(client, aim).await?.changes;
+pub async fn was_deleted(client: &kube::Client, target: &Target) -> anyhow::Result<bool> {
+    let all = changes(client, target).await?.changes;
     let is_deletion = |entry: &Entry| entry.change.r#type == ChangeType::Deleted;
-    Ok(!matches!(aim.point, Point::Update(_)) && all.iter().any(is_deletion))
+    Ok(!matches!(target.point, Point::Update(_)) && all.iter().any(is_deletion))
 }
 
 impl Survey<'_> {
@@ -118,7 +118,7 @@ impl Survey<'_> {
         }
         let mut all: BTreeMap<Collection, Stories> = BTreeMap::new();
         for entry in listing.changes.into_iter().rev() {
-            let stories = all.entry(Collection::of(&entry)).or_default();
+            let stories = all.entry(Collection::new(&entry)).or_default();
             stories.entry(entry.subject.name.clone()).or_default().push(entry);
         }
         all
@@ -182,7 +182,7 @@ impl Survey<'_> {
             derived: true,
             ..Query::default()
         };
-        let listing = requests::changes(self.client, &query, MOST_CHANGES).await?;
+        let listing = requests::changes(self.client, &query, MAX_CHANGES).await?;
         let is_allowed = listing.forbidden.is_empty();
         let mut all = self.stories(listing).remove(collection).unwrap_or_default();
         if is_allowed {
@@ -262,7 +262,7 @@ impl Survey<'_> {
         let present = read(None).await?;
         let mut cases = Vec::new();
         for (name, story) in stories {
-            let extent = match &self.aim.point {
+            let extent = match &self.target.point {
                 Point::Update(_) if role == Role::Named => {
                     let after = read(Some(self.revision + 1)).await?.remove(name);
                     Extent::Fields(after.context("the history lacks the changed object")?)
@@ -271,7 +271,7 @@ impl Survey<'_> {
                 _ => Extent::Nothing,
             };
             let mut label = format!("{}/{name}", resource.kind.to_lowercase());
-            if !namespace.is_empty() && namespace != self.aim.scope.namespace {
+            if !namespace.is_empty() && namespace != self.target.scope.namespace {
                 label += &format!(" -n {namespace}");
             }
             cases.push(Case {

@@ -129,7 +129,7 @@ async fn find_owners(
         let kind = text(&reference["kind"]);
         let name = text(&reference["name"]);
         let mut owner = None;
-        if let Some(resource) = catalog.of_kind(text(&reference["apiVersion"]), kind) {
+        if let Some(resource) = catalog.find_kind(text(&reference["apiVersion"]), kind) {
             match get::<Value>(client, &resource.path(step.namespace(), name)).await {
                 Ok(found) => owner = Some(found),
                 Err(error) if api::is_status(&error, 404) => {}

@@ -14,9 +14,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOKBACK_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 /// The changes of so many problems are read, and so many are shown for each.
-const MOST_PROBLEMS: usize = 20;
-const MOST_SHOWN: usize = 3;
-const MOST_READ: usize = 200;
+const MAX_PROBLEMS: usize = 20;
+const MAX_SHOWN: usize = 3;
+const MAX_READ: usize = 200;
 
 fn involved(problem: &Problem) -> impl Iterator<Item = &Reference> {
     problem.about.iter().chain(&problem.depends_on)
@@ -26,7 +26,7 @@ fn involved(problem: &Problem) -> impl Iterator<Item = &Reference> {
 /// no history adds none.
 pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> {
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for object in problems.iter().take(MOST_PROBLEMS).flat_map(involved) {
+    for object in problems.iter().take(MAX_PROBLEMS).flat_map(involved) {
         names.entry(&object.namespace).or_default().insert(&object.name);
     }
     let mut changes = BTreeMap::new();
@@ -38,7 +38,7 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
             name: Vec::from_iter(names).join("/"),
             ..Query::default()
         };
-        if let Ok(Ok(listing)) = timeout_at(deadline, requests::changes(client, &query, MOST_READ)).await {
+        if let Ok(Ok(listing)) = timeout_at(deadline, requests::changes(client, &query, MAX_READ)).await {
             changes.extend(
                 listing
                     .changes
@@ -68,7 +68,7 @@ pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Revision], now: 
                 && object.name == subject.name
         })
     };
-    let of_objects = changes.iter().filter(is_involved).take(MOST_SHOWN);
+    let of_objects = changes.iter().filter(is_involved).take(MAX_SHOWN);
     let of_objects = of_objects.map(|entry| (entry.change.at.time, words::sentence(entry)));
     let may_be_cause = |changed: &&Revision| {
         problem.scope == Scope::Cluster && changed.time >= (now - LOOKBACK_PERIOD).as_second()

@@ -74,11 +74,6 @@ pub async fn ready(client: &kube::Client) -> anyhow::Result<()> {
     get(client, READY).await.map(drop)
 }
 
-/// Like [`ready`], but also fails if a stored value is unreadable.
-pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
-    get(client, "/readyz").await.map(drop)
-}
-
 /// Checks whether the node is ready. The inner error is the reason why it isn't.
 pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), NotReady>> {
     Ok(ready_condition(client, name).await?.and_then(is_true))

@@ -36,7 +36,7 @@ fn the_namespace_with_most_logs_loses_its_oldest_hours() {
 fn only_the_ports_for_ingresses_and_dns_are_open_to_all_pods() {
     let mut open = Vec::new();
     for addon in ADDONS {
-        let objects = objects(&Manifest::of(addon).unwrap());
+        let objects = objects(&Manifest::new(addon).unwrap());
         for template in templates(addon) {
             let name = "app.kubernetes.io/name";
             let policy = objects.iter().map(|object| &object["spec"]).find(|spec| {

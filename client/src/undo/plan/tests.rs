@@ -41,7 +41,7 @@ fn case((earlier, present, extent): (Value, Option<Value>, Extent)) -> Case {
 }
 
 fn plan(cases: impl IntoIterator<Item = (Value, Option<Value>, Extent)>) -> Plan {
-    Plan::of(&Vec::from_iter(cases.into_iter().map(case)))
+    Plan::new(&Vec::from_iter(cases.into_iter().map(case)))
 }
 
 fn change(r#type: &str, manager: &str) -> Entry {
@@ -229,7 +229,7 @@ fn access_returns_only_on_request() {
         (token(), Role::Named, Extent::Whole, "Deleted", true),
     ] {
         let story = story.split(' ').map(|r#type| change(r#type, "kubectl")).collect();
-        let plan = Plan::of(&[Case {
+        let plan = Plan::new(&[Case {
             role,
             story,
             ..case((earlier, None, extent))
@@ -256,7 +256,7 @@ fn what_is_about_to_be_collected_or_was_left_without_owners_is_adopted() {
     ] {
         let dependent = case((secret.clone(), Some(present.clone()), Extent::Nothing));
         let owner = case((object("StatefulSet", "db"), None, Extent::Nothing));
-        let plan = Plan::of(&[
+        let plan = Plan::new(&[
             owner,
             Case {
                 role: Role::Dependent,
@@ -277,7 +277,7 @@ fn the_records_of_a_helm_release_return_only_if_it_has_no_newer_ones() {
     for (other, returns) in [("web.v2", false), ("web.vpn.v2", true)] {
         let present = BTreeMap::from([(name(other), json!({}))]);
         let is_superseded = helm::is_superseded(&name("web.v1"), &earlier, &present);
-        let plan = Plan::of(&[Case {
+        let plan = Plan::new(&[Case {
             is_superseded,
             ..case((record.clone(), None, Extent::Whole))
         }]);

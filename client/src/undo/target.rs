@@ -10,10 +10,10 @@ use jiff::{SignedDuration, Timestamp};
 use trireme_host::output::printable;
 
 /// The last change is sought among so many, which include those of controllers.
-const MOST_CHANGES: usize = 5000;
+const MAX_CHANGES: usize = 5000;
 
 #[derive(Clone)]
-pub struct Aim {
+pub struct Target {
     /// Selects the objects. It has no resource if it stands for a namespace with all that is in it.
     pub scope: Query,
     pub point: Point,
@@ -71,8 +71,8 @@ fn widened(object: Query) -> Query {
     }
 }
 
-impl Aim {
-    pub fn of_time(subject: &Subject, time: Timestamp) -> anyhow::Result<Self> {
+impl Target {
+    pub fn from_time(subject: &Subject, time: Timestamp) -> anyhow::Result<Self> {
         let scope = scope(
             &subject.group,
             &subject.resource,
@@ -89,7 +89,7 @@ impl Aim {
         })
     }
 
-    pub fn of_change(entry: Entry) -> anyhow::Result<Self> {
+    pub fn from_change(entry: Entry) -> anyhow::Result<Self> {
         let subject = &entry.subject;
         let scope = scope(
             &subject.group,
@@ -113,14 +113,14 @@ impl Aim {
         })
     }
 
-    pub async fn of_last_change(client: &kube::Client, subject: &Subject) -> anyhow::Result<Self> {
+    pub async fn from_last_change(client: &kube::Client, subject: &Subject) -> anyhow::Result<Self> {
         let query = scope(
             &subject.group,
             &subject.resource,
             &subject.namespace,
             &subject.name,
         );
-        let listing = requests::changes(client, &query, MOST_CHANGES).await?;
+        let listing = requests::changes(client, &query, MAX_CHANGES).await?;
         ensure!(
             listing.forbidden.is_empty(),
             "you may not list {}, so you can't read their history",
@@ -130,11 +130,11 @@ impl Aim {
             let since = words::time(listing.oldest.time);
             format!("no user has changed {subject} since {since}, when this server's history begins")
         })?;
-        Self::of_change(last.clone())
+        Self::from_change(last.clone())
     }
 
-    /// If this concerns one CRD, returns the same aim for its custom resources.
-    pub fn of_custom_resources(&self) -> Option<Self> {
+    /// If this concerns one CRD, returns the same target for its custom resources.
+    pub fn for_custom_resources(&self) -> Option<Self> {
         let is_definition =
             self.scope.group == "apiextensions.k8s.io" && self.scope.resource == "customresourcedefinitions";
         let (plural, group) = self.scope.name.split_once('.').filter(|_| is_definition)?;
