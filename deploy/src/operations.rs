@@ -2,6 +2,8 @@
 
 use trireme_config::machine::Directories;
 use trireme_host::runtime::{self, single_threaded};
+use trireme_kubeadm::export::export;
+use trireme_kubeadm::import::import;
 use trireme_local::cluster::Cluster;
 use trireme_local::{access, apply, upgrade};
 use trireme_machines::chosen::{self, Cluster as Which};
@@ -36,10 +38,8 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         }
         Command::Backup(Backup::Key(options)) => single_threaded()?.block_on(commands::backup_key(&options)),
         Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
-        Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
-        Command::Export(options) => {
-            runtime::multi_threaded()?.block_on(commands::export(&options, access::open))
-        }
+        Command::Import(options) => runtime::multi_threaded()?.block_on(import(&options)),
+        Command::Export(options) => runtime::multi_threaded()?.block_on(export(&options, access::open)),
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

@@ -32,6 +32,7 @@ const DEPLOY: &[&str] = &[
     "trireme-config",
     "trireme-roles",
     "trireme-machines",
+    "trireme-kubeadm",
     "trireme-local",
     "trireme",
 ];

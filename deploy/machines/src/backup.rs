@@ -259,7 +259,7 @@ fn path_of(file: &File) -> PathBuf {
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
-pub(crate) async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
+pub async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
     let deadline = Instant::now() + ELECTION_TIMEOUT;
     loop {
         let found = quorum::find(&access.env, &Pki::new(keys), &access.stores).await?;
@@ -292,7 +292,7 @@ async fn newest(access: &Access) -> anyhow::Result<String> {
     Ok(newest.context("no member of the store answers")?.1)
 }
 
-pub(crate) async fn fetch(
+pub async fn fetch(
     access: &Access,
     keys: &Path,
     endpoint: &str,

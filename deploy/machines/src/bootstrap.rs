@@ -5,7 +5,7 @@ mod admission;
 mod call_back;
 mod existing;
 pub mod init;
-pub(crate) mod join;
+pub mod join;
 mod reconfigure;
 mod start;
 

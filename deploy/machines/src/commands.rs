@@ -3,7 +3,7 @@
 
 use crate::access::Access;
 use crate::cli::Target;
-use crate::cli::operations::{Export, Import, Key, ListBackups, Restore, Save, Schedule, Verify};
+use crate::cli::operations::{Key, ListBackups, Restore, Save, Schedule, Verify};
 use crate::convergence::apply::Options;
 use crate::doctor::Doctor;
 use crate::upgrade::release::Release;
@@ -60,16 +60,6 @@ pub fn backup_key(options: &Key) -> Running<'_> {
 /// Runs `trireme restore`.
 pub fn restore(options: &Restore) -> Running<'_> {
     Box::pin(crate::restore::restore(options))
-}
-
-/// Runs `trireme import`.
-pub fn import(options: &Import) -> Running<'_> {
-    Box::pin(crate::migration::import::import(options))
-}
-
-/// Runs `trireme export`.
-pub fn export(options: &Export, open: Open) -> Running<'_> {
-    Box::pin(crate::migration::export::export(options, open))
 }
 
 /// Runs `trireme doctor`.

@@ -1,4 +1,4 @@
-//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, import and export,
+//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore,
 //! upgrade, key rotation and `doctor`.
 //!
 //! This crate doesn't depend on local clusters. Commands that also support them take a function
@@ -18,7 +18,7 @@ pub mod convergence;
 pub mod daemon;
 pub mod desired;
 pub mod diagnosis;
-mod discovery;
+pub mod discovery;
 pub mod doctor;
 pub mod foreground;
 pub mod given_flags;
@@ -28,11 +28,10 @@ pub mod keys;
 pub mod leaders;
 mod leave;
 mod maintenance;
-pub mod migration;
 mod named_files;
 mod namesake;
 pub mod overview;
-mod ownership;
+pub mod ownership;
 mod passphrase;
 pub mod permissions;
 pub mod processes;
@@ -52,5 +51,5 @@ pub mod setup;
 pub mod systemd;
 pub mod token;
 pub mod tokens;
-mod unfinished;
+pub mod unfinished;
 pub mod upgrade;

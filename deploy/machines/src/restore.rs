@@ -29,12 +29,12 @@ use crate::doctor::{self, Subject};
 use crate::ownership::Ownership;
 use crate::{address, cluster_record, processes, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
-pub(crate) use exchange::{Exchange, has_store};
+pub use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
 use plan::{LaterState, Plan, Source};
 use relation::Tie;
 use settings::PreviousConfig;
-pub(crate) use settings::{Settings, default_init};
+pub use settings::{Settings, default_init};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use support::Env;
@@ -200,7 +200,7 @@ async fn preview(env: &Env, server: &Server, snapshot: &File) {
 }
 
 /// Notes the files that the machine has before the restore.
-pub(crate) fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
+pub fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
     let parts: &[Part] = if settings.agent.is_some() {
         &[Part::Server, Part::Agent]
     } else {
@@ -223,7 +223,7 @@ fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
 }
 
 /// Creates the keys, certificates and store of `server` in the staging directories of `exchange`.
-pub(crate) fn stage(
+pub fn stage(
     env: &Env,
     exchange: &Exchange,
     server: &Server,
@@ -251,7 +251,7 @@ pub(crate) fn stage(
 }
 
 /// Writes the keys of `contents` to the PKI directory of `server`, and issues its certificates.
-pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> anyhow::Result<()> {
+pub fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> anyhow::Result<()> {
     // A missing key would be regenerated, which would make Secrets unreadable or tokens invalid.
     if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
         bail!("the backup lacks {name}");
@@ -265,7 +265,7 @@ pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> any
 
 /// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
 /// An import has no `plan`, because its data describes the machines as they are.
-pub(crate) async fn install(
+pub async fn install(
     exchange: Exchange,
     mut ownership: Ownership,
     settings: &Settings,

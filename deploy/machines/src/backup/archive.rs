@@ -243,7 +243,7 @@ fn open(file: &Path, passphrase: &[u8]) -> anyhow::Result<tar::Archive<impl Read
 }
 
 /// Returns the path at which this process sees a machine's `file`. See [`root_of`] for `keys` and `own`.
-pub(crate) fn seen_from_here(file: &Path, keys: &Path, own: &Path) -> PathBuf {
+pub fn seen_from_here(file: &Path, keys: &Path, own: &Path) -> PathBuf {
     let below_root = root_of(keys, own).join(file.strip_prefix("/").unwrap_or(file));
     if below_root.exists() {
         below_root

@@ -116,7 +116,7 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
 
 /// Like [`start`], and runs `then` once they are ready.
 /// In the foreground, this returns only when they have stopped.
-pub(crate) async fn start_then(
+pub async fn start_then(
     steps: &Steps,
     options: &Init,
     then: impl AsyncFnOnce(),

@@ -2,10 +2,6 @@
 
 use super::settings::ENCRYPTION_FLAG;
 use super::snapshot;
-use crate::access::Access;
-use crate::backup::{self, archive};
-use crate::cli::Target;
-use crate::cli::operations::Export;
 use anyhow::{Context as _, ensure};
 use apiserver_server::Migration;
 use std::path::{Path, PathBuf};
@@ -14,6 +10,10 @@ use trireme_config::machine::{Part, config};
 use trireme_config::{encryption, saved};
 use trireme_host::files;
 use trireme_host::steps::Steps;
+use trireme_machines::access::Access;
+use trireme_machines::backup::{self, archive};
+use trireme_machines::cli::Target;
+use trireme_machines::cli::operations::Export;
 
 /// Exports the cluster. `open` is the function that connects to it.
 ///

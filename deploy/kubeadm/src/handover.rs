@@ -1,9 +1,6 @@
 //! What both directions need when one control plane takes over from the other.
 
 use super::kubeadm::endpoint_in;
-use crate::ownership::{CLAIMS, Ownership};
-use crate::restore::Exchange;
-use crate::{processes, systemd};
 use anyhow::Context as _;
 use kubeclient::Credentials;
 use std::collections::BTreeSet;
@@ -14,6 +11,9 @@ use trireme_config::api;
 use trireme_config::machine::{Directories, Part};
 use trireme_host::files;
 use trireme_host::output::explain;
+use trireme_machines::ownership::{CLAIMS, Ownership};
+use trireme_machines::restore::Exchange;
+use trireme_machines::{processes, systemd};
 
 /// Allows for a load balancer's health checks, and for an election of the holder of a virtual IP.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(120);

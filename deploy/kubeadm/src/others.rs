@@ -5,9 +5,6 @@ use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD, endpoint_in};
 use super::progress::Progress;
 use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods};
-use crate::cli::operations::Import;
-use crate::cli::{AnyCommand, Cli, Command};
-use crate::{bootstrap, discovery, permissions};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::host;
 use clap::Parser as _;
@@ -16,6 +13,9 @@ use support::Env;
 use trireme_config::api;
 use trireme_config::machine::Part;
 use trireme_host::steps::{self, Steps};
+use trireme_machines::cli::operations::Import;
+use trireme_machines::cli::{AnyCommand, Cli, Command};
+use trireme_machines::{bootstrap, discovery, permissions};
 
 /// Stops this control plane, and removes its member from etcd.
 /// The last member then has every write, and the former ones can never form a quorum.

@@ -2,20 +2,20 @@
 //! `deploy/tests/machines/kubeadm/README.md` describes it.
 
 use super::import::{Translated, open, translate};
-use crate::cli::operations::Command;
-use crate::cli::{AnyCommand, Cli};
 use clap::Parser as _;
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 use std::path::Path;
 use support::Env;
 use tempfile::TempDir;
+use trireme_machines::cli::operations::Command;
+use trireme_machines::cli::{AnyCommand, Cli};
 
 const API: &str = "kubernetes/manifests/kube-apiserver.yaml";
 
 fn sample() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
-    let archive = &include_bytes!("../../../tests/machines/kubeadm/cluster.tar.gz")[..];
+    let archive = &include_bytes!("../../tests/machines/kubeadm/cluster.tar.gz")[..];
     let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(directory.path());
     unpacked.expect("the sample");
     directory

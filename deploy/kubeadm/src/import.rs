@@ -8,12 +8,6 @@ use super::progress::Progress;
 use super::settings::{Carried, ENCRYPTION_FLAG};
 use super::snapshot::{self, Tally};
 use super::{flags, handover, others, takeover};
-use crate::backup::archive::Contents;
-use crate::bootstrap::init;
-use crate::cli::operations::Import;
-use crate::doctor::{self, Subject};
-use crate::restore::{self, Exchange, Settings};
-use crate::{systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
 use clap::Parser as _;
@@ -32,6 +26,12 @@ use trireme_config::machine::Directories;
 use trireme_config::pki::{self, ENCRYPTION_KEY};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
+use trireme_machines::backup::archive::Contents;
+use trireme_machines::bootstrap::init;
+use trireme_machines::cli::operations::Import;
+use trireme_machines::doctor::{self, Subject};
+use trireme_machines::restore::{self, Exchange, Settings};
+use trireme_machines::{systemd, unfinished};
 use trireme_roles::components;
 
 /// The name of the `EncryptionConfiguration` in the PKI directory.

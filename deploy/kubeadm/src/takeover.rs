@@ -7,15 +7,15 @@ use super::import::{self, Translated};
 use super::kubeadm::{API_SERVER, Component, ETCD};
 use super::progress::Progress;
 use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
-use crate::cli::operations::Import;
-use crate::doctor::{self, Subject};
-use crate::unfinished;
 use anyhow::{Context as _, bail, ensure};
 use std::cell::Cell;
 use std::path::PathBuf;
 use support::Env;
 use trireme_config::flags::Server;
 use trireme_host::steps::{self, Steps};
+use trireme_machines::cli::operations::Import;
+use trireme_machines::doctor::{self, Subject};
+use trireme_machines::unfinished;
 
 pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     let directory = &options.from;

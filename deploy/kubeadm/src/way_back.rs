@@ -9,11 +9,6 @@ use super::progress::Progress;
 use super::settings::ENCRYPTION_FLAG;
 use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
 use super::{export, handover};
-use crate::access::Access;
-use crate::cli::Target;
-use crate::cli::operations::Export;
-use crate::unfinished::RESTORE_MARKER;
-use crate::{doctor, processes, restore, systemd};
 use anyhow::{Context as _, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use std::path::Path;
@@ -22,6 +17,11 @@ use trireme_config::machine::{Directories, Part};
 use trireme_config::{api, kubeconfig};
 use trireme_host::steps::{self, Steps};
 use trireme_host::{command, files, sudo};
+use trireme_machines::access::Access;
+use trireme_machines::cli::Target;
+use trireme_machines::cli::operations::Export;
+use trireme_machines::unfinished::RESTORE_MARKER;
+use trireme_machines::{doctor, processes, restore, systemd};
 
 /// Where the data is restored, in etcd's data directory, which may be a mount point.
 const STAGE: &str = "trireme-restore";
