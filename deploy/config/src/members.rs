@@ -37,6 +37,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Name prefix of members that run on dedicated machines.
 pub const DEDICATED: &str = "store/";
 
+/// Returns `host:port` of a member's URL, whose scheme is optional.
+pub fn host_and_port(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.trim_end_matches('/')
+}
+
 /// A client for store membership. It authenticates with the API server's store client certificate.
 pub struct Members {
     env: Env,

@@ -2,7 +2,7 @@
 
 use crate::config_file;
 use crate::flags::{Agent, Cli, Command, Server, ServerRole};
-use crate::machine::{AGENT_DATA, AGENT_RUN, Directories, Part, SERVER_DATA, check_name};
+use crate::machine::{AGENT_DATA, AGENT_RUN, Directories, Part, SERVER_DATA, check_name, config};
 use crate::pki::Names;
 use anyhow::{Context as _, bail, ensure};
 use clap::{CommandFactory as _, Parser as _};
@@ -53,14 +53,25 @@ impl Directories {
             "this machine isn't a server of a cluster: {} doesn't exist",
             file.display()
         );
-        server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+        read_server(&self.pki)
     }
 
     /// Reads the saved agent configuration.
     pub fn node(&self) -> anyhow::Result<Agent> {
-        let file = self.config(Part::Agent);
-        agent_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+        read_agent(&self.pki)
     }
+}
+
+/// Reads the server's configuration in the directory `pki`.
+pub fn read_server(pki: &Path) -> anyhow::Result<Server> {
+    let file = config(pki, Part::Server);
+    server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+}
+
+/// Reads the agent's configuration in the directory `pki`.
+pub fn read_agent(pki: &Path) -> anyhow::Result<Agent> {
+    let file = config(pki, Part::Agent);
+    agent_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
 }
 
 /// Returns the names for a new server's certificates. As with kubeadm, they include the machine's name.

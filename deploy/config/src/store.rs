@@ -29,6 +29,8 @@ use tonic::{Code, Response, Status};
 
 /// The record of which server may restart or upgrade now.
 pub const TURN: &str = "/registry/trireme/upgrade";
+/// The rotation of keys that is in progress.
+pub const ROTATION: &str = "/registry/trireme/rotation";
 /// The release that `trireme apply` has ordered.
 pub const ORDER: &str = "/registry/trireme/release";
 /// Below this prefix, each server notes how it has carried out that order.
@@ -79,6 +81,18 @@ impl StoreClient {
     /// release wrote it.
     pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<StoreEntry<T>>> {
         Ok(self.range(key, Vec::new()).await?.pop())
+    }
+
+    /// Reads a record with a linearizable read. Returns it with its revision, for [`StoreClient::replace`].
+    ///
+    /// # Errors
+    /// Fails without a quorum, or if the record is damaged. That error calls it `what`.
+    pub async fn get<T: DeserializeOwned>(&self, key: &str, what: &str) -> anyhow::Result<Option<(T, i64)>> {
+        let Some(entry) = self.bytes(key).await? else {
+            return Ok(None);
+        };
+        let record = serde_json::from_slice(&entry.content).with_context(|| format!("{what} is damaged"))?;
+        Ok(Some((record, entry.revision)))
     }
 
     /// Reads all records below `prefix`, which must end in a slash.

@@ -17,6 +17,7 @@ use support::Env;
 use support::tls::{ClientTls, Identity};
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
+use trireme_config::members::host_and_port;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -181,12 +182,6 @@ pub enum Change<'a> {
     AddLearner(&'a str),
     Promote(u64),
     Remove(u64),
-}
-
-pub fn host_and_port(url: &str) -> &str {
-    url.split_once("://")
-        .map_or(url, |(_, rest)| rest)
-        .trim_end_matches('/')
 }
 
 /// Returns the peer URL in etcd's manifest, which identifies its member.

@@ -108,6 +108,5 @@ pub(super) async fn write(access: &Access, file: &Path, prefix: &str) -> anyhow:
 /// Reads the configuration that `init`, `join` or `import` has saved. A server that runs from flags has none.
 fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
     let file = config(keys, Part::Server);
-    let read = || saved::server_of(&files::read(&file)?);
-    file.exists().then(read).transpose()
+    file.exists().then(|| saved::read_server(keys)).transpose()
 }

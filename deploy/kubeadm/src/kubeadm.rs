@@ -133,7 +133,7 @@ pub fn endpoint_in(file: &Path) -> anyhow::Result<Option<String>> {
     let config = config.with_context(|| format!("failed to parse {}", file.display()))?;
     let url = config["clusters"][0]["cluster"]["server"].as_str();
     Ok(url
-        .map(super::etcd::host_and_port)
+        .map(trireme_config::members::host_and_port)
         .map(|endpoint| match endpoint.rsplit_once(':') {
             Some((_, port)) if port.parse::<u16>().is_ok() => endpoint.to_owned(),
             _ => format!("{endpoint}:443"),

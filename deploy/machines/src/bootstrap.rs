@@ -87,7 +87,7 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
     };
     let own = machine::config(&target.pki, Part::Server);
     if own.exists() && target.cluster() == Cluster::of_machine(&target.pki) {
-        let server = saved::server_of(&files::read(&own)?)?;
+        let server = saved::read_server(&target.pki)?;
         if rotation::command::is_under_way(&env, &server).await? {
             bail!(
                 "the cluster's keys are being replaced: create a token when `trireme keys rotate` has finished"

@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members, pki, saved};
-use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
@@ -383,7 +382,7 @@ fn renew_expired(agent: &Agent) -> anyhow::Result<()> {
     else {
         return Ok(());
     };
-    let server = saved::server_of(&files::read(&machine::config(pki, machine::Part::Server))?)?;
+    let server = saved::read_server(pki)?;
     tracing::info!("reissuing the node's certificate, which has expired");
     setup::certify_node_of_server(&server, &agent.name, data)
 }

@@ -103,7 +103,7 @@ async fn is_dispensable(env: &Env, server: &Server) -> anyhow::Result<()> {
 /// Checks that this machine's member votes, and that its API server is ready.
 async fn serves(env: &Env, server: &Server) -> anyhow::Result<()> {
     let own = server.peer_url();
-    let endpoint = server.client_url().replace("https://", "");
+    let endpoint = members::host_and_port(&server.client_url()).to_owned();
     let current = quorum::find(env, &Pki::new(&server.keys.pki), &[endpoint]).await?;
     let members = current
         .context("the member doesn't serve; see the server's log")?

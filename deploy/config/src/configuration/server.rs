@@ -220,10 +220,7 @@ impl Server {
 impl ExternalStore {
     /// Returns `host:port` of every member.
     pub fn endpoints(&self) -> Vec<String> {
-        let host = |url: &String| {
-            let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
-            rest.trim_end_matches('/').to_owned()
-        };
+        let host = |url: &String| members::host_and_port(url).to_owned();
         self.urls.iter().map(host).collect()
     }
 

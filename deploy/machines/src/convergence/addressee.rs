@@ -210,13 +210,8 @@ impl Naming {
     }
 
     async fn read(store: &StoreClient) -> anyhow::Result<Option<Self>> {
-        let naming = store
-            .bytes(KEY)
-            .await?
-            .map(|entry| serde_json::from_slice(&entry.content));
-        naming
-            .transpose()
-            .context("the record of the cluster's name is damaged")
+        let found = store.get(KEY, "the record of the cluster's name").await?;
+        Ok(found.map(|(naming, _)| naming))
     }
 
     pub async fn write(&self, store: &StoreClient) -> anyhow::Result<()> {

@@ -26,7 +26,7 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::saved::{agent_of, server_of};
+use trireme_config::saved::{read_agent, read_server};
 use trireme_config::store::{StoreClient, UPGRADES};
 use trireme_host::output::explain;
 use trireme_host::{command, files};
@@ -170,10 +170,10 @@ pub async fn execute_order(pki: &Path, order: &str) -> anyhow::Result<()> {
 async fn stands(pki: &Path, order: &Order) -> anyhow::Result<bool> {
     let env = Env::production();
     let present = if config(pki, Part::Server).try_exists()? {
-        let server = server_of(&files::read(&config(pki, Part::Server))?)?;
+        let server = read_server(pki)?;
         Order::read(&StoreClient::new(&env, &server)?).await?
     } else {
-        let agent = agent_of(&files::read(&config(pki, Part::Agent))?)?;
+        let agent = read_agent(pki)?;
         let client = as_node(&env, &agent)?.context("the node has no certificate")?;
         match Directive::read(&client).await? {
             Some(directive) => directive.order,

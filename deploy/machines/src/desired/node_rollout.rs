@@ -11,7 +11,6 @@ mod tests;
 
 use super::settings::{Settings, Values, changes, to_take};
 use super::state::{Failure, NodeSettings, Report, State};
-use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,12 +104,7 @@ impl Stage {
 impl NodeRollout {
     /// Returns the record and the store's revision of it.
     pub async fn read(store: &StoreClient) -> anyhow::Result<Option<(Self, i64)>> {
-        let Some(entry) = store.bytes(KEY).await? else {
-            return Ok(None);
-        };
-        let progress =
-            serde_json::from_slice(&entry.content).context("the record of the roll-out is damaged")?;
-        Ok(Some((progress, entry.revision)))
+        store.get(KEY, "the record of the roll-out").await
     }
 
     pub fn first(state: &State) -> Self {

@@ -38,10 +38,10 @@ impl UpgradeStatus {
 impl Order {
     /// The read is linearizable, because a server that was down must not see a withdrawn order.
     pub(crate) async fn read(store: &StoreClient) -> anyhow::Result<Option<Self>> {
-        let entry = store.bytes(ORDER).await?;
-        Ok(entry
-            .map(|entry| serde_json::from_slice(&entry.content))
-            .transpose()?)
+        Ok(store
+            .get(ORDER, "the order to upgrade")
+            .await?
+            .map(|(order, _)| order))
     }
 
     /// Returns the outcome if it is one of this order.

@@ -48,13 +48,8 @@ impl Record {
 
     /// Returns `None` if no server of this release has run yet.
     pub(crate) async fn read(&self) -> anyhow::Result<Option<Stored>> {
-        let Some(note) = self.store.bytes(STATE).await? else {
-            return Ok(None);
-        };
-        let state =
-            serde_json::from_slice(&note.content).context("the cluster's desired state is damaged")?;
-        let version = note.revision;
-        Ok(Some(Stored { state, version }))
+        let found = self.store.get(STATE, "the cluster's desired state").await?;
+        Ok(found.map(|(state, version)| Stored { state, version }))
     }
 
     /// Reads the state. If there is none, the settings of `server` become its first revision.

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use trireme_config::api::bounded;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
-use trireme_config::saved::agent_of;
+use trireme_config::saved::read_agent;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::files;
 use trireme_host::output::explain;
@@ -198,11 +198,9 @@ async fn content(access: &Access, server: &Server, archive: &str) -> anyhow::Res
 /// Lists the loaded archives of this server and of its node.
 fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut found = archives_in(&kept(&server.data));
-    let agent = config(&server.keys.pki, Part::Agent);
-    if agent.exists() {
-        found.extend(archives_in(
-            &agent_of(&files::read(&agent)?)?.directories.data.join("images"),
-        ));
+    let pki = &server.keys.pki;
+    if config(pki, Part::Agent).exists() {
+        found.extend(archives_in(&read_agent(pki)?.directories.data.join("images")));
     }
     Ok(found)
 }

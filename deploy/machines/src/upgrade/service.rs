@@ -19,9 +19,9 @@ use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Part, config};
 use trireme_config::members::{self, CLIENT_PORT, Members};
 use trireme_config::pki::Pki;
-use trireme_config::saved::{agent_of, server_of};
+use trireme_config::saved::{read_agent, read_server};
+use trireme_host::process;
 use trireme_host::steps::until;
-use trireme_host::{files, process};
 
 pub enum Config {
     Server(Box<Server>),
@@ -62,14 +62,12 @@ impl Service {
     /// Looks up the server or the agent, and what supervises it.
     /// Returns `None` if `part` isn't set up on this machine.
     pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
-        let file = config(pki, part);
-        if !file.exists() {
+        if !config(pki, part).exists() {
             return Ok(None);
         }
-        let text = files::read(&file)?;
         let config = match part {
-            Part::Server => server_of(&text).map(|server| Config::Server(Box::new(server))),
-            Part::Agent => agent_of(&text).map(|agent| Config::Agent(Box::new(agent))),
+            Part::Server => Config::Server(Box::new(read_server(pki)?)),
+            Part::Agent => Config::Agent(Box::new(read_agent(pki)?)),
         };
         let (starter, program) = match (systemd::program(pki, part), processes::supervisor(pki)) {
             (Some(program), _) => (Starter::Systemd, Some(program)),
@@ -79,7 +77,7 @@ impl Service {
         let program = program.or_else(|| processes::of_part(pki, part)?.program());
         Ok(Some(Self {
             part,
-            config: config.with_context(|| format!("in {}", file.display()))?,
+            config,
             program: program.map_or_else(std::env::current_exe, Ok)?,
             pki: pki.to_owned(),
             starter,
