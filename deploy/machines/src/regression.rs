@@ -37,7 +37,7 @@ const RULES: [&str; 7] = [
     "unreadable",
     "certificate",
 ];
-const MOST_SHOWN: usize = 3;
+const MAX_SHOWN: usize = 3;
 const WAY_FORWARD: &str = ". If you mean the change, first adapt what it breaks, such as a workload or the Pod Security label of its \
     namespace. To skip this check, make the change in server.yaml on every server and restart them";
 const READINESS: &str = "readiness";
@@ -229,7 +229,7 @@ async fn observe<F: Future<Output = Problems>>(
             let shown = Vec::from_iter(
                 lasting
                     .into_iter()
-                    .take(MOST_SHOWN)
+                    .take(MAX_SHOWN)
                     .map(|problem| problem.description),
             );
             bail!(

@@ -8,18 +8,18 @@
 //!    replaced. API servers encrypt with the new key, and stored Secrets are re-encrypted ([`secrets`]).
 //! 3. [`Forget`](authorities::Step::Forget): no machine trusts the old CAs.
 //!
-//! The command writes the current step, and the machine whose turn it is, to the store ([`board`]). Servers
+//! The command writes the current step, and the machine whose turn it is, to the store ([`state`]). Servers
 //! and store members poll that record, write their new files and restart, one machine at a time
 //! ([`machine`]). Nodes poll a ConfigMap ([`node`]). Running the command again, on any server, resumes an
 //! interrupted rotation.
 
 mod authorities;
-mod board;
 pub mod command;
 mod front_proxy;
 pub mod machine;
 pub mod node;
 mod secrets;
+mod state;
 
 /// The result of polling for a rotation.
 enum Found {

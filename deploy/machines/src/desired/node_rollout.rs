@@ -21,7 +21,7 @@ pub(crate) const KEY: &str = "/registry/trireme/rollout";
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(45);
 /// It is longer than a node's own trial, whose failure says more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(240);
-const MOST_CHANGES: usize = 3;
+const MAX_CHANGES: usize = 3;
 
 /// The record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -146,7 +146,7 @@ impl NodeRollout {
                     keys,
                 },
             );
-            next.changes.truncate(MOST_CHANGES);
+            next.changes.truncate(MAX_CHANGES);
         }
         next
     }

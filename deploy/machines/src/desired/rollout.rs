@@ -16,7 +16,7 @@ use trireme_config::simulated_nodes::is_simulated;
 use trireme_config::store::UPGRADES;
 
 /// How many nodes `status` lists. Those that deviate come first.
-const MOST_NODES: usize = 10;
+const MAX_NODES: usize = 10;
 const ID_DIGITS: usize = 8;
 
 /// The revision of the cluster's settings, and the state of each server and agent.
@@ -56,7 +56,7 @@ impl PendingUpgrade {
     }
 
     fn line(&self) -> String {
-        let more = if self.machines.len() > MOST_NODES {
+        let more = if self.machines.len() > MAX_NODES {
             " and others"
         } else {
             ""
@@ -64,7 +64,7 @@ impl PendingUpgrade {
         format!(
             "  an upgrade to the digest {:.12} is pending on {}{more}; a file without `release` withdraws it",
             self.sha256,
-            self.machines[..self.machines.len().min(MOST_NODES)].join(", ")
+            self.machines[..self.machines.len().min(MAX_NODES)].join(", ")
         )
     }
 }
@@ -166,7 +166,7 @@ impl Rollout {
             .iter()
             .filter(|machine| machine.part == Part::Server)
             .count()
-            + MOST_NODES;
+            + MAX_NODES;
         for machine in machines.iter().take(shown) {
             let id = machine
                 .id
@@ -198,7 +198,7 @@ impl Rollout {
     /// Returns a warning if machines don't run with the cluster's settings, and aren't about to.
     pub fn problem(&self) -> Option<Problem> {
         let deviating = Vec::from_iter(self.machines.iter().filter(|machine| machine.deviates()));
-        let evidence = deviating.iter().take(MOST_NODES);
+        let evidence = deviating.iter().take(MAX_NODES);
         let evidence = evidence.map(|machine| format!("{}: {}", machine.title(), machine.state()));
         let cause = "Not all machines run with the cluster's settings.".to_owned();
         let remedy = "Put the settings that you want into the cluster file, and run `trireme apply -f FILE`.";

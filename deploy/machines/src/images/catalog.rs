@@ -16,7 +16,7 @@ use trireme_config::api::{bounded, is_status, with_retries};
 const NAME: &str = "trireme-images";
 const KEY: &str = "catalog";
 /// How many outdated archives are remembered, for nodes that are down.
-const MOST_OUTDATED: usize = 500;
+const MAX_OUTDATED: usize = 500;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -86,7 +86,7 @@ impl Catalog {
             load.names = Some(names.iter().cloned().collect());
         }
         let outdated = Vec::from_iter(self.outdated().map(str::to_owned));
-        for archive in &outdated[..outdated.len().saturating_sub(MOST_OUTDATED)] {
+        for archive in &outdated[..outdated.len().saturating_sub(MAX_OUTDATED)] {
             self.forget(archive);
         }
     }

@@ -4,8 +4,8 @@
 //! the CAs that aggregated API servers trust, and service account tokens in Secrets.
 
 use super::authorities::{Keys, Sealed, Step};
-use super::board::{Board, Record};
 use super::node::{AUTHORITIES, BUNDLE, SPREAD, TRUSTS, fingerprint};
+use super::state::{Record, StateStore};
 use super::{front_proxy, secrets};
 use crate::access::Access;
 use crate::cli::operations::Rotate;
@@ -51,7 +51,7 @@ const AGENTS: usize = 50;
 
 /// Whether a rotation is in progress. No machine can join during one.
 pub async fn is_under_way(env: &Env, server: &Server) -> anyhow::Result<bool> {
-    Ok(Board::new(env, server)?.record().await?.is_some())
+    Ok(StateStore::new(env, server)?.record().await?.is_some())
 }
 
 /// Replaces the cluster's CAs and keys, or continues an interrupted rotation.
@@ -70,9 +70,9 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
     );
     single_threaded()?.block_on(async {
         let env = Env::production();
-        let board = Board::new(&env, &server)?;
+        let state = StateStore::new(&env, &server)?;
         let steps = Steps::begin("replacing the cluster's certificate authorities and keys:");
-        let found = board.record().await?;
+        let found = state.record().await?;
         let is_resumed = found.is_some();
         let record = match found {
             Some(record) => {
@@ -80,8 +80,8 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
                 record
             }
             None => {
-                let record = begin(&env, &board, &options.pki).await?;
-                board.write(&record).await?;
+                let record = begin(&env, &state, &options.pki).await?;
+                state.write(&record).await?;
                 record
             }
         };
@@ -91,7 +91,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
             record: Mutex::new(record),
             env,
             server,
-            board,
+            state,
             is_resumed,
         };
         rotation.run(&steps, options.token_grace).await?;
@@ -106,7 +106,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
     })
 }
 
-async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
+async fn begin(env: &Env, state: &StateStore, pki: &std::path::Path) -> anyhow::Result<Record> {
     let nodes: Api<Node> = Api::all(access(pki)?.client);
     let nodes = with_retries(|| async { nodes.list(&ListParams::default()).await }).await?;
     refuse_kubelets(&nodes.items)?;
@@ -114,7 +114,7 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
         !nodes.items.iter().any(|node| is_simulated(&node.metadata)),
         "simulated nodes can't follow a change of the CA; remove them first"
     );
-    let front_proxy = front_proxy::read(env, board.store(), pki).await?;
+    let front_proxy = front_proxy::read(env, state.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
     Ok(Record {
@@ -151,7 +151,7 @@ struct Rotation {
     env: Env,
     pki: PathBuf,
     server: Server,
-    board: Board,
+    state: StateStore,
     record: Mutex<Record>,
     keys: Keys,
     is_resumed: bool,
@@ -169,7 +169,7 @@ impl Rotation {
             {
                 let mut record = self.record.lock().await;
                 (record.step, record.turn) = (step, None);
-                self.board.write(&record).await?;
+                self.state.write(&record).await?;
             }
             if step == Step::Trust {
                 let revoking = until(STEP_TIMEOUT, || self.revoke_tokens());
@@ -210,7 +210,7 @@ impl Rotation {
         }
         let bundle = self.keys.api.after(Step::Forget).public;
         until(STEP_TIMEOUT, || self.publish(&bundle, false)).await?;
-        self.board.clear().await
+        self.state.clear().await
     }
 
     /// Returns the addresses of servers and store members, and whether each runs an API server.
@@ -226,7 +226,7 @@ impl Rotation {
         }
         // Use the machine records to include servers that are down.
         // If skipped, those servers would come back with keys that nobody trusts.
-        for machine in records::all(self.board.store()).await? {
+        for machine in records::all(self.state.store()).await? {
             if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
                 machines.insert(machine.address, true);
             }
@@ -248,7 +248,7 @@ impl Rotation {
             );
             return Ok(());
         }
-        let done = self.board.done().await?;
+        let done = self.state.done().await?;
         let done = done
             .get(address)
             .filter(|done| done.id == record.id && done.step == record.step);
@@ -268,7 +268,7 @@ impl Rotation {
         if record.turn.as_deref() != Some(address) {
             overview.can_spare(address)?;
             record.turn = Some(address.to_owned());
-            self.board.write(&record).await?;
+            self.state.write(&record).await?;
         }
         anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme server remove` removes it")
     }
@@ -289,7 +289,7 @@ impl Rotation {
         let maps: Api<ConfigMap> = Api::namespaced(client, SYSTEM);
         let data = json!({"client-ca-file": self.keys.api.after(step).public});
         if let Some(pair) = &self.keys.front_proxy {
-            front_proxy::write(&self.env, self.board.store(), &self.pki, pair.after(step)).await?;
+            front_proxy::write(&self.env, self.state.store(), &self.pki, pair.after(step)).await?;
         }
         merge(&maps, AUTHENTICATION, &json!({"data": data})).await
     }
@@ -317,7 +317,7 @@ impl Rotation {
     async fn publish(&self, bundle: &str, waits: bool) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         let publisher = Publisher::new(&self.env, &self.server)?;
-        let cluster = publisher.cluster(self.board.store()).await?;
+        let cluster = publisher.cluster(self.state.store()).await?;
         let mut data = Data::from([
             (BUNDLE.to_owned(), bundle.to_owned()),
             (CLUSTER.to_owned(), cluster.to_string()),
@@ -338,7 +338,7 @@ impl Rotation {
     async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
         let providers = self.server.protection.encryption_provider_config.as_deref();
         let codec = encryption::codec(&self.pki, providers, &self.env.random)?;
-        let encrypting = until(STEP_TIMEOUT, || secrets::encrypt_anew(self.board.store(), &codec));
+        let encrypting = until(STEP_TIMEOUT, || secrets::encrypt_anew(self.state.store(), &codec));
         let unreadable = steps
             .step("encrypting stored Secrets with the new key", encrypting)
             .await?;

@@ -6,7 +6,7 @@
 
 use super::Found;
 use super::authorities::{Files, Step};
-use super::board::{Board, Done};
+use super::state::{Done, StateStore};
 use crate::restart::Restart;
 use crate::setup::write_kubeconfig;
 use anyhow::Context as _;
@@ -30,18 +30,18 @@ const COMPLETE: &str = "complete";
 
 /// Polls for rotations, and returns once this machine has new files and must restart.
 pub async fn follow(env: &Env, server: &Server) -> Restart {
-    let mut board = None;
+    let mut state = None;
     let mut confirmed = None;
     // After a restart, the first polls may fail because the member doesn't serve yet.
     let mut pause = BUSY_POLL_INTERVAL;
     loop {
-        match reconcile(env, server, &mut board, &mut confirmed).await {
+        match reconcile(env, server, &mut state, &mut confirmed).await {
             Ok(Found::New) => return Restart,
             Ok(Found::Busy) => pause = BUSY_POLL_INTERVAL,
             Ok(Found::Quiet) => pause = IDLE_POLL_INTERVAL,
             Err(error) => {
                 // Rebuild the client, because the store members may have changed.
-                board = None;
+                state = None;
                 pause = IDLE_POLL_INTERVAL.min(pause * 2);
                 tracing::debug!(
                     error = format!("{error:#}"),
@@ -57,14 +57,14 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
 async fn reconcile(
     env: &Env,
     server: &Server,
-    board: &mut Option<Board>,
+    state: &mut Option<StateStore>,
     confirmed: &mut Option<Done>,
 ) -> anyhow::Result<Found> {
-    let board = match board {
-        Some(board) => board,
-        None => board.insert(Board::new(env, server)?),
+    let state = match state {
+        Some(state) => state,
+        None => state.insert(StateStore::new(env, server)?),
     };
-    let Some(record) = board.record().await? else {
+    let Some(record) = state.record().await? else {
         return Ok(Found::Quiet);
     };
     let pki = &server.keys.pki;
@@ -86,7 +86,7 @@ async fn reconcile(
     // If the new key files are in place, this process already uses them, because it restarts right after
     // installing them.
     if are_in(pki, &files) {
-        board.report(&address, &done).await?;
+        state.report(&address, &done).await?;
         *confirmed = Some(done);
         return Ok(Found::Busy);
     }

@@ -24,7 +24,7 @@ const TURN_SECONDS: i64 = 900;
 /// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier
 /// releases, which ignore recorded failures but give up after waiting half an hour for their turn.
 const FAILURE_SECONDS: i64 = 3600;
-const MOST_SECONDS_AHEAD: i64 = 86_400;
+const MAX_SECONDS_AHEAD: i64 = 86_400;
 
 /// A machine, and the digest of the release that it installs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub enum Permission {
 impl Record {
     /// No machine takes a turn that ends in the far future, even with a clock that is somewhat ahead.
     fn is_taken(&self, now: i64) -> bool {
-        !self.over && (now..now + MOST_SECONDS_AHEAD).contains(&self.until)
+        !self.over && (now..now + MAX_SECONDS_AHEAD).contains(&self.until)
     }
 
     /// Returns the record that the machine must write to take its turn.

@@ -31,9 +31,9 @@ pub struct Done {
     pub encryption: bool,
 }
 
-pub struct Board(StoreClient);
+pub struct StateStore(StoreClient);
 
-impl Board {
+impl StateStore {
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         StoreClient::new(env, server).map(Self)
     }
