@@ -51,5 +51,6 @@ pub mod setup;
 pub mod systemd;
 pub mod token;
 pub mod tokens;
+mod turn;
 pub mod unfinished;
 pub mod upgrade;

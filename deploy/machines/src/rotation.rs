@@ -8,10 +8,10 @@
 //!    replaced. API servers encrypt with the new key, and stored Secrets are re-encrypted ([`secrets`]).
 //! 3. [`Forget`](authorities::Step::Forget): no machine trusts the old CAs.
 //!
-//! The command writes the current step, and the machine whose turn it is, to the store ([`state`]). Servers
-//! and store members poll that record, write their new files and restart, one machine at a time
-//! ([`machine`]). Nodes poll a ConfigMap ([`node`]). Running the command again, on any server, resumes an
-//! interrupted rotation.
+//! The command takes the [turn](crate::turn) for one machine at a time, and writes that machine and the
+//! current step to the store ([`state`]). Servers and store members poll that record, write their new files
+//! and restart ([`machine`]). Nodes poll a ConfigMap ([`node`]). Running the command again, on any server,
+//! resumes an interrupted rotation.
 
 mod authorities;
 pub mod command;

@@ -11,12 +11,10 @@ pub mod machine;
 pub mod release;
 mod restarts;
 mod service;
-mod turns;
 
 use std::time::Duration;
 
-pub(crate) use restarts::{Turn, restart_server};
-pub use turns::offer_to_nodes;
+pub(crate) use restarts::restart_server;
 
 /// How long a machine may take to become ready. After that, the upgrade stops and the remaining
 /// machines aren't changed.

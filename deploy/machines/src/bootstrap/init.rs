@@ -13,7 +13,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{cluster_record, integrity, permissions, unfinished, upgrade};
+use crate::{cluster_record, integrity, permissions, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -366,7 +366,7 @@ async fn get_ready(
     let directories = &options.machine.directories;
     let letting = async {
         permissions::publish(&client, server).await?;
-        upgrade::offer_to_nodes(&client).await?;
+        crate::turn::offer_to_nodes(&client).await?;
         share_settings(env, &client, options, server).await?;
         admission::offer(env, &client, options, server).await
     };

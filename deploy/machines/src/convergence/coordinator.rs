@@ -10,7 +10,7 @@ use crate::desired::record::{Record, Stored};
 use crate::desired::state::{Failure, Reporter, State, report_of};
 use crate::permissions::{Data, Publisher};
 use crate::regression::{self, GRACE_PERIOD};
-use crate::upgrade::{self, Turn};
+use crate::turn::{self, Purpose, Turn};
 use crate::{diagnosis, records};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::{Endpoints, Node};
@@ -158,7 +158,9 @@ impl<'a> Coordinator<'a> {
             .flat_map(|subset| subset.addresses)
             .flatten();
         Ok(serving.any(|address| behind.contains(&address.ip))
-            || Turn::of_settings(self.env, self.server)?.is_taken().await?)
+            || Turn::among_servers(self.env, self.server, Purpose::Settings)
+                .is_taken()
+                .await?)
     }
 
     async fn publish(&mut self, record: &Record, progress: &NodeRollout) -> anyhow::Result<()> {
@@ -201,7 +203,7 @@ impl<'a> Coordinator<'a> {
         }
         self.publisher.show_to_nodes(NAME).await?;
         if self.published.is_none() {
-            upgrade::offer_to_nodes(&record.admin).await?;
+            turn::offer_to_nodes(&record.admin).await?;
         }
         self.published = Some((data, Instant::now()));
         Ok(())

@@ -12,8 +12,9 @@ use crate::cli::LOCAL_CLUSTER;
 use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::state::Outcome;
 use crate::setup::as_node;
+use crate::turn::Refusal;
 use crate::upgrade::download;
-use crate::upgrade::machine::{FailedElsewhere, Withdrawn, upgrade_while};
+use crate::upgrade::machine::{Withdrawn, upgrade_while};
 use crate::upgrade::release::{Release, digest};
 use crate::{foreground, systemd};
 use anyhow::{Context as _, ensure};
@@ -231,11 +232,14 @@ fn last_outcome(pki: &Path) -> anyhow::Result<Option<Outcome>> {
 }
 
 fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow::Result<Outcome> {
-    let elsewhere = error.and_then(anyhow::Error::downcast_ref::<FailedElsewhere>);
+    let stopped_by = match error.and_then(anyhow::Error::downcast_ref) {
+        Some(Refusal::FailedOn(machine)) => Some(machine.clone()),
+        _ => None,
+    };
     let outcome = Outcome {
         order: order.number,
         failure: error.map(explain),
-        stopped_by: elsewhere.map(|elsewhere| elsewhere.0.clone()),
+        stopped_by,
     };
     files::write(&file(pki), &serde_json::to_vec(&outcome)?, files::PUBLIC)?;
     Ok(outcome)

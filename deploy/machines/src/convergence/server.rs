@@ -9,7 +9,7 @@ use crate::desired::settings::{self, Settings};
 use crate::desired::state::{Failure, State};
 use crate::regression::Candidate;
 use crate::restart::Restart;
-use crate::upgrade::Turn;
+use crate::turn::{Purpose, Turn, health};
 use crate::{address, named_files};
 use jiff::Timestamp;
 use std::time::Duration;
@@ -36,6 +36,7 @@ struct Follower<'a> {
     /// It is dropped after an error, because the store's members or this server's certificates
     /// may have changed.
     record: Option<Record>,
+    turn: Turn<'a>,
     /// Whether this server may still have the turn.
     has_turn: bool,
 }
@@ -54,6 +55,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
         running,
         coordinator: None,
         record: None,
+        turn: Turn::among_servers(env, server, Purpose::Settings),
         has_turn: true,
     };
     if let Some(restart) = follower.await_readiness().await {
@@ -79,7 +81,7 @@ impl Follower<'_> {
                     .observe(baseline.as_ref(), STABLE_PERIOD)
                     .await
             };
-            let error = trial.await.err()?;
+            let error = self.turn.keep_alive(trial).await.err()?;
             if self.local.roll_back(&explain(&error)).unwrap_or(false) {
                 return Some(Restart);
             }
@@ -123,7 +125,7 @@ impl Follower<'_> {
             return Ok(None);
         }
         if self.has_turn {
-            Turn::of_settings(env, server)?.end().await?;
+            self.turn.release().await?;
             self.has_turn = false;
         }
         let has_failed = (memory.failure.as_ref()).is_some_and(|failure| failure.revision == state.revision);
@@ -189,7 +191,7 @@ impl Follower<'_> {
             return self.local.accept(memory, wanted).map(|()| None);
         }
         self.has_turn = true;
-        Turn::of_settings(self.env, server)?.take().await?;
+        self.turn.acquire(health::can_restart(self.env, server)).await?;
         // Settings that worked before need no comparison.
         memory.baseline = match stored.state.undone {
             Some(_) if stored.state.servers == stored.state.fallback => None,
@@ -201,6 +203,7 @@ impl Follower<'_> {
             present.is_some_and(|present| present.state == stored.state),
             "the settings have changed again"
         );
+        self.turn.confirm().await?;
         if plan.server.shared_endpoints() != server.shared_endpoints() {
             address::certify(&plan.server, None)?;
         }

@@ -6,7 +6,9 @@
 //! server's API server has learned the dedicated members' addresses. The [`moving`] file records that the
 //! member was removed for the migration, and not because the server was removed from the cluster.
 
+use crate::turn::{Purpose, Turn};
 use crate::{overview, permissions};
+use anyhow::ensure;
 use proto::etcdserverpb::Member;
 use serde_json::Value;
 use std::time::Duration;
@@ -31,17 +33,25 @@ pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
         return std::future::pending().await;
     }
     let mut pause = FAST_POLL_INTERVAL;
+    let turn = Turn::among_servers(env, server, Purpose::StoreMove);
+    let mut may_have_turn = true;
     loop {
-        match once(env, server, client).await {
+        match once(env, server, client, &mut may_have_turn).await {
             Ok(next) => pause = next,
             Err(error) => tracing::debug!(error = format!("{error:#}"), "failed to list the store's members"),
         }
+        may_have_turn = may_have_turn && turn.release().await.is_err();
         sleep(pause).await;
     }
 }
 
 /// Updates the list once. Returns the time until the next update.
-async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyhow::Result<Duration> {
+async fn once(
+    env: &Env,
+    server: &Server,
+    client: Option<&kube::Client>,
+    may_have_turn: &mut bool,
+) -> anyhow::Result<Duration> {
     let pki = &server.keys.pki;
     let store = Members::new(env, &Pki::new(pki), server.store_endpoints(&members::known(pki)?))?;
     let members = store.list().await?;
@@ -52,9 +62,11 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     };
     permissions::publish_store(env, server, client, &clients(&known)).await?;
     if let Some(own) = leaves_next(server, &members)
-        && all_are_healthy(&store).await
         && api_server_uses(client, &known).await?
     {
+        *may_have_turn = true;
+        let mut turn = Turn::among_servers(env, server, Purpose::StoreMove);
+        turn.acquire(check_members(&store)).await?;
         tracing::info!(
             "the store now has members on dedicated machines, so this server's member leaves the store"
         );
@@ -92,9 +104,13 @@ fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     (voters > 0 && voters >= of_servers.len() && is_own && server.external.urls.is_empty()).then_some(last.id)
 }
 
-async fn all_are_healthy(store: &Members) -> bool {
+async fn check_members(store: &Members) -> anyhow::Result<()> {
     let members = overview::store(store, Vec::new()).await;
-    members.iter().all(|member| member.healthy)
+    ensure!(
+        members.iter().all(|member| member.healthy),
+        "a member isn't healthy"
+    );
+    Ok(())
 }
 
 /// Whether the API server's store endpoints include all dedicated members.

@@ -11,6 +11,7 @@ use crate::access::Access;
 use crate::cli::operations::Rotate;
 use crate::overview::Overview;
 use crate::permissions::{CLUSTER, Data, Publisher, SYSTEM};
+use crate::turn::{Purpose, Turn, health};
 use crate::{records, servers, tokens};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
@@ -121,7 +122,7 @@ async fn begin(env: &Env, state: &StateStore, pki: &std::path::Path) -> anyhow::
         keys: Sealed::new(&keys, &id, pki, &env.random)?,
         id,
         step: Step::Trust,
-        turn: None,
+        target: None,
     })
 }
 
@@ -159,7 +160,17 @@ struct Rotation {
 
 impl Rotation {
     async fn run(&self, steps: &Steps, grace: Duration) -> anyhow::Result<()> {
-        let first = self.record.lock().await.step;
+        let Record {
+            step: first, target, ..
+        } = self.record.lock().await.clone();
+        // The last attempt may have waited for a machine that was removed since.
+        if let Some(address) = &target
+            && !until(STEP_TIMEOUT, || self.machines())
+                .await?
+                .contains_key(address)
+        {
+            until(STEP_TIMEOUT, async || self.turn(address).release().await).await?;
+        }
         for step in Step::ALL.into_iter().filter(|step| *step >= first) {
             let (machine, nodes) = match step {
                 Step::Trust => ("trusts the new authorities", "nodes trust the new authorities"),
@@ -168,7 +179,7 @@ impl Rotation {
             };
             {
                 let mut record = self.record.lock().await;
-                (record.step, record.turn) = (step, None);
+                (record.step, record.target) = (step, None);
                 self.state.write(&record).await?;
             }
             if step == Step::Trust {
@@ -183,8 +194,10 @@ impl Rotation {
             until(STEP_TIMEOUT, || self.tell_aggregated(step)).await?;
             for (address, has_api) in until(STEP_TIMEOUT, || self.machines()).await? {
                 let began = Instant::now();
-                let turn = until(STEP_TIMEOUT, || self.advance(&address, has_api, began));
-                steps.step(&format!("{address} {machine}"), turn).await?;
+                let turn = self.turn(&address);
+                let advancing =
+                    turn.keep_alive(until(STEP_TIMEOUT, || self.advance(&address, has_api, began)));
+                steps.step(&format!("{address} {machine}"), advancing).await?;
             }
             let following = async {
                 let bundle = self.keys.api.after(step).public;
@@ -213,6 +226,10 @@ impl Rotation {
         self.state.clear().await
     }
 
+    fn turn<'a>(&'a self, address: &'a str) -> Turn<'a> {
+        Turn::among_servers(&self.env, &self.server, Purpose::Rotation(address))
+    }
+
     /// Returns the addresses of servers and store members, and whether each runs an API server.
     async fn machines(&self) -> anyhow::Result<BTreeMap<String, bool>> {
         let mut machines = BTreeMap::new();
@@ -239,6 +256,7 @@ impl Rotation {
     /// keep waiting as an error. `began` is when the wait for this machine started.
     async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
         let mut record = self.record.lock().await;
+        let mut turn = self.turn(address);
         if !self.machines().await?.contains_key(address) {
             // A server of an earlier release writes no machine record, so it is missing from the
             // list while it restarts.
@@ -246,29 +264,37 @@ impl Rotation {
                 began.elapsed() >= RESTART_TIMEOUT,
                 "the server isn't ready again yet"
             );
-            return Ok(());
+            return turn.release().await;
         }
         let done = self.state.done().await?;
         let done = done
             .get(address)
             .filter(|done| done.id == record.id && done.step == record.step);
-        ensure!(
-            done.is_none_or(|done| done.encryption) || !has_api || !self.keys.replace_encryption(),
-            "the server runs an earlier release: upgrade it"
-        );
-        let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
-        if done.is_some() {
+        if let Some(done) = done {
+            let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
             let is_listed = overview
                 .servers
                 .iter()
                 .any(|server| host(&server.name) == address);
             ensure!(is_listed || !has_api, "the server isn't ready again yet");
-            return Ok(overview.is_well(address)?);
+            overview.is_well(address)?;
+            turn.release().await?;
+            ensure!(
+                done.encryption || !has_api || !self.keys.replace_encryption(),
+                "the server runs an earlier release: upgrade it with --force"
+            );
+            return Ok(());
         }
-        if record.turn.as_deref() != Some(address) {
-            overview.can_spare(address)?;
-            record.turn = Some(address.to_owned());
-            self.state.write(&record).await?;
+        if record.target.as_deref() != Some(address) {
+            turn.acquire(health::can_spare(&self.env, &self.server, address))
+                .await?;
+            // After a failed write, the next attempt must write again.
+            let next = Record {
+                target: Some(address.to_owned()),
+                ..record.clone()
+            };
+            self.state.write(&next).await?;
+            *record = next;
         }
         anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme server remove` removes it")
     }

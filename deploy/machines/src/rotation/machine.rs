@@ -9,6 +9,7 @@ use super::authorities::{Files, Step};
 use super::state::{Done, StateStore};
 use crate::restart::Restart;
 use crate::setup::write_kubeconfig;
+use crate::turn::{Purpose, Turn, health};
 use anyhow::Context as _;
 use std::path::Path;
 use std::time::Duration;
@@ -32,6 +33,7 @@ const COMPLETE: &str = "complete";
 pub async fn follow(env: &Env, server: &Server) -> Restart {
     let mut state = None;
     let mut confirmed = None;
+    let mut may_have_turn = true;
     // After a restart, the first polls may fail because the member doesn't serve yet.
     let mut pause = BUSY_POLL_INTERVAL;
     loop {
@@ -49,8 +51,20 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
                 );
             }
         }
+        may_have_turn = may_have_turn && end_turn(env, server).await.is_err();
         sleep(pause).await;
     }
+}
+
+/// Ends the turn in which this machine has restarted. The command may be gone, or be of an earlier release.
+async fn end_turn(env: &Env, server: &Server) -> anyhow::Result<()> {
+    let address = server.address.to_string();
+    let turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
+    if turn.is_held().await? {
+        health::is_ready(env, server).await?;
+        turn.release().await?;
+    }
+    Ok(())
 }
 
 /// Performs this machine's next step, if there is one.
@@ -90,11 +104,19 @@ async fn reconcile(
         *confirmed = Some(done);
         return Ok(Found::Busy);
     }
-    if record.turn.as_ref() != Some(&address) {
+    if record.target.as_ref() != Some(&address) {
         return Ok(Found::Busy);
     }
+    // The command's turn may have expired, and a command of an earlier release takes none.
+    let mut turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
+    if !turn.renew().await? {
+        turn.acquire(health::can_spare(env, server, &address)).await?;
+    }
     tracing::info!(step = ?record.step, "replacing the cluster's certificate authorities and keys");
-    prepare(env, server, &files, record.step)?;
+    if let Err(error) = prepare(env, server, &files, record.step) {
+        // A machine with a full disk must not renew its turn forever.
+        return turn.release().await.and(Err(error));
+    }
     finish(server)?;
     Ok(Found::New)
 }

@@ -5,10 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use support::Env;
 use trireme_config::flags::Server;
-use trireme_config::store::StoreClient;
+use trireme_config::store::{ROTATION, StoreClient};
 
-/// Store key of the current rotation. The keys below it hold each machine's progress, by address.
-const RECORD: &str = "/registry/trireme/rotation";
+/// The keys below this prefix hold each machine's progress, by address.
 const DONE: &str = "/registry/trireme/rotation/";
 
 /// The current rotation.
@@ -16,8 +15,9 @@ const DONE: &str = "/registry/trireme/rotation/";
 pub struct Record {
     pub id: String,
     pub step: Step,
-    /// Address of the machine that may perform the step now.
-    pub turn: Option<String>,
+    /// Address of the machine that is asked to perform the step now.
+    #[serde(rename = "turn")]
+    pub target: Option<String>,
     pub keys: Sealed,
 }
 
@@ -40,11 +40,11 @@ impl StateStore {
 
     /// Returns the current rotation, if there is one.
     pub async fn record(&self) -> anyhow::Result<Option<Record>> {
-        Ok(self.0.read(RECORD).await?.map(|note| note.content))
+        Ok(self.0.read(ROTATION).await?.map(|note| note.content))
     }
 
     pub async fn write(&self, record: &Record) -> anyhow::Result<()> {
-        self.0.write(RECORD, record).await
+        self.0.write(ROTATION, record).await
     }
 
     /// Returns each machine's progress, by address.
@@ -68,6 +68,6 @@ impl StateStore {
 
     /// Ends the rotation by deleting its records.
     pub async fn clear(&self) -> anyhow::Result<()> {
-        self.0.remove(RECORD, true).await
+        self.0.remove(ROTATION, true).await
     }
 }

@@ -3,40 +3,29 @@
 //! The binary is replaced on disk, and the server and the agent are each stopped gracefully.
 //! Then systemd or the foreground command restarts them with the new binary.
 //!
-//! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its
+//! - A machine waits for its turn ([`crate::turn`]). A server also waits until the cluster can tolerate its
 //!   loss. A machine that is down doesn't wait, because the upgrade may be what repairs it.
 //! - If the server or the agent doesn't start, or the cluster is worse off than before, the whole machine
 //!   rolls back to the previous binary, and the other machines abort their upgrades.
 
 use super::TURN_TIMEOUT;
 use super::release::{Installed, Release};
+use super::restarts::Trial;
 use super::service::{Config, Goal, Service};
-use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
-use crate::access::Access;
-use crate::overview::{self, Overview};
 use crate::regression::Baseline;
-use crate::setup::as_node;
+use crate::turn::{Nodes, Outcome, Purpose, Refusal, Turn, health, offer_to_nodes};
 use anyhow::{Context as _, bail, ensure};
 use futures::future::BoxFuture;
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use trireme_config::api;
-use trireme_config::flags::Server;
-use trireme_config::machine::{Part, admin_conf};
-use trireme_config::members::{self, Members};
-use trireme_config::pki::Pki;
-use trireme_config::store::StoreClient;
+use trireme_config::machine::Part;
 use trireme_host::output::explain;
 use trireme_host::steps::{Steps, Waiting, until};
 
 /// How long to retry reporting the outcome to the other machines. If that fails, the turn expires by itself.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The release wasn't tried, because it has failed on this other machine.
-#[derive(Debug, thiserror::Error)]
-#[error("this release has failed on {0}, so it isn't installed here. Upgrade {0} first, or use --force")]
-pub(crate) struct FailedElsewhere(pub String);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the order to upgrade was withdrawn")]
@@ -49,7 +38,8 @@ struct Machine {
     env: Env,
     /// The machine's server and agent, in this order. At least one of them is present.
     services: Vec<Service>,
-    attempt: Attempt,
+    /// The digest of the release.
+    digest: String,
     steps: Steps,
 }
 
@@ -86,10 +76,7 @@ pub(crate) async fn upgrade_while(
         env,
         services,
         steps: Steps::begin(&format!("upgrading {name}:")),
-        attempt: Attempt {
-            machine: name,
-            release: release.digest.clone(),
-        },
+        digest: release.digest.clone(),
     };
     if !machine.services.iter().any(Service::is_restarted) {
         machine.install(release)?;
@@ -115,16 +102,24 @@ impl Machine {
     }
 
     async fn upgrade(&self, release: &Release, goal: Goal, is_wanted: Condition<'_>) -> anyhow::Result<()> {
+        let mut turn = self.turn();
         let mut baseline = None;
         let installing = async {
             if goal == Goal::Ready {
                 baseline = self
                     .steps
-                    .step("waiting for this machine's turn", self.wait(is_wanted))
+                    .step("waiting for this machine's turn", self.wait(&mut turn, is_wanted))
                     .await?;
             }
             // Install only after the wait. Otherwise, a restart during it would run the release out of turn.
-            self.install(release)
+            let installed = self.install(release)?;
+            if goal == Goal::Ready
+                && let Err(error) = until(REPORT_TIMEOUT, async || turn.confirm().await).await
+            {
+                installed.iter().try_for_each(Installed::undo)?;
+                return Err(error.context("failed to renew this machine's turn, so it isn't upgraded"));
+            }
+            Ok(installed)
         };
         let installed = match installing.await {
             Ok(installed) => installed,
@@ -135,26 +130,30 @@ impl Machine {
         };
         let is_new = installed.iter().any(|installed| installed.previous.is_some());
         let wanted = match goal {
-            Goal::Ready if is_new && !self.is_proven().await => Goal::Steady,
+            Goal::Ready if is_new && !turn.is_proven().await => Goal::Steady,
             goal => goal,
         };
-        for (index, service) in self.services.iter().enumerate() {
-            let step = format!("upgrading its {}", service.part.role());
-            let restarting = async {
-                service.restart(wanted).await?;
-                let is_last = index + 1 == self.services.len();
-                self.services[0]
-                    .compare(baseline.as_ref().filter(|_| is_last))
-                    .await
-            };
-            if let Err(error) = self.steps.step(&step, restarting).await {
-                eprintln!("{}", service.log_tail());
-                // Roll back before ending the turn, so that no other machine restarts while this one is down.
-                let back = self.roll_back(&installed, &self.services[..=index], goal).await;
-                self.report_outcome(Outcome::Failed, REPORT_TIMEOUT).await;
-                let now = back.unwrap_or_else(|error| explain(&error));
-                bail!("{}; {now}", explain(&error));
-            }
+        let trial = Trial {
+            steps: &self.steps,
+            turn: &turn,
+            services: &self.services,
+            goal: wanted,
+            baseline,
+            action: "upgrading its",
+            former: "the previous program",
+        };
+        let undo = || {
+            ensure!(
+                is_new,
+                "this machine ran the same program before, so there is none to return to"
+            );
+            installed.iter().try_for_each(Installed::undo)?;
+            Ok("this machine runs the previous release again")
+        };
+        // The turn ends after a rollback, so that no other machine restarts while this one is down.
+        if let Err(error) = trial.run(undo).await {
+            self.report_outcome(Outcome::Failed, REPORT_TIMEOUT).await;
+            return Err(error);
         }
         let time_limit = if goal == Goal::Ready {
             REPORT_TIMEOUT
@@ -167,13 +166,6 @@ impl Machine {
         }
         self.steps.finish("this machine runs the new release");
         Ok(())
-    }
-
-    async fn is_proven(&self) -> bool {
-        match self.boards() {
-            Ok(boards) => boards[0].has_proven(&self.attempt).await,
-            Err(_) => false,
-        }
     }
 
     fn install(&self, release: &Release) -> anyhow::Result<Vec<Installed>> {
@@ -190,80 +182,49 @@ impl Machine {
         Ok(installed)
     }
 
-    /// Restores the previous binary and restarts the services in `restarted` with it.
-    /// Returns a message that says what the machine runs now.
-    async fn roll_back(
-        &self,
-        installed: &[Installed],
-        restarted: &[Service],
-        goal: Goal,
-    ) -> anyhow::Result<String> {
-        ensure!(
-            installed.iter().any(|installed| installed.previous.is_some()),
-            "this machine ran the same program before, so there is none to return to"
-        );
-        installed.iter().try_for_each(Installed::undo)?;
-        for service in restarted {
-            let step = format!("returning its {} to the previous program", service.part.role());
-            self.steps.step(&step, service.restart(goal)).await?;
-        }
-        Ok("this machine runs the previous release again".to_owned())
-    }
-
     /// Waits until it is this machine's turn and the cluster can tolerate its loss.
-    async fn wait(&self, is_wanted: Condition<'_>) -> anyhow::Result<Option<Baseline>> {
+    async fn wait(&self, turn: &mut Turn<'_>, is_wanted: Condition<'_>) -> anyhow::Result<Option<Baseline>> {
         let mut waiting = Waiting::new(TURN_TIMEOUT);
         loop {
-            let mut baseline = None;
             let asking = async {
-                let permission = self.request_turn().await;
-                if matches!(permission, Ok(Permission::Go)) {
-                    baseline = self.services[0].baseline().await?;
-                }
+                let baseline = match turn.acquire(self.prepare()).await {
+                    Ok(()) => self.services[0].baseline().await,
+                    Err(error) => Err(error),
+                };
                 ensure!(is_wanted().await?, Withdrawn);
-                permission
+                baseline
             };
-            let reason = match asking.await {
-                Ok(Permission::Go) => return Ok(baseline),
-                Err(error) if error.is::<Withdrawn>() => return Err(error),
-                Ok(Permission::Stop(machine)) => return Err(FailedElsewhere(machine).into()),
-                Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
-                Err(error) => format!("{} (--force doesn't wait)", explain(&error)),
+            let error = match asking.await {
+                Ok(baseline) => return Ok(baseline),
+                Err(error) => error,
+            };
+            let reason = match error.downcast_ref() {
+                Some(Refusal::FailedOn(_)) => return Err(error),
+                None if error.is::<Withdrawn>() => return Err(error),
+                Some(refusal) => refusal.to_string(),
+                None => format!("{} (--force doesn't wait)", explain(&error)),
             };
             waiting.because(&reason).await?;
         }
     }
 
-    async fn request_turn(&self) -> anyhow::Result<Permission> {
-        let boards = self.boards()?;
-        // Take the turn before checking the cluster's health, so that two servers can't both pass the check.
-        let permission = boards[0].take(&self.attempt).await?;
-        if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
-            let overview = overview(&self.env, server).await?;
-            overview.can_spare(&server.address.to_string())?;
-            if let Some(Board::Nodes(admin)) = boards.get(1) {
-                offer_to_nodes(admin).await?;
+    /// On a server, checks that the cluster can do without it, and creates the nodes' record.
+    async fn prepare(&self) -> anyhow::Result<()> {
+        if let Config::Server(server) = &self.services[0].config {
+            health::can_spare(&self.env, server, &server.address.to_string()).await?;
+            if !server.store_only {
+                offer_to_nodes(&api::of_server(&self.env, server)?).await?;
             }
         }
-        Ok(permission)
+        Ok(())
     }
 
-    /// Returns the shared upgrade records that this machine can access.
-    /// The first one is used to wait for its turn.
-    fn boards(&self) -> anyhow::Result<Vec<Board>> {
-        Ok(match &self.services[0].config {
-            Config::Agent(agent) => {
-                let client = as_node(&self.env, agent)?.context("the cluster hasn't admitted this node")?;
-                vec![Board::Nodes(client)]
-            }
-            Config::Server(server) if server.store_only => {
-                vec![Board::Servers(StoreClient::new(&self.env, server)?)]
-            }
-            Config::Server(server) => vec![
-                Board::Servers(StoreClient::new(&self.env, server)?),
-                Board::Nodes(api::of_server(&self.env, server)?),
-            ],
-        })
+    fn turn(&self) -> Turn<'_> {
+        let (env, purpose) = (&self.env, Purpose::Upgrade(&self.digest));
+        match &self.services[0].config {
+            Config::Server(server) => Turn::among_servers(env, server, purpose),
+            Config::Agent(agent) => Turn::among_nodes(env, Nodes::AsNode(env, agent), &agent.name, purpose),
+        }
     }
 
     /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if
@@ -271,14 +232,15 @@ impl Machine {
     async fn report_outcome(&self, outcome: Outcome, time_limit: Duration) {
         // Success on a server without an agent proves nothing for nodes, so it isn't reported to them.
         let has_agent = self.services.iter().any(|service| service.part == Part::Agent);
-        let concerned = if outcome == Outcome::Failed || has_agent {
-            2
-        } else {
-            1
-        };
         let telling = until(time_limit, async || {
-            for board in self.boards()?.iter().take(concerned) {
-                board.finish(&self.attempt, outcome).await?;
+            self.turn().finish(outcome).await?;
+            if let Config::Server(server) = &self.services[0].config
+                && !server.store_only
+                && (outcome == Outcome::Failed || has_agent)
+            {
+                let (env, purpose) = (&self.env, Purpose::Upgrade(&self.digest));
+                let nodes = Turn::among_nodes(env, Nodes::AsServer(env, server), &server.name, purpose);
+                nodes.finish(outcome).await?;
             }
             Ok(())
         });
@@ -289,19 +251,4 @@ impl Machine {
             );
         }
     }
-}
-
-/// Returns the cluster state that this machine can see. A dedicated store member sees only the store.
-pub(super) async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
-    let pki = &server.keys.pki;
-    if !server.store_only {
-        let access = Access::by_kubeconfig(&admin_conf(pki))?;
-        return Ok(Overview::of_control_plane(&access).await.0);
-    }
-    let known = members::known(pki)?;
-    let members = Members::new(env, &Pki::new(pki), server.store_endpoints(&known))?;
-    Ok(Overview {
-        store: overview::store(&members, known).await,
-        ..Overview::default()
-    })
 }

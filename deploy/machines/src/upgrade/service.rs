@@ -5,7 +5,8 @@ use super::crashes::{self, STABLE_PERIOD};
 use crate::processes::{self, Running, STOP_TIMEOUT};
 use crate::regression::{Baseline, Candidate};
 use crate::setup::node_is_ready;
-use crate::{overview, systemd};
+use crate::systemd;
+use crate::turn::health;
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use std::net::SocketAddr;
@@ -13,12 +14,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
-use trireme_config::api;
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Part, config};
-use trireme_config::members::{self, CLIENT_PORT, Members};
-use trireme_config::pki::Pki;
+use trireme_config::members::CLIENT_PORT;
 use trireme_config::saved::{read_agent, read_server};
 use trireme_host::process;
 use trireme_host::steps::until;
@@ -207,28 +206,14 @@ impl Service {
     /// Checks that this service is ready. A Node's condition only counts if it was reported after `since`.
     async fn is_ready(&self, since: Timestamp) -> anyhow::Result<()> {
         self.listens().await?;
-        let server = match &self.config {
-            Config::Agent(agent) => return node_is_ready(&self.env, agent, since, None).await,
-            Config::Server(server) => server,
-        };
-        if !server.store_only {
-            api::ready(&api::of_server(&self.env, server)?).await?;
+        match &self.config {
+            Config::Agent(agent) => node_is_ready(&self.env, agent, since, None).await,
+            Config::Server(server) => health::is_ready(&self.env, server).await,
         }
-        if !server.external.urls.is_empty() {
-            return Ok(());
-        }
-        // Check the local member too, because the API server can be ready using only the other members.
-        let known = members::known(&self.pki)?;
-        let members = Members::new(&self.env, &Pki::new(&self.pki), server.store_endpoints(&known))?;
-        let own = SocketAddr::new(server.address, CLIENT_PORT).to_string();
-        let store = overview::store(&members, known).await;
-        let own = store.into_iter().find(|member| member.endpoint == own);
-        let own = own.context("the store doesn't list this machine's member")?;
-        ensure!(
-            own.healthy,
-            "this machine's member of the store isn't healthy: {}",
-            own.message.unwrap_or_default()
-        );
-        Ok(())
+    }
+
+    /// Whether this is a server that the cluster would miss.
+    pub async fn is_working_server(&self) -> bool {
+        matches!(&self.config, Config::Server(server) if health::is_ready(&self.env, server).await.is_ok())
     }
 }
