@@ -90,6 +90,16 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     // The user's edit is still on the first server, unless that one has tried it.
     write(server.path(POLICY), policy).expect("written");
     status_says(server, &[], 0, &["was undone", "problems: none"]);
+    let failed = said
+        .split(" was undone")
+        .next()
+        .and_then(|text| text.rsplit(' ').next());
+    let failed = failed.expect("a revision");
+    let (_, said) = server.attempt(&format!("apply --to-revision {failed} --dry-run"));
+    assert!(
+        said.contains(&format!("warning: revision {failed} was undone")),
+        "{said}"
+    );
     all_refuse();
     assert!(server.trireme(&apply).contains("nothing to change"));
     a_reinstalled_first_server_founds_no_second_cluster(&mut machines[0], &for_servers);

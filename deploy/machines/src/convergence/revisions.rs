@@ -45,11 +45,15 @@ pub async fn return_to(access: &Access, revision: u64, options: &Options) -> any
     let cluster = Cluster::open(access).await?;
     let earlier = earlier(access, &cluster).await?;
     let present = &cluster.stored.state;
-    let mut states = earlier.iter().map(|earlier| &earlier.state).chain([present]);
-    let state = states.find(|state| state.revision == revision);
+    let states = earlier.iter().map(|earlier| &earlier.state).chain([present]);
+    let state = states.clone().find(|state| state.revision == revision);
     let state = state.with_context(|| {
         format!("the cluster has no revision {revision}; `trireme apply --revisions` lists them")
     })?;
+    let mut failures = states.filter_map(|state| state.undone.as_ref());
+    if let Some(failure) = failures.find(|failure| failure.revision == revision) {
+        eprintln!("warning: {}", printable(&rollout::undone(failure)));
+    }
     let mut wanted = Wanted::of(state);
     wanted.nodes.revision = present.nodes.revision;
     wanted.contents = Contents::recover(&access.client, &state.servers).await?;
