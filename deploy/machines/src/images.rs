@@ -5,6 +5,7 @@
 
 mod agent;
 mod catalog;
+mod repair;
 pub(crate) mod spread;
 
 use crate::access::Access;
@@ -66,6 +67,8 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
     if let Some(names) = &names {
         let catalog = Catalog::change(&access.client, |catalog| {
             names.iter().for_each(|name| catalog.revive(name));
+            // A repair may have dropped the entry during the uploads.
+            catalog.adopt(&file, now);
             catalog.name(&file, names);
         });
         let catalog = catalog.await?;

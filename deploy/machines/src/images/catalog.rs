@@ -5,7 +5,7 @@
 //! outdated, and only such an archive is ever deleted. One that the record doesn't know is
 //! adopted, because the record may come from a backup.
 
-use crate::permissions::SYSTEM;
+use crate::permissions::{Data, SYSTEM};
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use trireme_config::api::{bounded, is_status, with_retries};
 
-const NAME: &str = "trireme-images";
+pub const NAME: &str = "trireme-images";
 const KEY: &str = "catalog";
 /// How many outdated archives are remembered, for nodes that are down.
 const MAX_OUTDATED: usize = 500;
@@ -88,6 +88,20 @@ impl Catalog {
         let outdated = Vec::from_iter(self.outdated().map(str::to_owned));
         for archive in &outdated[..outdated.len().saturating_sub(MAX_OUTDATED)] {
             self.forget(archive);
+        }
+    }
+
+    /// Drops the entries that would have nodes import an archive which isn't `confirmed`. The confirmed ones
+    /// lose their names, which the next import shows.
+    pub fn repair(&mut self, confirmed: &BTreeSet<String>) {
+        for load in &mut self.loads {
+            load.names.take_if(|_| confirmed.contains(&load.archive));
+        }
+        // Newest first, because a dropped entry may have outdated older ones.
+        for index in (0..self.loads.len()).rev() {
+            if self.is_needed(index) && !confirmed.contains(&self.loads[index].archive) {
+                self.loads.remove(index);
+            }
         }
     }
 
@@ -170,7 +184,7 @@ impl Catalog {
     /// Reads the record from its ConfigMap.
     pub async fn read(admin: &kube::Client) -> anyhow::Result<Self> {
         let maps = maps(admin);
-        Self::of(&with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default())
+        Self::parse(&with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default())
     }
 
     /// Changes the record, and returns its new content.
@@ -179,10 +193,10 @@ impl Catalog {
         let parameters = PostParams::default();
         loop {
             let mut map = with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default();
-            let mut catalog = Self::of(&map)?;
+            let mut catalog = Self::parse(&map)?;
             change(&mut catalog);
             map.metadata.name = Some(NAME.to_owned());
-            map.data = Some([(KEY.to_owned(), serde_json::to_string(&catalog)?)].into());
+            map.data = Some(catalog.to_data()?);
             let written = match map.metadata.resource_version {
                 Some(_) => bounded(maps.replace(NAME, &parameters, &map)).await,
                 None => bounded(maps.create(&parameters, &map)).await,
@@ -194,7 +208,11 @@ impl Catalog {
         }
     }
 
-    fn of(map: &ConfigMap) -> anyhow::Result<Self> {
+    pub fn to_data(&self) -> anyhow::Result<Data> {
+        Ok([(KEY.to_owned(), serde_json::to_string(self)?)].into())
+    }
+
+    pub fn parse(map: &ConfigMap) -> anyhow::Result<Self> {
         let text = map.data.as_ref().and_then(|data| data.get(KEY));
         text.map_or_else(|| Ok(Self::default()), |text| serde_json::from_str(text))
             .with_context(|| format!("the ConfigMap {NAME} in {SYSTEM} is damaged; delete it"))
@@ -237,6 +255,15 @@ mod tests {
         assert_eq!(catalog.surplus(&words("old new mine")).archives, ["old"]);
         let back = loaded(&[("old", "app"), ("new", "app"), ("old", "app")]);
         assert_eq!(Vec::from_iter(back.outdated()), ["new"]);
+    }
+
+    #[test]
+    fn a_repair_drops_planted_entries_and_names() {
+        let mut catalog = loaded(&[("hidden", "db"), ("real", "app db pause"), ("planted", "app")]);
+        catalog.remove("pause");
+        catalog.repair(&["real".to_owned()].into());
+        assert_eq!(catalog.to_send(&[]), ["real"]);
+        assert_eq!(catalog.surplus(&words("real")), Surplus::default());
     }
 
     #[test]

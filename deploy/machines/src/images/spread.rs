@@ -6,7 +6,7 @@
 
 use super::agent::{Agent, is_rejection};
 use super::catalog::Catalog;
-use super::{keep, kept, nodes};
+use super::{keep, kept, nodes, repair};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use anyhow::{Context as _, bail};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 use support::Env;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use trireme_config::api::bounded;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
@@ -30,6 +30,9 @@ use trireme_host::output::explain;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
+/// If the record can't be checked for this long, nodes get their images anyway. The next start tries again.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(600);
+const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A record, and the nodes for which there is nothing more to do.
 #[derive(Default)]
@@ -42,6 +45,19 @@ struct Settled {
 
 /// Checks the nodes periodically, until dropped.
 pub async fn run(env: &Env, server: &Server) {
+    let start = Instant::now();
+    while let Err(error) =
+        async { repair::run(env, server, archives(server)?.into_keys().collect()).await }.await
+    {
+        if start.elapsed() >= REPAIR_TIMEOUT {
+            tracing::warn!(
+                error = explain(&error),
+                "failed to check the record of loaded images"
+            );
+            break;
+        }
+        sleep(REPAIR_RETRY_DELAY.max(start.elapsed() / 10)).await;
+    }
     let mut settled = Settled::default();
     let mut foreign = BTreeSet::new();
     loop {

@@ -1,0 +1,76 @@
+//! Repairs the record of loaded images once. Under earlier releases, any writer of ConfigMaps could change it.
+//!
+//! The archives on the servers' machines show what was loaded. If no server has a node, only workers have
+//! what was loaded from elsewhere, so their archives count too.
+
+use super::agent::Agent;
+use super::catalog::{Catalog, NAME};
+use super::nodes;
+use crate::access::Access;
+use crate::permissions::Publisher;
+use crate::records;
+use apiserver_server::store_health::Machine;
+use kube::ResourceExt as _;
+use std::collections::BTreeSet;
+use support::Env;
+use trireme_config::flags::Server;
+use trireme_config::machine::admin_conf;
+use trireme_config::store::StoreClient;
+
+/// This key exists once the record was repaired while all API servers protected it.
+const REPAIRED: &str = "/registry/trireme/images-repaired";
+
+/// Repairs the record unless that was done. `confirmed` has the archives on this machine.
+pub async fn run(env: &Env, server: &Server, mut confirmed: BTreeSet<String>) -> anyhow::Result<()> {
+    let store = StoreClient::new(env, server)?;
+    if store.bytes(REPAIRED).await?.is_some() {
+        return Ok(());
+    }
+    let mut servers = records::current(&store).await?;
+    servers.retain(|machine| machine.api.is_some());
+    let publisher = Publisher::new(env, server)?;
+    if let Some(map) = publisher.read(NAME).await? {
+        let mut catalog = Catalog::parse(&map).unwrap_or_else(|_| {
+            tracing::warn!("failed to parse the ConfigMap {NAME}; rebuilding it from the servers' archives");
+            Catalog::default()
+        });
+        let mut missing = Vec::from_iter(catalog.to_send(&[]).into_iter().map(str::to_owned));
+        missing.retain(|archive| !confirmed.contains(archive));
+        if !missing.is_empty() {
+            confirmed.extend(archives_on_nodes(server, &servers).await?);
+        }
+        catalog.repair(&confirmed);
+        publisher.replace(NAME, Some(map), &catalog.to_data()?).await?;
+        for archive in missing.iter().filter(|archive| !catalog.knows(archive)) {
+            tracing::warn!(
+                archive,
+                "failed to find a recorded image archive; if it is yours, load it again"
+            );
+        }
+    }
+    let (address, release) = (server.address.to_string(), trireme_host::version::get());
+    if servers
+        .iter()
+        .all(|other| other.address == address || other.release == release)
+    {
+        store.write(REPAIRED, &true).await?;
+    }
+    Ok(())
+}
+
+/// Fails if a node doesn't answer, because it may have any archive.
+async fn archives_on_nodes(server: &Server, servers: &[Machine]) -> anyhow::Result<Vec<String>> {
+    let access = Access::by_kubeconfig(&admin_conf(&server.keys.pki))?;
+    let nodes = nodes(&access).await?.into_iter();
+    let (on_servers, workers): (Vec<_>, Vec<_>) =
+        nodes.partition(|node| servers.iter().any(|server| server.name == node.name_any()));
+    let mut archives = Vec::new();
+    for node in if on_servers.is_empty() {
+        workers
+    } else {
+        on_servers
+    } {
+        archives.extend(Agent::of(&access, &node)?.archives().await?);
+    }
+    Ok(archives)
+}
