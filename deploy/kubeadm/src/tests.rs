@@ -15,7 +15,7 @@ const API: &str = "kubernetes/manifests/kube-apiserver.yaml";
 
 fn sample() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
-    let archive = &include_bytes!("../../tests/machines/kubeadm/cluster.tar.gz")[..];
+    let archive = &include_bytes!("../sample/cluster.tar.gz")[..];
     let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(directory.path());
     unpacked.expect("the sample");
     directory

@@ -14,7 +14,7 @@ use super::restarts::Trial;
 use super::service::{Config, Goal, Service};
 use crate::regression::Baseline;
 use crate::turn::{Nodes, Outcome, Purpose, Refusal, Turn, health, offer_to_nodes};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use futures::future::BoxFuture;
 use std::path::Path;
 use std::time::Duration;
