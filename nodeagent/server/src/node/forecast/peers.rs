@@ -1,6 +1,10 @@
 //! Tries the name servers and the mirrors that new settings name.
 
 use crate::node::name_servers;
+use futures::FutureExt as _;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Uri};
+use http_client::{Dial, HttpError, Url};
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::NodeHost;
 use nodeagent_server_network::dns_server::DNS_PORT;
@@ -23,6 +27,8 @@ pub(super) enum PeerError {
     Upstream,
     #[error("it can't connect to the mirror {0}")]
     Mirror(String),
+    #[error("the mirror {0} doesn't respond to /v2/ like a registry")]
+    NoRegistry(String),
 }
 
 pub(super) async fn check(
@@ -45,31 +51,46 @@ pub(super) async fn check(
             .await
             .ok_or(PeerError::Upstream)?;
     }
-    for address in new_mirrors(present, next) {
-        if !matches!(
-            timeout(TIMEOUT * ATTEMPTS, env.net.connect(&address)).await,
-            Ok(Ok(_))
-        ) {
-            return Err(PeerError::Mirror(address));
-        }
+    let dial = |address: String| async move { env.net.connect(&address).await }.boxed();
+    for mirror in new_mirrors(present, next) {
+        let pinged = timeout(TIMEOUT * ATTEMPTS, ping(&dial, &mirror)).await;
+        pinged.map_err(|_| PeerError::Mirror(mirror.to_string()))??;
     }
     Ok(())
 }
 
-/// Returns `host:port` of each mirror that is added, unless the runtime may reach it through a proxy.
-fn new_mirrors(present: &NodeAgentConfig, next: &NodeAgentConfig) -> Vec<String> {
+/// Requests the root of a registry's API, as the OCI distribution specification defines it.
+async fn ping(dial: &Dial<'_>, mirror: &Uri) -> Result<(), PeerError> {
+    let name = mirror.to_string();
+    let root = format!("{}/v2/", name.trim_end_matches('/').trim_end_matches("/v2"));
+    let mut url = Url::parse(&root).map_err(|_| PeerError::Mirror(name.clone()))?;
+    let is_registry = match http_client::get(dial, &mut url, HeaderMap::new()).await {
+        Err(HttpError::Dial(..) | HttpError::NotTls) => return Err(PeerError::Mirror(name)),
+        // It may want a client certificate, which only the runtime sends.
+        Err(_) => url.is_https,
+        // Below a path, registries serve only repositories.
+        Ok(_) if !matches!(mirror.path(), "/" | "/v2" | "/v2/") => true,
+        Ok(response) => match response.status().as_u16() {
+            200 => {
+                let kind = response.headers().get(CONTENT_TYPE);
+                kind.is_none_or(|kind| !kind.as_bytes().starts_with(b"text/html"))
+            }
+            400 => url.is_https,
+            status => status != 404 && status < 500,
+        },
+    };
+    is_registry.then_some(()).ok_or(PeerError::NoRegistry(name))
+}
+
+/// Returns each mirror that is added, unless the runtime may reach it through a proxy.
+fn new_mirrors(present: &NodeAgentConfig, next: &NodeAgentConfig) -> Vec<Uri> {
     let [present, next] = [present, next].map(|config| config.registries.load(false).unwrap_or_default());
     let has_proxy =
         PROXIES.iter().any(|name| std::env::var_os(name).is_some()) || !next.proxy_variables().is_empty();
     let added = next
         .mirror_urls()
         .filter(|url| !has_proxy && present.mirror_urls().all(|known| known != *url));
-    let addresses = added.filter_map(|url| {
-        let url: http::Uri = url.parse().ok()?;
-        let default = if url.scheme_str() == Some("http") { 80 } else { 443 };
-        Some(format!("{}:{}", url.host()?, url.port_u16().unwrap_or(default)))
-    });
-    addresses.collect()
+    added.filter_map(|url| url.parse().ok()).collect()
 }
 
 /// Returns the number of records that the first responding server has for `name`.
@@ -104,7 +125,34 @@ async fn ask(server: SocketAddr, name: &str) -> io::Result<u16> {
 
 #[cfg(test)]
 mod tests {
-    use super::{UdpSocket, ask};
+    use super::{UdpSocket, ask, ping};
+    use futures::FutureExt as _;
+    use support::BoxedIo;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    #[tokio::test]
+    async fn another_web_server_is_told_from_a_registry() {
+        for (path, head, passes) in [
+            ("", "200 OK", true),
+            ("", "401 Unauthorized", true),
+            ("/v2/project", "404 Not Found", true),
+            ("", "404 Not Found", false),
+            ("", "502 Bad Gateway", false),
+            ("/v2", "200 OK\r\nContent-Type: text/html", false),
+        ] {
+            let dial = |_| {
+                let (near, mut far) = tokio::io::duplex(4096);
+                tokio::spawn(async move {
+                    assert_ne!(far.read(&mut [0; 4096]).await.unwrap(), 0);
+                    let response = format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n");
+                    far.write_all(response.as_bytes()).await.unwrap();
+                });
+                async { Ok(Box::new(near) as BoxedIo) }.boxed()
+            };
+            let mirror = format!("http://mirror.test{path}").parse().unwrap();
+            assert_eq!(ping(&dial, &mirror).await.is_ok(), passes, "{path} {head}");
+        }
+    }
 
     #[tokio::test]
     async fn a_response_without_records_is_told_from_one_with_them() {
