@@ -192,6 +192,9 @@ fn backups_are_not_given_up_without_a_question() {
         removals.add_backups(&policy("s3: {url: 's3://b/p'}"), &policy(text));
         assert_eq!(removals.guarded.len(), usize::from(asks), "{text}");
     }
+    let mut removals = Removals::default();
+    removals.add_backups(&policy("every: 6h, keep: 28"), &policy("every: 1m, keep: 3"));
+    assert!(removals.guarded[0].ends_with("reach back 3m0s instead of 168h0m0s"));
 }
 
 #[test]

@@ -62,7 +62,11 @@ impl Removals {
         let reach =
             |policy: &Policy| policy.interval().unwrap_or_default().as_secs_f64() * policy.kept() as f64;
         if after.kept() < before.kept() || reach(after) < reach(before) * LEAST_REACH {
-            add(format!("all but the last {} are deleted", after.kept()));
+            let [was, will] = [before, after].map(|policy| duration::format((reach(policy) * 1e9) as i64));
+            add(format!(
+                "all but the last {} are deleted, so they reach back {will} instead of {was}",
+                after.kept()
+            ));
         }
     }
 
