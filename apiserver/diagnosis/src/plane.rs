@@ -7,6 +7,8 @@ use crate::words::{Meaning, list, meaning, span};
 
 pub const SCHEDULER: &str = "scheduler";
 pub const CONTROLLERS: &str = "controller-manager";
+/// The name of the rule [`authenticators`].
+pub const AUTHENTICATOR: &str = "authenticator";
 /// A certificate is a problem this many seconds before it expires. Ours are renewed much earlier.
 const EXPIRY_THRESHOLD: i64 = 14 * 86_400;
 const START_THE_ONLY_MEMBER: &str = "Start the store's member, or repair the network. For a local cluster, run \
@@ -147,6 +149,17 @@ pub fn certificate(name: &str, server: &str, left: i64) -> Option<Finding> {
             .part(name)
             .of_cluster(),
     )
+}
+
+/// Reports the OIDC issuers and the token webhook that fail. It is a warning, because workloads don't need them.
+pub fn authenticators(failures: &[String]) -> Option<Finding> {
+    let cause = "An external authenticator doesn't work, so its users may be locked out.";
+    let remedy = "Start it, or correct its address and CA in the servers' settings.";
+    (!failures.is_empty()).then(|| {
+        Finding::warning(AUTHENTICATOR, cause, remedy)
+            .all_evidence(failures)
+            .of_cluster()
+    })
 }
 
 /// Reports a stored value that can't be decoded.

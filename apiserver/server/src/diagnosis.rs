@@ -5,6 +5,7 @@
 //!   A report is never shared.
 //! - Nothing runs unless somebody asks or scrapes. A scrape never waits for a diagnosis.
 
+mod authenticators;
 mod denials;
 mod plane;
 mod rights;

@@ -9,6 +9,7 @@ use crate::diagnosis;
 use crate::setup::as_node;
 use anyhow::{Context as _, bail};
 use attempts::Subjects;
+use diagnosis_core::plane::AUTHENTICATOR;
 use diagnosis_core::{Report, Scope, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,15 @@ impl Problem {
 pub struct Baseline {
     known: BTreeSet<String>,
     subjects: Subjects,
+}
+
+impl Baseline {
+    /// An upgrade changes no authenticator, and 0.3.0 doesn't report one that already fails.
+    #[must_use]
+    pub fn for_upgrade(mut self) -> Self {
+        self.known.insert(AUTHENTICATOR.to_owned());
+        self
+    }
 }
 
 /// The machine on trial.
@@ -177,6 +187,7 @@ pub fn problems(report: &Report) -> Problems {
         problem.scope == Scope::Cluster
             && problem.severity != Severity::Warning
             && RULES.contains(&problem.rule.as_str())
+            || problem.rule == AUTHENTICATOR
     };
     let problems = report.problems.iter().filter(counts).map(|problem| {
         let about = problem

@@ -144,6 +144,13 @@ impl Oidc {
         None
     }
 
+    /// Checks that the issuer serves its keys.
+    pub(crate) async fn probe(&self, timeout: Duration) -> anyhow::Result<()> {
+        let fetching = async { tokio::time::timeout(timeout, self.fetch_keys()).await? };
+        let fetched = fetching.await.map(drop);
+        fetched.with_context(|| format!("failed to fetch the keys of the OIDC issuer {}", self.issuer))
+    }
+
     /// Verifies the token's signature with the issuer's keys and returns its claims.
     async fn verified(&self, token: &str) -> anyhow::Result<Value> {
         let header = jsonwebtoken::decode_header(token)?;

@@ -60,6 +60,16 @@ impl TokenWebhook {
         })
     }
 
+    /// Checks that the webhook reviews tokens, with one that belongs to nobody.
+    pub(crate) async fn probe(&self, timeout: Duration) -> Result<(), ReviewError> {
+        let review = json!({"kind": "TokenReview", "apiVersion": self.api_version, "metadata": {},
+            "spec": {"token": "trireme-probe"}});
+        match self.server.post(&review, timeout).await {
+            Err(error) if !error.is_rejection() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the token's user, and those of `audiences` for which the token is valid.
     /// Returns `None` if the webhook rejects the token or fails. `own` are this API server's audiences.
     pub(crate) async fn authenticate(

@@ -61,6 +61,7 @@ impl Authorizers {
         let mut reasons = Vec::new();
         let mut errors = Vec::new();
         for entry in &self.entries {
+            let earlier_errors = errors.len();
             let decision = match entry {
                 ChainEntry::Node => rules.by_node(attributes),
                 ChainEntry::Rbac => rules.by_rbac(attributes),
@@ -86,7 +87,8 @@ impl Authorizers {
                 allowed,
                 denied: !allowed,
                 reason,
-                error: String::new(),
+                // As upstream, a decision has only the error of the authorizer that makes it.
+                error: errors[earlier_errors..].concat(),
             });
         }
         reasons.retain(|reason| !reason.is_empty());

@@ -1,5 +1,6 @@
 //! Gathers the facts about the control plane. Each needs the permission for the route that shows it too.
 
+use super::authenticators::Probes;
 use crate::access::{allowed, may_get};
 use crate::authz::AccessRequest;
 use crate::leaders::{self, NotWorking};
@@ -26,6 +27,7 @@ const EXPIRY: &str = "trireme_certificate_expiration_timestamp_seconds{certifica
 pub(super) struct Plane {
     /// The last verdict, and until when requests may have arrived to use it.
     store: Mutex<Option<(Instant, StoreHealth)>>,
+    authenticators: Probes,
     more_metrics: Option<MoreMetrics>,
 }
 
@@ -84,6 +86,7 @@ impl Plane {
     pub(super) fn new(more_metrics: Option<MoreMetrics>) -> Self {
         Self {
             store: Mutex::default(),
+            authenticators: Probes::default(),
             more_metrics,
         }
     }
@@ -109,7 +112,9 @@ impl Plane {
         if !may_get(state, user, STORE_PATH).await? {
             gap("the store", true, "you may not get /console/api/store");
         } else if !is_about_objects || state.caches.are_stale() {
-            let health = self.store(state).await;
+            let probing = self.authenticators.failures(&state.authenticators);
+            let (health, failures) = futures::future::join(self.store(state), probing).await;
+            found.extend(plane::authenticators(&failures).filter(|_| !is_about_objects));
             found.extend(of_store(&health));
             found.extend(absent_api_servers(state, &health).into_iter().flatten());
         }

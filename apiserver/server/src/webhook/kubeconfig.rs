@@ -115,6 +115,13 @@ pub(crate) struct ReviewError {
     cause: ReviewFailure,
 }
 
+impl ReviewError {
+    /// Some webhooks reject a token with an HTTP status instead of a review.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(&self.cause, ReviewFailure::Status { status, .. } if matches!(status.as_u16(), 400 | 401 | 403))
+    }
+}
+
 /// Why a review got no usable response.
 #[derive(Debug, thiserror::Error)]
 enum ReviewFailure {

@@ -10,6 +10,7 @@ use provider::Provider;
 use serde_json::{Value, json};
 use server::Server;
 
+const DIAGNOSIS: &str = "get --raw /diagnosis?scope=cluster";
 const AUDIT: &str = "audit-policy-file: policy.yaml\naudit-log-path: audit.log\n";
 const POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nomitStages: [RequestReceived]\nrules:\n";
 const AUTHENTICATION: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\n";
@@ -44,6 +45,8 @@ authorization-webhook-config-file: webhook.conf
     ));
     server.rolls_out_a_deployment();
 
+    assert!(!server.kubectl(DIAGNOSIS).contains("authenticator"));
+
     let claims =
         |audience| json!({"aud": audience, "sub": "1", "email": "ann@example.com", "groups": ["team"]});
     let ann = provider.id_token("staff", claims("kubernetes"));
@@ -75,6 +78,27 @@ authorization-webhook-config-file: webhook.conf
     };
     assert!(logged("robot", "list") && !logged("robot", "create"));
     assert!(logged("ann@example.com", "create") && !logged("ann@example.com", "list"));
+}
+
+#[test]
+fn the_diagnosis_names_the_authenticators_that_fail() {
+    let provider = Provider::start();
+    let mut server = Server::prepare();
+    let closed = "https://127.0.0.1:1";
+    server.write(
+        "webhook.conf",
+        &provider.kubeconfig().replace(&provider.url, closed),
+    );
+    std::fs::write(server.path("provider.crt"), &provider.ca_pem).expect("written");
+    server.start(&format!(
+        "oidc-issuer-url: {closed}\noidc-ca-file: provider.crt\noidc-client-id: kubernetes\n\
+         authentication-token-webhook-config-file: webhook.conf\n"
+    ));
+    let report = server.kubectl(DIAGNOSIS);
+    assert!(
+        report.contains("OIDC issuer") && report.contains("token webhook"),
+        "{report}"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! All writes are dry runs.
 
 use super::{Problem, Problems};
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
@@ -105,7 +105,13 @@ pub(super) async fn run(env: &Env, server: &Server, admin: &kube::Client, subjec
         };
         note("the tokens of running pods don't work", asking.await);
     }
-    note("permissions aren't enforced", refuses_strangers(admin).await);
+    let review = review_a_stranger(admin).await;
+    if let Ok(status) = &review
+        && let Some(error) = status["evaluationError"].as_str()
+    {
+        note("an authorizer doesn't work", Err(anyhow!("{error}")));
+    }
+    note("permissions aren't enforced", is_refused(review));
     note("new pods don't work", admits_a_harmless_pod(admin).await);
     let replacing = subjects
         .pods
@@ -138,18 +144,15 @@ async fn report_status(client: kube::Client, node: &str) -> anyhow::Result<()> {
     }
 }
 
-async fn refuses_strangers(admin: &kube::Client) -> anyhow::Result<()> {
+/// Asks whether a user without roles may read Secrets. Every authorizer gets that question.
+async fn review_a_stranger(admin: &kube::Client) -> anyhow::Result<Value> {
     let spec = json!({"user": NAME, "resourceAttributes": {"verb": "list", "resource": "secrets"}});
-    let review = post(
-        admin,
-        "/apis/authorization.k8s.io/v1/subjectaccessreviews",
-        json!({"spec": spec}),
-    )
-    .await?;
-    ensure!(
-        review["status"]["allowed"] != true,
-        Wrong("any user may read all Secrets")
-    );
+    let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    Ok(post(admin, path, json!({"spec": spec})).await?["status"].take())
+}
+
+fn is_refused(review: anyhow::Result<Value>) -> anyhow::Result<()> {
+    ensure!(review?["allowed"] != true, Wrong("any user may read all Secrets"));
     Ok(())
 }
 

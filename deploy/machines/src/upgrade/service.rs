@@ -155,7 +155,7 @@ impl Service {
     pub async fn baseline(&self) -> anyhow::Result<Option<Baseline>> {
         match &self.config {
             Config::Server(server) if server.store_only => Ok(None),
-            _ => self.candidate().baseline().await,
+            _ => Ok(self.candidate().baseline().await?.map(Baseline::for_upgrade)),
         }
     }
 
