@@ -1,4 +1,4 @@
-//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, import and export,
+//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore,
 //! upgrade, key rotation and `doctor`.
 //!
 //! This crate doesn't depend on local clusters. Commands that also support them take a function
@@ -16,7 +16,7 @@ pub mod commands;
 pub mod convergence;
 pub mod daemon;
 pub mod desired;
-mod discovery;
+pub mod discovery;
 pub mod doctor;
 pub mod foreground;
 pub mod given_flags;
@@ -25,11 +25,10 @@ pub mod integrity;
 pub mod keys;
 mod leave;
 mod maintenance;
-pub mod migration;
 mod named_files;
 mod namesake;
 pub mod overview;
-mod ownership;
+pub mod ownership;
 mod passphrase;
 pub mod permissions;
 pub mod processes;
@@ -49,7 +48,8 @@ pub mod setup;
 pub mod systemd;
 pub mod token;
 pub mod tokens;
-mod unfinished;
+mod turn;
+pub mod unfinished;
 pub mod upgrade;
 
 pub use trireme_client::{advice, diagnosis, leaders};

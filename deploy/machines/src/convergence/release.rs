@@ -12,8 +12,9 @@ use crate::cli::LOCAL_CLUSTER;
 use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::state::Outcome;
 use crate::setup::as_node;
+use crate::turn::Refusal;
 use crate::upgrade::download;
-use crate::upgrade::machine::{FailedElsewhere, Withdrawn, upgrade_while};
+use crate::upgrade::machine::{Withdrawn, upgrade_while};
 use crate::upgrade::release::{Release, digest};
 use crate::{foreground, systemd};
 use anyhow::{Context as _, ensure};
@@ -26,7 +27,7 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::saved::{agent_of, server_of};
+use trireme_config::saved::{read_agent, read_server};
 use trireme_config::store::{StoreClient, UPGRADES};
 use trireme_host::output::explain;
 use trireme_host::{command, files};
@@ -170,10 +171,10 @@ pub async fn execute_order(pki: &Path, order: &str) -> anyhow::Result<()> {
 async fn stands(pki: &Path, order: &Order) -> anyhow::Result<bool> {
     let env = Env::production();
     let present = if config(pki, Part::Server).try_exists()? {
-        let server = server_of(&files::read(&config(pki, Part::Server))?)?;
+        let server = read_server(pki)?;
         Order::read(&StoreClient::new(&env, &server)?).await?
     } else {
-        let agent = agent_of(&files::read(&config(pki, Part::Agent))?)?;
+        let agent = read_agent(pki)?;
         let client = as_node(&env, &agent)?.context("the node has no certificate")?;
         match Directive::read(&client).await? {
             Some(directive) => directive.order,
@@ -231,11 +232,14 @@ fn last_outcome(pki: &Path) -> anyhow::Result<Option<Outcome>> {
 }
 
 fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow::Result<Outcome> {
-    let elsewhere = error.and_then(anyhow::Error::downcast_ref::<FailedElsewhere>);
+    let stopped_by = match error.and_then(anyhow::Error::downcast_ref) {
+        Some(Refusal::FailedOn(machine)) => Some(machine.clone()),
+        _ => None,
+    };
     let outcome = Outcome {
         order: order.number,
         failure: error.map(explain),
-        stopped_by: elsewhere.map(|elsewhere| elsewhere.0.clone()),
+        stopped_by,
     };
     files::write(&file(pki), &serde_json::to_vec(&outcome)?, files::PUBLIC)?;
     Ok(outcome)
