@@ -37,7 +37,7 @@ fn store(cluster: &Cluster, kind: &str, name: &str, bytes: usize) {
         .env("ETCDCTL_API", "3")
         .args([
             "--endpoints",
-            &cluster.etcd.address,
+            &cluster.etcd().address,
             "--command-timeout=30s",
             "put",
             &key,
@@ -90,7 +90,7 @@ async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_someth
         memory_bytes: 32 << 20,
         ..AMPLE
     };
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let client = start(&mut cluster, budgets).await;
     client.create_named(LEASES, "leader").await;
     let held = json!({"metadata": {"name": "held", "finalizers": ["a.io/a", "a.io/b"]}});
@@ -149,7 +149,7 @@ async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_someth
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_versions_that_fill_the_quota_are_compacted_early() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let budgets = Budgets {
         store_quota_bytes: Some(8 << 20),
         ..AMPLE
@@ -167,13 +167,16 @@ async fn old_versions_that_fill_the_quota_are_compacted_early() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_becomes_ready_on_a_full_store_although_it_has_something_to_create() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     cluster.servers.remove(0).stop().await;
     cluster
-        .etcd
+        .etcd()
         .etcdctl(&["del", "--prefix", "/registry/scheduling.k8s.io/"]);
-    cluster.etcd.kill();
-    cluster.etcd.restart_with(&["--quota-backend-bytes=1"]).await;
+    cluster.etcd_mut().kill();
+    cluster
+        .etcd_mut()
+        .restart_with(&["--quota-backend-bytes=1"])
+        .await;
     let client = start(&mut cluster, AMPLE).await;
     let (_, status) = create(&client, DEFAULT, "configmaps").await;
     assert!(status.to_string().contains("--store-quota"), "{status}");
@@ -181,7 +184,7 @@ async fn a_server_becomes_ready_on_a_full_store_although_it_has_something_to_cre
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_from_the_store_are_bounded_in_bytes() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     for number in 0..25 {
         store(&cluster, "Event", &format!("e{number:02}"), 1_400_000);
     }
@@ -206,7 +209,7 @@ async fn pages_from_the_store_are_bounded_in_bytes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_count_against_their_user_until_the_client_leaves() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     start(
         &mut cluster,
         Budgets {
@@ -240,7 +243,7 @@ async fn watches_count_against_their_user_until_the_client_leaves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_and_large_bodies_count_against_their_user() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     start(
         &mut cluster,
         Budgets {
@@ -298,7 +301,7 @@ async fn sessions_and_large_bodies_count_against_their_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn custom_resources_with_long_lists_cost_about_their_text() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let client = start(
         &mut cluster,
         Budgets {

@@ -1,5 +1,6 @@
-//! An etcd process, API servers in this process, and a plain HTTPS client.
+//! A store, API servers in this process, and a plain HTTPS client.
 
+use crate::store::{Etcd, Store};
 use apiserver_server::{
     ApiServer, ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StoreConfig,
 };
@@ -11,14 +12,12 @@ use hyper::client::conn::http1::{self, Connection, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 use support::{BoxedIo, Env, Network, TokioNetwork};
 use tempfile::TempDir;
-use test_ports::free_port;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,9 +28,6 @@ pub const PODS: &str = "/api/v1/namespaces/default/pods";
 pub const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 pub const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
 pub const DEADLINE: Duration = Duration::from_secs(30);
-
-/// A single member waits for up to one election timeout before it serves, and can't lose an election.
-const TIMERS_OF_ONE: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=100"];
 
 /// Repeats `attempt` until it succeeds. Panics with its last error after [`DEADLINE`].
 pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
@@ -65,192 +61,14 @@ pub fn serving(ca: &CertificateAuthority, name: &str) -> Identity {
     ca.issue(&request, jiff::Timestamp::now()).expect("a certificate")
 }
 
-/// Debian's etcd on a free port, with its own data directory.
-pub struct Etcd {
-    child: Child,
-    pub address: String,
-    peer: u16,
-    directory: TempDir,
-    /// Its data directory, below the test's directory.
-    data: &'static str,
-}
-
-impl Etcd {
-    pub async fn start() -> Self {
-        Self::start_with(free_port(), &TIMERS_OF_ONE).await
-    }
-
-    /// A member with etcd's default timers, which it needs to [`grow`](Self::grow).
-    pub async fn start_first_of_several() -> Self {
-        Self::start_with(free_port(), &[]).await
-    }
-
-    async fn start_with(peer: u16, flags: &[&str]) -> Self {
-        let directory = TempDir::new().expect("a folder");
-        let address = format!("127.0.0.1:{}", free_port());
-        let data = "data";
-        let child = Self::spawn(&directory.path().join(data), &address, peer, flags);
-        let etcd = Self {
-            child,
-            address,
-            peer,
-            directory,
-            data,
-        };
-        etcd.listening().await;
-        etcd
-    }
-
-    /// One more member of the same store, which begins as `default`.
-    pub async fn grow(&self) -> Self {
-        let peer = free_port();
-        let url = format!("http://127.0.0.1:{peer}");
-        self.etcdctl(&["member", "add", "second", &format!("--peer-urls={url}")]);
-        let all = format!("default=http://127.0.0.1:{},second={url}", self.peer);
-        let joins = [
-            "--name=second",
-            "--initial-cluster-state=existing",
-            &format!("--initial-cluster={all}"),
-        ];
-        Self::start_with(peer, &joins).await
-    }
-
-    /// Removes the member that is called `name`, as soon as the store lets it go.
-    pub async fn remove(&self, name: &str) {
-        let members = self.try_etcdctl(&["member", "list"]).expect("a list");
-        let line = members.lines().find(|line| line.contains(&format!(", {name},")));
-        let id = line.and_then(|line| line.split(',').next()).expect("a member");
-        let deadline = Instant::now() + DEADLINE;
-        while let Err(rejection) = self.try_etcdctl(&["member", "remove", id]) {
-            assert!(Instant::now() < deadline, "{rejection}");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    }
-
-    fn spawn(data: &Path, address: &str, peer: u16, more: &[&str]) -> Child {
-        let client_url = format!("http://{address}");
-        let peer_url = format!("http://127.0.0.1:{peer}");
-        Command::new("etcd")
-            .arg("--data-dir")
-            .arg(data)
-            .args([
-                "--listen-client-urls",
-                &client_url,
-                "--advertise-client-urls",
-                &client_url,
-            ])
-            .args([
-                "--listen-peer-urls",
-                &peer_url,
-                "--initial-advertise-peer-urls",
-                &peer_url,
-            ])
-            .args(["--initial-cluster", &format!("default={peer_url}")])
-            // The writes of a killed process stay in the page cache.
-            .arg("--unsafe-no-fsync")
-            .args(more)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("etcd is installed")
-    }
-
-    async fn listening(&self) {
-        eventually(async || Ok(TokioNetwork.connect(&self.address).await?)).await;
-    }
-
-    /// The first endpoint is always down, so every server has to fail over.
-    /// An empty store is used only if a majority of the endpoints respond.
-    pub fn endpoints(&self) -> Vec<String> {
-        let by_name = self.address.replace("127.0.0.1", "localhost");
-        vec!["127.0.0.1:1".to_owned(), self.address.clone(), by_name]
-    }
-
-    /// Kills the process, as in a crash.
-    pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-
-    /// Restarts the process with its data.
-    pub async fn restart(&mut self) {
-        self.restart_with(&[]).await;
-    }
-
-    pub async fn restart_with(&mut self, flags: &[&str]) {
-        let data = self.directory.path().join(self.data);
-        self.child = Self::spawn(&data, &self.address, self.peer, &[&TIMERS_OF_ONE, flags].concat());
-        self.listening().await;
-    }
-
-    /// Saves a snapshot.
-    pub fn save(&self) {
-        let file = self.directory.path().join("snapshot");
-        self.etcdctl(&["snapshot", "save", &file.display().to_string()]);
-    }
-
-    /// Restores the snapshot as a new cluster, as an operator would.
-    pub async fn restore(&mut self) {
-        self.restore_as("restored").await;
-    }
-
-    /// Restores the snapshot. With etcd's default token, `etcd-cluster`, the store keeps its cluster ID.
-    pub async fn restore_as(&mut self, token: &str) {
-        self.kill();
-        self.data = "restored";
-        let file = self.directory.path().join("snapshot");
-        let data = self.directory.path().join(self.data);
-        let peer = format!("http://127.0.0.1:{}", self.peer);
-        self.etcdctl(&[
-            "snapshot",
-            "restore",
-            &file.display().to_string(),
-            "--data-dir",
-            &data.display().to_string(),
-            "--initial-cluster",
-            &format!("default={peer}"),
-            "--initial-advertise-peer-urls",
-            &peer,
-            "--initial-cluster-token",
-            token,
-        ]);
-        self.restart().await;
-    }
-
-    pub fn etcdctl(&self, args: &[&str]) {
-        self.try_etcdctl(args).expect("done");
-    }
-
-    /// The output of the command, or why it failed.
-    pub fn try_etcdctl(&self, args: &[&str]) -> Result<String, String> {
-        let done = Command::new("etcdctl")
-            .env("ETCDCTL_API", "3")
-            .args(["--endpoints", &self.address])
-            .args(args)
-            .output()
-            .expect("etcdctl is installed");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match done.status.success() {
-            true => Ok(text(&done.stdout)),
-            false => Err(text(&done.stderr)),
-        }
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
 /// One CA, one store, and any number of API servers.
 pub struct Cluster {
-    pub etcd: Etcd,
+    store: Store,
     pub ca: CertificateAuthority,
     signing_key: String,
     directory: TempDir,
     pub servers: Vec<Server>,
-    /// The store endpoints of the servers that are added from now on; else those of `etcd`.
+    /// The store endpoints of the servers that are added from now on; else those of `store`.
     pub stores: Option<Vec<String>>,
     /// How the servers that are added from now on reach others.
     pub network: Arc<dyn Network>,
@@ -290,8 +108,37 @@ impl Cluster {
     }
 
     pub async fn without_server() -> Self {
+        Self::new(Store::start_own().await)
+    }
+
+    /// Like [`Self::start`]. `xtask/src/tiers.rs` lists the modules that may use etcd.
+    pub async fn start_on_etcd() -> Self {
+        let mut cluster = Self::only_etcd().await;
+        cluster.add_server().await;
+        cluster
+    }
+
+    pub async fn only_etcd() -> Self {
+        Self::new(Store::Etcd(Etcd::start().await))
+    }
+
+    pub fn etcd(&self) -> &Etcd {
+        match &self.store {
+            Store::Etcd(etcd) => etcd,
+            Store::Own { .. } => panic!("this cluster has no etcd"),
+        }
+    }
+
+    pub fn etcd_mut(&mut self) -> &mut Etcd {
+        match &mut self.store {
+            Store::Etcd(etcd) => etcd,
+            Store::Own { .. } => panic!("this cluster has no etcd"),
+        }
+    }
+
+    pub fn new(store: Store) -> Self {
         Self {
-            etcd: Etcd::start().await,
+            store,
             ca: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
             signing_key: rcgen::KeyPair::generate().expect("a key").serialize_pem(),
             directory: TempDir::new().expect("a folder"),
@@ -343,7 +190,7 @@ impl Cluster {
             static_tokens: std::collections::BTreeMap::new(),
             client_ca_pem: self.ca.cert_pem().to_owned(),
             store: StoreConfig {
-                endpoints: self.stores.clone().unwrap_or_else(|| self.etcd.endpoints()),
+                endpoints: self.stores.clone().unwrap_or_else(|| self.store.endpoints()),
                 tls: None,
                 encryption_key: Some([3; 32]),
             },

@@ -18,7 +18,7 @@ fn browser(cluster: &Cluster, server: usize, token: &str) -> Client {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signing_out_ends_one_session_on_all_servers_even_if_the_store_fails_later() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     cluster.add_server().await;
     let admin = cluster.client();
     let (_, ended) = token_request(&admin, Method::POST).await;
@@ -37,7 +37,7 @@ async fn signing_out_ends_one_session_on_all_servers_even_if_the_store_fails_lat
         })
         .await;
     }
-    let records = cluster.etcd.try_etcdctl(&[
+    let records = cluster.etcd().try_etcdctl(&[
         "get",
         "--prefix",
         "/registry/secrets/kube-system/ended-session-",
@@ -49,7 +49,7 @@ async fn signing_out_ends_one_session_on_all_servers_even_if_the_store_fails_lat
         "the record expires"
     );
 
-    cluster.etcd.kill();
+    cluster.etcd_mut().kill();
     let (_, new) = token_request(&admin, Method::POST).await;
     for (token, code) in [(ended, 401), (other, 200), (new, 200)] {
         assert_eq!(browser(&cluster, 1, &token).get("/version").await.0, code);

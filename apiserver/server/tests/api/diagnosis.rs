@@ -27,7 +27,7 @@ async fn allow(admin: &Client, resource: &str, subject: Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_store() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let user = |name| cluster.client_to(0, Some(&cluster.issue(name, "users", Usage::Client)));
     let viewer = user("viewer");
@@ -113,7 +113,7 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
     })
     .await;
 
-    cluster.etcd.kill();
+    cluster.etcd_mut().kill();
     until("the store is missed", async || {
         says(&admin, NAMESPACE, "lost its quorum").await
     })
@@ -123,7 +123,7 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_who_asks_about_everything_gets_its_own_namespace() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let tenant = cluster.client_to(0, Some(&cluster.issue("tenant", "users", Usage::Client)));
     for name in ["own", "other"] {
@@ -166,7 +166,7 @@ async fn a_tenant_who_asks_about_everything_gets_its_own_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_webhook_concerns_only_the_namespaces_that_it_selects() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let webhook = json!({"name": "guard.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
         "clientConfig": {"service": {"namespace": "default", "name": "absent"}},

@@ -11,7 +11,7 @@ const JSON_PATCH: &str = "application/json-patch+json";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be_written() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     client.create_named(ACCOUNTS, "default").await;
     let pod = json!({"metadata": {"name": "new"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
@@ -37,7 +37,7 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
         let mut pod = old.clone();
         pod["metadata"]["name"] = json!(name);
         let key = format!("/registry/pods/default/{name}");
-        cluster.etcd.etcdctl(&["put", &key, &pod.to_string()]);
+        cluster.etcd().etcdctl(&["put", &key, &pod.to_string()]);
         (format!("{PODS}/{name}"), pod)
     };
     let label = "/metadata/labels/a";
@@ -95,7 +95,7 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
     const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     let job = json!({"metadata": {"name": "j"}, "spec": {"template": {"spec": {"restartPolicy": "Never",
         "containers": [{"name": "c", "image": "i"}]}}}});
@@ -106,7 +106,7 @@ async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
         json!({"seLinuxOptions": {"kind": "SELinuxOptions", "level": "s0"}});
     let key = "/registry/batch/jobs/default/j";
     let path = format!("{JOBS}/j");
-    cluster.etcd.etcdctl(&["put", key, &job.to_string()]);
+    cluster.etcd().etcdctl(&["put", key, &job.to_string()]);
 
     let options = "/spec/template/spec/securityContext/seLinuxOptions";
     let mut forbidden = job.clone();
@@ -120,7 +120,7 @@ async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
 /// Upstream would have stored `1`, so none of these writes changes the spec.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_custom_resource_with_a_stored_whole_float_keeps_its_generation_and_owners() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     define(&client, schemaless_toys()).await;
     let mut old = client.create(TOYS, toy("new", json!({"size": 1}))).await;
@@ -133,7 +133,7 @@ async fn a_custom_resource_with_a_stored_whole_float_keeps_its_generation_and_ow
     for (name, expected) in [("same", None), ("label", Some(&label))] {
         old["metadata"]["name"] = json!(name);
         let key = format!("/registry/example.com/toys/default/{name}");
-        cluster.etcd.etcdctl(&["put", &key, &old.to_string()]);
+        cluster.etcd().etcdctl(&["put", &key, &old.to_string()]);
         let path = format!("{TOYS}/{name}");
         let served = client.get(&path).await.1;
         assert_eq!(served["spec"], json!({"size": 1}), "{served}");

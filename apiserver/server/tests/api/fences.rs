@@ -28,7 +28,7 @@ async fn create(client: &Client, holder: &str) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_write_is_stored_only_during_its_term() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = &cluster.client();
     assert_eq!(create(client, "a").await, 409, "there is no Lease");
     let lease = json!({"metadata": {"name": "l", "annotations": {"trireme/lease-duration-ms": "1700 a"}},
@@ -83,7 +83,7 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
     }
 
     // Renewals leave the beginning of the value alone, which is what the store compares.
-    let stored = cluster.etcd.try_etcdctl(&["get", "--print-value-only", KEY]);
+    let stored = cluster.etcd().try_etcdctl(&["get", "--print-value-only", KEY]);
     let beginning = format!(r#""spec":{{"holderIdentity":"a","acquireTime":"{ACQUIRED}""#);
     assert_eq!(stored.expect("a value").find(&beginning), Some(54));
 
@@ -100,7 +100,7 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
         let value = format!(
             r#"{{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","metadata":{metadata},"spec":{spec}}}"#
         );
-        cluster.etcd.etcdctl(&["put", KEY, &value]);
+        cluster.etcd().etcdctl(&["put", KEY, &value]);
         assert_eq!(create(client, "a").await, code);
     }
 

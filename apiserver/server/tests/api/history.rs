@@ -141,7 +141,7 @@ async fn changes_are_listed_for_those_who_may_read_them(cluster: &Cluster, admin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let client = start(&mut cluster, EncryptionProviders::default()).await;
     client.create_named(SECRETS, "hush").await;
     set(&client, "changed", "alice", "1").await;
@@ -157,9 +157,9 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     let now = set(&client, "new", "alice", "1").await;
     recorded(&client, now).await;
     cluster
-        .etcd
+        .etcd()
         .etcdctl(&["put", "compact_rev_key", &now.to_string()]);
-    cluster.etcd.etcdctl(&["compaction", &now.to_string()]);
+    cluster.etcd().etcdctl(&["compaction", &now.to_string()]);
     let exact = format!("resourceVersion={then}&resourceVersionMatch=Exact");
     for path in [MAPS, SECRETS] {
         until("an ordinary list has expired", async || {
@@ -242,7 +242,7 @@ async fn an_earlier_secret_expires_with_its_encryption_key() {
             "resources": [{"resources": ["secrets"], "providers": providers}]});
         EncryptionProviders::parse(&configuration.to_string()).expect("valid")
     };
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let client = start(&mut cluster, with_keys(&["a"])).await;
     client.create(SECRETS, json!({"metadata": {"name": "old"}})).await;
     let client = start(&mut cluster, with_keys(&["b", "a"])).await;

@@ -26,7 +26,7 @@ pub async fn kubectl(kubeconfig: &Path, arguments: &[&str]) -> (bool, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kubectl_creates_shows_changes_and_deletes() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let kubeconfig = cluster.kubeconfig();
     let run = async |line: &str| {
         let arguments: Vec<&str> = line.split(' ').collect();
@@ -123,7 +123,7 @@ async fn kubectl_creates_shows_changes_and_deletes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kubectl_applies_lists_and_names_unknown_kinds() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let kubeconfig = cluster.kubeconfig();
     let manifest = cluster.directory().join("list.yaml");
     let map = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
@@ -149,7 +149,7 @@ async fn kubectl_applies_lists_and_names_unknown_kinds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kubectl_applies_diffs_and_edits_a_changed_custom_resource() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     define(&cluster.client(), crd("toys", "Toy")).await;
     let kubeconfig = cluster.kubeconfig();
     let manifest = cluster.directory().join("toy.yaml");

@@ -15,7 +15,7 @@ fn names(list: &Value) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_is_paged_at_one_revision_and_narrowed_by_selectors() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     for (index, tier) in ["front", "back", "front", "back", "front"].iter().enumerate() {
         let map = json!({"metadata": {"name": format!("m{index}"), "labels": {"tier": tier}}});
@@ -87,7 +87,7 @@ async fn a_list_is_paged_at_one_revision_and_narrowed_by_selectors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_metadata_yaml_and_protobuf_are_other_views_of_the_same() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     client
         .create(MAPS, json!({"metadata": {"name": "m"}, "data": {"a": "b"}}))
@@ -127,7 +127,7 @@ async fn tables_metadata_yaml_and_protobuf_are_other_views_of_the_same() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compaction_ends_lists_of_the_past() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     for name in ["a", "b", "c"] {
         client.create(MAPS, json!({"metadata": {"name": name}})).await;
@@ -145,8 +145,8 @@ async fn a_compaction_ends_lists_of_the_past() {
     // The store is compacted below, as another replica would do it.
     let later = client.create_named(MAPS, "d").await;
     let revision = later["metadata"]["resourceVersion"].as_str().expect("a revision");
-    cluster.etcd.etcdctl(&["put", "compact_rev_key", revision]);
-    cluster.etcd.etcdctl(&["compaction", revision]);
+    cluster.etcd().etcdctl(&["put", "compact_rev_key", revision]);
+    cluster.etcd().etcdctl(&["compaction", revision]);
     until("the token has expired", async || client.get(&next).await.0 == 410).await;
     let (_, expired) = client.get(&next).await;
     let next = format!("{MAPS}?limit=1&continue={}", token(&expired));
@@ -163,7 +163,7 @@ async fn a_compaction_ends_lists_of_the_past() {
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_listed_from_the_store_and_watched_from_that_list() {
     const EVENTS: &str = "/api/v1/namespaces/default/events";
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     let event = |name: &str| json!({"metadata": {"name": name}, "involvedObject": {"namespace": "default"}});
     for name in ["e1", "e2"] {

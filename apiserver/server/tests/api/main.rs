@@ -1,4 +1,4 @@
-//! The API server over Debian's etcd, as its clients see it: raw HTTPS, the kube crate and stock kubectl.
+//! The API server over our store or etcd, as its clients see it: raw HTTPS, the kube crate and stock kubectl.
 
 mod admission_speed;
 mod advisories;
@@ -36,6 +36,7 @@ mod revocation;
 mod rights;
 mod routes;
 mod services;
+mod store;
 mod store_failures;
 mod unknown_outcomes;
 mod unreadable;

@@ -14,7 +14,7 @@ async fn gets(client: &Client, code: u16) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_revives_nothing() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     cluster.add_server().await;
     let old = cluster.issue("ann", "system:masters", Usage::Client);
     let ann = cluster.client_to(1, Some(&old));
@@ -37,7 +37,7 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
     };
     list.add(&Revoked::User("ann".to_owned()), revocation);
     let stored = serde_json::to_string(&list).expect("JSON");
-    cluster.etcd.etcdctl(&["put", RevocationList::KEY, &stored]);
+    cluster.etcd().etcdctl(&["put", RevocationList::KEY, &stored]);
     assert_eq!((of_ann.next().await, of_browser.next().await), (None, None));
     let (code, status) = ann.get(NODES).await;
     assert_eq!(
@@ -51,14 +51,14 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
     assert_eq!(of_admin.next_name().await.1, "n");
 
     // A running server keeps its list, and a new one serves no certificate.
-    cluster.etcd.etcdctl(&["put", RevocationList::KEY, "{}"]);
+    cluster.etcd().etcdctl(&["put", RevocationList::KEY, "{}"]);
     cluster.launch("127.0.0.1", |server| server).await;
     let late = cluster.client_to(2, Some(&old));
     assert_eq!(late.get(NODES).await.0, 503);
     assert_eq!(late.text("/livez/ping").await.0, 200);
     assert_eq!(ann.get(NODES).await.0, 401);
-    cluster.etcd.etcdctl(&["put", RevocationList::KEY, &stored]);
+    cluster.etcd().etcdctl(&["put", RevocationList::KEY, &stored]);
     gets(&late, 401).await;
-    cluster.etcd.etcdctl(&["del", RevocationList::KEY]);
+    cluster.etcd().etcdctl(&["del", RevocationList::KEY]);
     gets(&ann, 200).await;
 }

@@ -43,7 +43,7 @@ async fn each_part_of_a_status_needs_its_own_right() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_ends_a_minute_after_the_deletion_of_an_object_that_a_finalizer_keeps() {
     const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let metadata = json!({"name": "default", "finalizers": ["example.com/keep"]});
     let account = admin.create(ACCOUNTS, json!({"metadata": metadata})).await;
@@ -61,7 +61,7 @@ async fn a_token_ends_a_minute_after_the_deletion_of_an_object_that_a_finalizer_
             let time = jiff::Timestamp::now() - Duration::from_secs(seconds_ago);
             object["metadata"]["deletionTimestamp"] = json!(format!("{time:.0}"));
             let key = format!("/registry/{resource}/default/default");
-            cluster.etcd.etcdctl(&["put", &key, &object.to_string()]);
+            cluster.etcd().etcdctl(&["put", &key, &object.to_string()]);
             let what = format!("{resource}: {code}");
             crate::cluster::until(&what, async || holder.get("/api").await.0 == code).await;
         }

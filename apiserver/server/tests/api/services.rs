@@ -6,7 +6,7 @@ use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_cidr_that_is_ready_adds_addresses() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     let ranges = "/apis/networking.k8s.io/v1/servicecidrs";
     let services = "/api/v1/namespaces/default/services";
@@ -35,12 +35,12 @@ async fn a_service_cidr_that_is_ready_adds_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_service_releases_only_its_own_reservations() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     let services = "/api/v1/namespaces/default/services";
     let read = |key: &str| {
         cluster
-            .etcd
+            .etcd()
             .try_etcdctl(&["get", "--print-value-only", key])
             .expect("read")
     };
@@ -59,7 +59,7 @@ async fn a_deleted_service_releases_only_its_own_reservations() {
         for key in &keys {
             let value = read(key).replace("first", owner);
             cluster
-                .etcd
+                .etcd()
                 .try_etcdctl(&["put", key, value.trim()])
                 .expect("written");
         }

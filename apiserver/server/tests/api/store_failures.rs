@@ -1,6 +1,7 @@
 //! After a failure of the store, nothing is lost and the API server continues without a restart.
 
-use crate::cluster::{Client, Cluster, Etcd, MAPS, eventually};
+use crate::cluster::{Client, Cluster, MAPS, eventually};
+use crate::store::{Etcd, Store};
 use anyhow::ensure;
 use apiserver_server::ApiServer;
 use bytes::Bytes;
@@ -9,14 +10,14 @@ use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_back() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     client.create_named(MAPS, "before").await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
     let added = watch.next().await.expect("an event");
     let version = added["object"]["metadata"]["resourceVersion"].as_str();
     let resumed = format!("{MAPS}?watch=1&resourceVersion={}", version.expect("a version"));
-    cluster.etcd.kill();
+    cluster.etcd_mut().kill();
     readiness(&client, "", "[-]etcd failed").await;
     assert_eq!(watch.next().await, None, "a watch without a source ends");
     let any = format!("{MAPS}?resourceVersion=0");
@@ -31,7 +32,7 @@ async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_ba
         let client = client.clone();
         tokio::spawn(async move { client.post(MAPS, json!({"metadata": {"name": "during"}})).await })
     };
-    cluster.etcd.restart().await;
+    cluster.etcd_mut().restart().await;
     let (code, status) = waiting.await.expect("an answer");
     assert_eq!(code, 201, "{status}");
     // The history is kept, so no client has to list again.
@@ -56,9 +57,9 @@ async fn readiness(client: &Client, query: &str, wanted: &str) -> String {
 /// After a failover, the server must neither use another cluster's store nor report that it is ready.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_never_uses_the_store_of_another_cluster() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let other = Etcd::start().await;
-    cluster.stores = Some(vec![cluster.etcd.address.clone(), other.address.clone()]);
+    cluster.stores = Some(vec![cluster.etcd().address.clone(), other.address.clone()]);
     cluster.add_server().await;
     let client = cluster.client();
     client.create_named(MAPS, "precious").await;
@@ -66,7 +67,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     let text = readiness(&client, "?verbose", &rejected).await;
     assert!(text.contains("[+]etcd ok"), "{text}");
     // A fresh server finds the store in use, wherever it stands in the list.
-    cluster.stores = Some(vec![other.address.clone(), cluster.etcd.address.clone()]);
+    cluster.stores = Some(vec![other.address.clone(), cluster.etcd().address.clone()]);
     cluster.add_server().await;
     let admin = cluster.admin();
     let second = cluster.client_to(1, Some(&admin));
@@ -74,7 +75,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     // This fills the caches of admission, without which a write doesn't get as far as the store.
     second.create_named(MAPS, "second").await;
 
-    cluster.etcd.kill();
+    cluster.etcd_mut().kill();
     let refuses = async |client: &Client| {
         let text = readiness(client, "", "[-]etcd failed").await;
         assert!(text.contains(&rejected), "{text}");
@@ -82,13 +83,13 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
         assert_eq!(code, 503, "{status}");
     };
     tokio::join!(refuses(&client), refuses(&second));
-    cluster.etcd.restart().await;
+    cluster.etcd_mut().restart().await;
     cluster.ready(0).await;
     assert_eq!(client.get(&format!("{MAPS}/precious")).await.0, 200);
     assert_eq!(client.get(&format!("{MAPS}/stray")).await.0, 404);
 
     // The other store contains nothing of this cluster and seems to be empty.
-    let mut theirs = Cluster::without_server().await;
+    let mut theirs = Cluster::only_etcd().await;
     theirs.stores = Some(vec![other.address.clone()]);
     theirs.add_server().await;
     assert_eq!(theirs.client().get(&format!("{MAPS}/precious")).await.0, 404);
@@ -97,12 +98,12 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
 /// A running server adapts when the store's data is replaced.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_store_is_followed_without_an_operator() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
     client.create_named(MAPS, "kept").await;
-    cluster.etcd.save();
+    cluster.etcd().save();
     client.create_named(MAPS, "lost").await;
-    cluster.etcd.restore().await;
+    cluster.etcd_mut().restore().await;
     eventually(async || {
         let (code, list) = client.get(MAPS).await;
         let names = list["items"].as_array().map(|items| {
@@ -121,9 +122,9 @@ async fn a_restored_store_is_followed_without_an_operator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_keeps_the_cluster_id_refills_the_caches() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     let client = cluster.client();
-    cluster.etcd.save();
+    cluster.etcd().save();
     // The restored store must stay below these revisions, although the server writes by itself.
     for _ in 0..100 {
         client
@@ -131,7 +132,7 @@ async fn a_restore_that_keeps_the_cluster_id_refills_the_caches() {
             .await;
     }
     let (_, before) = client.get(MAPS).await;
-    cluster.etcd.restore_as("etcd-cluster").await;
+    cluster.etcd_mut().restore_as("etcd-cluster").await;
     let new = json!({"metadata": {"name": "new"}});
     crate::cluster::until("the store is back", async || {
         matches!(client.post(MAPS, new.clone()).await.0, 201 | 409)
@@ -151,9 +152,8 @@ async fn a_restore_that_keeps_the_cluster_id_refills_the_caches() {
 /// A server continues with members that it didn't know when it started.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_join_are_used_and_those_that_leave_are_not() {
-    let mut cluster = Cluster::without_server().await;
-    cluster.etcd = Etcd::start_first_of_several().await;
-    let first = cluster.etcd.address.clone();
+    let mut cluster = Cluster::new(Store::Etcd(Etcd::start_first_of_several().await));
+    let first = cluster.etcd().address.clone();
     cluster.stores = Some(vec![first.clone()]);
     cluster.add_server_with(ApiServer::with_member_sync).await;
     let client = cluster.client();
@@ -161,12 +161,12 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
     assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "before".to_owned()));
 
-    let second = cluster.etcd.grow().await;
+    let second = cluster.etcd().grow().await;
     members(&client, &[&first, &second.address]).await;
     // The removed member, the only one in the server's configuration, stops by itself.
     second.remove("default").await;
     members(&client, &[&second.address]).await;
-    cluster.etcd.kill();
+    cluster.etcd_mut().kill();
     client.create_named(MAPS, "after").await;
     assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "after".to_owned()));
     assert_eq!(client.get(&format!("{MAPS}/before")).await.0, 200);

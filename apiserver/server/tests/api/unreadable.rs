@@ -13,7 +13,7 @@ async fn force_delete(client: &Client, path: &str) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it_is_deleted() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let editor = user_with(&cluster, "editor", Some("default"), &[rule(&["delete"], "*")]).await;
     for (resource, value) in [
@@ -27,7 +27,7 @@ async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it
         assert_eq!(force_delete(&admin, &bad).await, 422, "it is still readable");
         let mut watch = admin.watch(&format!("{all}?watch=1")).await;
         assert_eq!(watch.next_name().await.0, "ADDED");
-        cluster.etcd.etcdctl(&["put", &key, value]);
+        cluster.etcd().etcdctl(&["put", &key, value]);
         assert_eq!(watch.next_name().await.0, "ERROR");
         assert_eq!(watch.next().await, None);
 
@@ -81,10 +81,10 @@ async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_quota_or_crd_is_not_a_missing_one() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     cluster
-        .etcd
+        .etcd()
         .etcdctl(&["put", "/registry/resourcequotas/default/q", "junk"]);
     assert_eq!(admin.get("/api/v1/resourcequotas").await.0, 500);
     let map = json!({"metadata": {"name": "m"}});
@@ -101,35 +101,35 @@ async fn an_unreadable_quota_or_crd_is_not_a_missing_one() {
     );
 
     let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/toys.example.com";
-    cluster.etcd.etcdctl(&["put", key, "junk"]);
+    cluster.etcd().etcdctl(&["put", key, "junk"]);
     assert_eq!(admin.get("/apis/example.com/v1/toys").await.0, 500);
     assert_eq!(admin.get("/apis/example.com/v1/boats").await.0, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_stops_on_foreign_data_before_it_writes() {
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let key = "/registry/namespaces/default";
     // In the second round, the store also has the record that earlier versions wrote.
     for (added, value) in [
         (key, "k8s:enc:aescbc:v1:key:data"),
         ("/registry/trireme/store", "v1 1"),
     ] {
-        cluster.etcd.etcdctl(&["put", added, value]);
+        cluster.etcd().etcdctl(&["put", added, value]);
         let before = cluster
-            .etcd
+            .etcd()
             .try_etcdctl(&["get", "--prefix", ""])
             .expect("all keys");
         cluster.launch("127.0.0.1", |server| server).await;
         let error = cluster.servers.remove(0).failure().await;
         assert!(error.contains(key), "{error}");
-        assert_eq!(cluster.etcd.try_etcdctl(&["get", "--prefix", ""]), Ok(before));
+        assert_eq!(cluster.etcd().try_etcdctl(&["get", "--prefix", ""]), Ok(before));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_very_deep_object_is_rejected_but_a_stored_one_is_read_and_deleted() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let mut toys = crd("toys", "Toy");
     toys["spec"]["versions"] = json!([{"name": "v1", "served": true, "storage": true,
@@ -167,7 +167,7 @@ async fn a_very_deep_object_is_rejected_but_a_stored_one_is_read_and_deleted() {
     old["metadata"]["managedFields"] = json!([{"manager": "m", "operation": "Update", "apiVersion": "example.com/v1",
         "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": nested("f:a", 124)}}]);
     cluster
-        .etcd
+        .etcd()
         .etcdctl(&["put", "/registry/example.com/toys/default/old", &old.to_string()]);
     assert!(admin.text(toys).await.1.contains("\"name\":\"old\""));
     let path = format!("{toys}/old");
@@ -192,7 +192,7 @@ async fn a_very_deep_object_is_rejected_but_a_stored_one_is_read_and_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_cannot_make_an_unreadable_object() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_on_etcd().await;
     let admin = cluster.client();
     let path = |version| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
     let deep = format!("{}1{}", "{\"a\":".repeat(160), "}".repeat(160));

@@ -34,7 +34,7 @@ impl Target {
         if let Some(kubeconfig) = std::env::var_os(REFERENCE) {
             return Self::reference(Path::new(&kubeconfig)).await;
         }
-        let cluster = Cluster::start().await;
+        let cluster = Cluster::start_on_etcd().await;
         Self {
             root: cluster.client(),
             anonymous: cluster.client_to(0, None),
