@@ -95,6 +95,16 @@ fn an_external_store_of_three_keeps_its_promises() {
     kept("--seed 7 --topology ha-external-3 --trouble-ms 3000 --fault-pace-ms 1000 --tenants namespaces");
 }
 
+#[test]
+fn an_external_store_of_five_keeps_its_promises() {
+    kept("--seed 7 --topology ha-external-5 --trouble-ms 2000 --fault-pace-ms 1000 --tenants jobs");
+}
+
+#[test]
+fn a_control_plane_with_a_machine_for_each_process_keeps_its_promises() {
+    kept("--seed 7 --topology apart --trouble-ms 2000 --fault-pace-ms 1000 --tenants jobs");
+}
+
 /// Runs a world whose process is stopped again and again, as on an overloaded machine. Returns its last line.
 #[allow(
     clippy::disallowed_methods,
