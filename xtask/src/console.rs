@@ -1,16 +1,11 @@
 //! Checks that the web console's committed build output matches its source.
 //! The output is committed so that building Trireme needs only Rust.
 
-use crate::shell;
+use crate::{shell, tools};
 use anyhow::{Context as _, bail};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-
-/// The oldest major version of Node.js that Vite supports.
-const OLDEST_NODE: u32 = 20;
-/// The npm package that provides Node.js if the machine's own is too old, as on Debian 12.
-const NODE_PACKAGE: &str = "node@22";
 
 /// Checks the format, lints and types, and runs the unit tests. Then builds the files again, and compares
 /// them with the committed ones.
@@ -18,7 +13,7 @@ const NODE_PACKAGE: &str = "node@22";
 /// # Errors
 /// When the source has errors, a test fails, or the committed files are outdated.
 pub fn check(root: &Path) -> anyhow::Result<()> {
-    let path = search_path()?;
+    let path = tools::search_path(&[tools::NODE])?;
     let directory = root.join("apiserver/console");
     let npm = |args: &[&str]| {
         shell::run(
@@ -58,38 +53,6 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Returns a PATH with a recent Node.js. Installs one into the cache directory if the machine has none.
-fn search_path() -> anyhow::Result<std::ffi::OsString> {
-    shell::find("npm").context("the console is checked with npm; `cargo xtask setup` installs it")?;
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if node_version().is_some_and(|major| major >= OLDEST_NODE) {
-        return Ok(path);
-    }
-    let prefix = shell::cache()?.join("node");
-    let programs = prefix.join("node_modules/node/bin");
-    if !programs.join("node").is_file() {
-        shell::run(
-            Command::new("npm")
-                .args(["install", "--no-audit", "--no-fund", NODE_PACKAGE, "--prefix"])
-                .arg(&prefix),
-        )?;
-    }
-    Ok(std::env::join_paths(
-        std::iter::once(programs).chain(std::env::split_paths(&path)),
-    )?)
-}
-
-fn node_version() -> Option<u32> {
-    let version = shell::output(Command::new("node").arg("--version")).ok()?;
-    version
-        .trim()
-        .trim_start_matches('v')
-        .split('.')
-        .next()?
-        .parse()
-        .ok()
 }
 
 fn files(directory: &Path) -> anyhow::Result<BTreeMap<String, Vec<u8>>> {

@@ -2,7 +2,6 @@
 
 use crate::{shell, tools};
 use std::path::Path;
-use std::process::Command;
 
 /// Checks licences, sources and banned crates.
 ///
@@ -22,6 +21,6 @@ pub fn advisories(root: &Path) -> anyhow::Result<()> {
 }
 
 fn check(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    let mut deny = Command::new(tools::DENY.find()?);
+    let mut deny = tools::DENY.command()?;
     shell::run(deny.current_dir(root).arg("check").args(arguments))
 }

@@ -3,13 +3,10 @@
 //! `verify` changes no source file; `fix` applies automatic fixes.
 //! Nothing here depends on RocksDB, so that the task that builds it runs on a fresh clone.
 
-mod addons;
 #[cfg(test)]
 mod advisories;
 mod bench;
 mod bill_of_materials;
-mod bucket;
-mod conda;
 mod console;
 mod deny;
 mod edges;
@@ -29,9 +26,9 @@ mod shell;
 mod sweep;
 mod tables;
 mod test;
+mod tiers;
 mod tools;
 mod up;
-mod verdicts;
 mod verify;
 mod vm;
 mod workflows;
@@ -45,14 +42,14 @@ tasks:
   up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
-  verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs,
-                   dependencies and licence notices; the tests need root, and
-                   start clusters on this machine
+  verify [STEP...] run the tiers `portable`, `lints` and `system`, or some tiers or steps; needs root or sudo
   advisories       check the crates against the RustSec database; needs the network
   manual           build the manual's site in target/manual/site, and check its links; needs micromamba
   workflows        check .github/workflows with actionlint; needs micromamba
-  test [--quick]   run the tests; the quick ones need no root
-  test --long [TEST...]  run the end-to-end tests that are too long for `verify`; needs root
+  test [TEST...]   run the portable tests, which need only a compiler
+  test --quick     run the unit tests of all crates
+  test --system [TEST...]  run the tests that need root or foreign programs, in namespaces of their own
+  test --long [TEST...]  the same for those that are too long for `verify`
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
@@ -78,7 +75,9 @@ tasks:
                    [--debug] [--no-image] [--target TARGET]; only x86-64 is tested
   release VERSION  make all files of a release in target/dist/VERSION, and publish nothing; see RELEASING.md
   image --binary FILE  make only the container image; [--check docker|podman] also tests a cluster in it
-  gen-proto, gen-kubeschema, gen-openapi  write the generated files from upstream's source and server; see --help";
+  gen-proto        write generated files from upstream's source; see --help
+  gen-kubeschema   the same for the schemas
+  gen-openapi      the same from upstream's server";
 
 fn main() -> ExitCode {
     let Err(error) = run() else {
@@ -97,14 +96,19 @@ fn run() -> anyhow::Result<()> {
         .parent()
         .context("failed to find the workspace")?;
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        // The check of the tiers knows the tasks from the help.
+        [task, ..] if !TASKS.contains(&format!("\n  {task} ")) => bail!("unknown task {task:?}\n{TASKS}"),
         ["up", rest @ ..] => up::run(root, rest),
-        ["setup"] => setup::run(true),
+        ["setup"] => setup::everything(),
         ["rocksdb"] => rocksdb::ensure(root),
         ["verify", "--step", name] => verify::step(root, name),
         ["verify", rest @ ..] => verify::run(root, rest),
-        ["test"] => verify::run(root, &["packages", "rocksdb", "test"]),
         ["test", "--quick"] => test::quick(root),
-        ["test", "--long", names @ ..] => test::long(root, names),
+        ["test", "--long", names @ ..] => test::system::long(root, names),
+        ["test", "--system", names @ ..] => test::system::real_time(root, names),
+        ["test", names @ ..] if !names.iter().any(|name| name.starts_with('-')) => {
+            shell::step("portable", || test::portable::run(root, names))
+        }
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
@@ -112,10 +116,10 @@ fn run() -> anyhow::Result<()> {
         ["floods", rest @ ..] => run_crate(root, "chaos-floods", rest),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
-        ["addons"] => addons::run(root, None),
-        ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
-        ["verdicts", names @ ..] => verdicts::run(root, names),
-        ["bucket"] => bucket::run(root),
+        ["addons"] => test::system::addons(root, None),
+        ["addons", "--binary", file] => test::system::addons(root, Some(file)),
+        ["verdicts", names @ ..] => test::system::verdicts(root, names),
+        ["bucket"] => test::system::bucket(root),
         ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),

@@ -2,7 +2,7 @@
 //!
 //! The site has the layout of the repository, so a relative link works both there and on a forge.
 
-use crate::{conda, shell};
+use crate::{shell, tools};
 use anyhow::{Context as _, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,10 +28,10 @@ pub fn build(root: &Path) -> anyhow::Result<PathBuf> {
     disk::remove_tree(&pages)?;
     let chapters = stage(&root.canonicalize()?, &pages)?;
     fs::copy(root.join("book.toml"), book.join("book.toml")).context("failed to copy book.toml")?;
-    shell::run(conda::MDBOOK.command()?.arg("build").arg(&book))?;
+    shell::run(tools::MDBOOK.command()?.arg("build").arg(&book))?;
     fs::write(site.join("index.html"), INDEX)?;
 
-    let mut check = conda::LYCHEE.command()?;
+    let mut check = tools::LYCHEE.command()?;
     check.args([
         "--offline",
         "--include-fragments",

@@ -15,10 +15,11 @@ use std::process::Command;
 /// A package and its purpose.
 type Package = (&'static str, &'static str);
 
-/// The packages that are needed to build Trireme and run clusters.
-const NEEDED: &[Package] = &[
+const FOR_BUILDS: &[Package] = &[
     ("g++", "compiles RocksDB"),
     ("libclang-dev", "generates RocksDB's bindings"),
+];
+const FOR_CLUSTERS: &[Package] = &[
     ("containerd", "runs containers"),
     ("runc", "runs containers"),
     ("containernetworking-plugins", "connects pods"),
@@ -28,7 +29,6 @@ const NEEDED: &[Package] = &[
     ("conntrack", "tests compare tracked connections with it"),
     ("procps", "kernel settings"),
 ];
-/// The additional packages that the tests need.
 const FOR_TESTS: &[Package] = &[
     ("busybox-static", "test images"),
     ("openssl", "tests make certificates as users do"),
@@ -46,24 +46,29 @@ const FOR_TESTS: &[Package] = &[
         "a current Python for that client, and the container image",
     ),
     ("python3-yaml", "apidiff reads its cases"),
-    ("python3-typeshed", "the types of that library"),
     ("python3-grpcio", "nodediff records CRI and CSI calls"),
     ("python3-protobuf", "nodediff decodes those calls"),
     ("protobuf-compiler", "nodediff reads their schemas"),
     ("dbus-daemon", "nodediff announces a shutdown to a kubelet"),
     ("python3-jeepney", "nodediff connects to that bus"),
-    ("skopeo", "pushes the images of upstream's tests"),
-    ("mypy", "checks the types of apidiff"),
-    ("flake8", "lints apidiff"),
     ("postgresql", "tests run it as users do, in a StatefulSet"),
     ("wireguard-tools", "tests encrypt the pod network"),
     ("wireguard-go", "the same where the kernel has no WireGuard"),
-    ("npm", "checks the console"),
+    ("npm", "fetches Node.js and the JavaScript client"),
+    ("e2fsprogs", "tests make small disks"),
+    ("git", "a test makes a release's commit"),
     ("qemu-user-static", "a test runs the store on an old CPU"),
     ("uidmap", "a test runs a cluster without root"),
     ("slirp4netns", "connects that cluster"),
     ("systemd", "tests run the units that `trireme init` installs"),
 ];
+const FOR_LINTS: &[Package] = &[
+    ("python3-typeshed", "the types of Python's libraries"),
+    ("mypy", "checks the types of apidiff"),
+    ("flake8", "lints apidiff"),
+    ("npm", "fetches Node.js"),
+];
+const FOR_COMPARISONS: &[Package] = &[("skopeo", "pushes the images of upstream's tests")];
 /// The additional packages that `cargo xtask vm` needs.
 const FOR_VIRTUAL_MACHINES: &[Package] = &[
     ("qemu-system-x86", "runs the machines"),
@@ -98,6 +103,7 @@ const PROVIDED_BY: &[(&str, &str)] = &[
     ("procps", "sysctl"),
     ("openssl", "openssl"),
     ("curl", "curl"),
+    ("git", "git"),
     ("npm", "npm"),
     ("qemu-user-static", "qemu-x86_64-static"),
 ];
@@ -109,32 +115,53 @@ enum State {
     Unknown,
 }
 
-/// Installs the missing packages. With `with_tests`, also installs those that the tests need.
+/// Installs what building needs.
 ///
 /// # Errors
 /// When packages are missing and this isn't Debian, the user has no permission to install them, or apt fails.
-pub fn run(with_tests: bool) -> anyhow::Result<()> {
+pub fn compiler() -> anyhow::Result<()> {
+    install_missing(FOR_BUILDS)
+}
+
+/// Installs what building and running a cluster need.
+pub fn clusters() -> anyhow::Result<()> {
     apt::warn_of_unmarked_policy();
-    install_missing(NEEDED.iter().chain(FOR_TESTS.iter().filter(|_| with_tests)))?;
-    match kubectl::ensure() {
-        // A cluster runs without it.
-        Err(error) if !with_tests => eprintln!("warning: {error:#}"),
-        provided => provided?,
+    install_missing(&[FOR_BUILDS, FOR_CLUSTERS].concat())?;
+    // A cluster runs without it.
+    if let Err(error) = kubectl::ensure() {
+        eprintln!("warning: {error:#}");
     }
     Ok(())
+}
+
+pub fn lints() -> anyhow::Result<()> {
+    install_missing(&[FOR_BUILDS, FOR_LINTS].concat())
+}
+
+pub fn system_tests() -> anyhow::Result<()> {
+    install_missing(&[FOR_BUILDS, FOR_CLUSTERS, FOR_TESTS].concat())?;
+    // Tests of other users can't reach the one in the cache.
+    kubectl::ensure()
+}
+
+/// Installs what all tasks but `vm` need.
+pub fn everything() -> anyhow::Result<()> {
+    apt::warn_of_unmarked_policy();
+    system_tests()?;
+    install_missing(&[FOR_LINTS, FOR_COMPARISONS].concat())
 }
 
 /// Installs what building and the virtual machines need.
 ///
 /// # Errors
-/// As for [`run`].
+/// As for [`compiler`].
 pub fn virtual_machines(with_qemu: bool) -> anyhow::Result<()> {
-    run(false)?;
+    clusters()?;
     let all = FOR_VIRTUAL_MACHINES.iter();
     install_missing(all.filter(|(package, _)| with_qemu || !package.starts_with("qemu-")))
 }
 
-fn install_missing(wanted: impl Iterator<Item = &'static Package>) -> anyhow::Result<()> {
+fn install_missing<'a>(wanted: impl IntoIterator<Item = &'a Package>) -> anyhow::Result<()> {
     let mut missing = Vec::new();
     for (package, purpose) in wanted {
         match state(package, status(package).as_deref(), exists) {
@@ -186,11 +213,11 @@ fn exists(file: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{NEEDED, State, state};
+    use super::{FOR_BUILDS, FOR_CLUSTERS, State, state};
 
     #[test]
     fn a_program_counts_whichever_package_has_brought_it() {
-        for (package, _) in NEEDED {
+        for (package, _) in FOR_BUILDS.iter().chain(FOR_CLUSTERS) {
             for status in [Some("not-installed"), Some(""), None] {
                 assert_eq!(state(package, status, |_| true), State::Present, "{package}");
                 assert_eq!(state(package, status, |_| false), State::Missing, "{package}");

@@ -63,11 +63,18 @@ pub fn quiet_output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Looks for `program` on the PATH, then in `/usr/sbin` and `/sbin`.
-pub fn find(program: &str) -> Option<PathBuf> {
+/// Returns the directories of the PATH, and then those that only root's has.
+pub fn search_path() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
+        .collect()
+}
+
+/// Looks for `program` in the [`search_path`].
+pub fn find(program: &str) -> Option<PathBuf> {
+    search_path()
+        .iter()
         .map(|directory| directory.join(program))
         .find(|file| file.is_file())
 }
@@ -83,13 +90,6 @@ pub fn cargo(root: &Path) -> Command {
 pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root);
-    if let Some(own) = own_programs().ok().filter(|directory| directory.is_dir()) {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        command.env(
-            "PATH",
-            [own.into_os_string(), path].join(std::ffi::OsStr::new(":")),
-        );
-    }
     for (name, _) in std::env::vars_os() {
         let told = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
         if name.to_str().is_some_and(told) {
@@ -105,18 +105,10 @@ pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Comman
 /// When neither `TRIREME_CACHE` nor `HOME` is set.
 pub fn cache() -> anyhow::Result<PathBuf> {
     if let Some(directory) = std::env::var_os("TRIREME_CACHE") {
-        return Ok(directory.into());
+        return Ok(std::path::absolute(directory)?);
     }
     let home = std::env::var_os("HOME").context("neither TRIREME_CACHE nor HOME is set")?;
     Ok(PathBuf::from(home).join(".cache/trireme"))
-}
-
-/// Returns the directory of programs that tests use in place of the machine's outdated ones.
-///
-/// # Errors
-/// As for [`cache`].
-pub fn own_programs() -> anyhow::Result<PathBuf> {
-    Ok(cache()?.join("newer-programs"))
 }
 
 /// Runs one named step and prints how long it took.

@@ -2,7 +2,9 @@
 //! against the release binary.
 
 use crate::platform::Platform;
-use crate::{package, rocksdb, setup, shell};
+use crate::test::system::Sandbox;
+use crate::tiers::Suite;
+use crate::{package, test};
 use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,23 +17,14 @@ const MEMORY_BYTES: u64 = 2 << 30;
 /// When the build or the sweep fails.
 pub fn run(root: &Path, seed: &str) -> anyhow::Result<()> {
     seed.parse::<u64>().context("`--seed` needs a number")?;
-    setup::run(false)?;
-    rocksdb::ensure(root)?;
-    let binary = package::build(root, true, Platform::native()?)?;
-    let test = || {
-        let mut test = shell::cargo(root);
-        test.args(["test", "--locked", "--workspace", "--test", "e2e"]);
-        test
-    };
-    shell::run(test().arg("--no-run"))?;
+    let sandbox = Sandbox::prepare(root)?
+        .with("TRIREME_BINARY", package::build(root, true, Platform::native()?)?)
+        .with("TRIREME_SWEEP_SEED", seed)
+        .with("TRIREME_SWEEP_FULL", "1");
+    // The compiler needs more than the limit.
+    test::build(root)?;
     let _limit = MemoryLimit::enter().context("failed to limit the memory; the sweep needs root")?;
-    shell::run(
-        test()
-            .args(["boundaries::", "--", "--nocapture"])
-            .env("TRIREME_BINARY", binary)
-            .env("TRIREME_SWEEP_SEED", seed)
-            .env("TRIREME_SWEEP_FULL", "1"),
-    )
+    sandbox.run(root, Suite::RealTime, "sweep", &["--no-capture", "boundaries::"])
 }
 
 /// A guard that keeps this process and its children in a cgroup that is limited to [`MEMORY_BYTES`].

@@ -17,7 +17,7 @@ pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     // Find out now, and not after the build.
     let privilege = Privilege::find()?;
     let platform = Platform::native()?;
-    shell::step("1/4 packages", || setup::run(false))?;
+    shell::step("1/4 packages", setup::clusters)?;
     shell::step("2/4 RocksDB", || rocksdb::ensure(root))?;
     let built = shell::step("3/4 Trireme", || package::build(root, true, platform))?;
     shell::step("4/4 install", || {

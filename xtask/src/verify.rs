@@ -1,9 +1,9 @@
-//! Runs all checks. CI and developers use the same command.
+//! Runs the steps of the tiers `portable`, `lints` and `system`, which every change must pass.
 
 mod failures;
 mod times;
 
-use crate::{console, deny, edges, notices, rocksdb, setup, shell, test};
+use crate::{console, deny, edges, notices, python, rocksdb, setup, shell, test, tiers, tools};
 use anyhow::{Context as _, bail, ensure};
 use std::io::Read as _;
 use std::path::Path;
@@ -11,27 +11,35 @@ use std::process::{Command, Stdio};
 use std::time::{Instant, SystemTime};
 use times::{Row, Stopwatch};
 
-type Step = (&'static str, fn(&Path) -> anyhow::Result<()>);
+/// A step's name, the tiers and other names that select it too, and its work.
+type Step = (
+    &'static str,
+    &'static [&'static str],
+    fn(&Path) -> anyhow::Result<()>,
+);
 
 const STEPS: &[Step] = &[
-    ("packages", |_| setup::run(true)),
-    ("format", |root| {
-        shell::run(shell::cargo(root).args(["fmt", "--all", "--check"]))
+    ("tools", &["system", "packages"], fetch_tools),
+    ("linters", &["lints", "packages"], fetch_linters),
+    ("format", &["lints"], format),
+    ("python", &["lints"], python::check),
+    ("edges", &["lints"], edges::check),
+    ("tiers", &["lints"], tiers::check),
+    ("console", &["lints"], console::check),
+    ("rocksdb", &["lints"], test::prepare),
+    ("portable", &["test"], |root| test::portable::run(root, &[])),
+    ("lint", &["lints"], lint),
+    ("build", &["system", "test"], test::build),
+    (REAL_TIME, &["system", "test"], |root| {
+        test::system::real_time(root, &[])
     }),
-    ("python", crate::python::check),
-    ("edges", edges::check),
-    ("console", console::check),
-    ("rocksdb", rocksdb::ensure),
-    ("lint", lint),
-    ("build", test::build),
-    (REAL_TIME, test::real_time),
     // First of the steps in the background, because the others lock the target directory, which
     // nextest needs to start.
-    ("simulations", test::simulations),
-    ("doctests", test::doctests),
-    ("docs", docs),
-    ("deny", deny::policy),
-    ("notices", notices::check),
+    ("simulations", &["system", "test"], test::simulations),
+    ("doctests", &["system", "test"], test::doctests),
+    ("docs", &["lints"], docs),
+    ("deny", &["lints"], deny::policy),
+    ("notices", &["lints"], notices::check),
 ];
 
 /// The other programs have the name of their library, and would overwrite its pages.
@@ -39,8 +47,6 @@ const DOCUMENTED_PROGRAMS: &str =
     "trireme xtask generators kvstore chaos-compat chaos-floods chaos-founding chaos-operations";
 /// These tests often wait. The steps after them run at the same time, on the CPU that is left.
 const REAL_TIME: &str = "real-time";
-/// The steps that the name `test` stands for.
-const TEST: [&str; 4] = ["build", REAL_TIME, "simulations", "doctests"];
 
 /// Runs all steps, or only those named in `only`, and prints their times.
 ///
@@ -85,21 +91,22 @@ pub fn run(root: &Path, only: &[&str]) -> anyhow::Result<()> {
 pub fn step(root: &Path, name: &str) -> anyhow::Result<()> {
     select(&[name])?
         .iter()
-        .try_for_each(|(name, body)| shell::step(name, || body(root)))
+        .try_for_each(|(name, _, body)| shell::step(name, || body(root)))
 }
 
 fn select(only: &[&str]) -> anyhow::Result<Vec<Step>> {
-    let known: Vec<&str> = STEPS.iter().map(|(name, _)| *name).chain(["test"]).collect();
+    let names = |(name, groups, _): &Step| [&[*name], *groups].concat();
+    let mut known = Vec::from_iter(STEPS.iter().flat_map(names));
+    known.sort_unstable();
+    known.dedup();
     if let Some(unknown) = only.iter().find(|name| !known.contains(name)) {
         bail!("no step `{unknown}`; steps: {}", known.join(" "));
     }
-    let is_wanted = |(name, _): &Step| {
-        only.is_empty() || only.contains(name) || (only.contains(&"test") && TEST.contains(name))
-    };
+    let is_wanted = |step: &Step| only.is_empty() || names(step).iter().any(|name| only.contains(name));
     Ok(STEPS.iter().copied().filter(is_wanted).collect())
 }
 
-fn in_foreground(root: &Path, &(name, body): &Step) -> anyhow::Result<Row> {
+fn in_foreground(root: &Path, &(name, _, body): &Step) -> anyhow::Result<Row> {
     let stopwatch = Stopwatch::start()?;
     let result = shell::step(name, || body(root)).inspect_err(|error| eprintln!("{error:#}"));
     stopwatch.row(name, result.is_ok())
@@ -111,7 +118,7 @@ fn overlapped(root: &Path, main: &Step, others: &[Step]) -> anyhow::Result<Vec<R
     let (finished, results) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            for (name, _) in others {
+            for (name, ..) in others {
                 if finished.send(in_background(name)).is_err() {
                     break;
                 }
@@ -187,6 +194,19 @@ fn through_clippy(root: &Path, verb: &str) -> Command {
     cargo
 }
 
+fn fetch_tools(root: &Path) -> anyhow::Result<()> {
+    test::system::Sandbox::prepare(root).map(drop)
+}
+
+fn fetch_linters(_: &Path) -> anyhow::Result<()> {
+    setup::lints()?;
+    tools::search_path(&[tools::NODE, tools::DENY]).map(drop)
+}
+
+fn format(root: &Path) -> anyhow::Result<()> {
+    shell::run(shell::cargo(root).args(["fmt", "--all", "--check"]))
+}
+
 fn lint(root: &Path) -> anyhow::Result<()> {
     shell::run(through_clippy(root, "check").arg("--all-targets"))
 }
@@ -212,8 +232,26 @@ mod tests {
     #[test]
     fn test_stands_for_all_steps_that_build_or_run_tests() {
         let steps = select(&["docs", "test"]).unwrap();
-        let names: Vec<&str> = steps.iter().map(|(name, _)| *name).collect();
-        assert_eq!(names, ["build", "real-time", "simulations", "doctests", "docs"]);
+        let names: Vec<&str> = steps.iter().map(|(name, ..)| *name).collect();
+        assert_eq!(
+            names,
+            [
+                "portable",
+                "build",
+                "real-time",
+                "simulations",
+                "doctests",
+                "docs"
+            ]
+        );
         assert!(select(&["tests"]).is_err());
+    }
+
+    #[test]
+    fn every_step_is_in_one_tier() {
+        let tiers = ["portable", "lints", "system"];
+        assert_eq!(select(&tiers).unwrap().len(), STEPS.len());
+        let sizes = tiers.map(|tier| select(&[tier]).unwrap().len());
+        assert_eq!(sizes.iter().sum::<usize>(), STEPS.len());
     }
 }

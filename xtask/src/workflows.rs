@@ -1,13 +1,13 @@
 //! Checks the GitHub workflows with actionlint.
 
-use crate::{conda, shell};
+use crate::{shell, tools};
 use anyhow::Context as _;
 use std::path::Path;
 
 /// # Errors
 /// When actionlint can't be installed, or finds something.
 pub fn check(root: &Path) -> anyhow::Result<()> {
-    let mut lint = conda::ACTIONLINT.command()?;
+    let mut lint = tools::ACTIONLINT.command()?;
     // Otherwise the result would depend on whether the machine has these programs.
     lint.current_dir(root).args(["-shellcheck=", "-pyflakes="]);
     // Without their names, actionlint finds the files only in a git clone.

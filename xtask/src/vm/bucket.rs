@@ -39,7 +39,7 @@ pub fn bucket(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let m1 = &servers[0];
     let new = &*new;
     let s3 = &*s3;
-    s3.upload(&crate::bucket::server()?, "minio")?;
+    s3.upload(&crate::tools::s3_server()?, "minio")?;
     s3.run(&format!(
         "chmod +x minio; sudo mount -t tmpfs -o size=2g none /srv; sudo mkdir /srv/backups; {SERVE}"
     ))?;

@@ -6,13 +6,11 @@ use super::network::Network;
 use super::pages::{self, Reader};
 use super::report::{Report, wait};
 use super::scenarios::Inputs;
-use crate::{conda, shell};
+use crate::{shell, tools};
 use anyhow::{Context as _, ensure};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The newest versions in conda-forge. The two scripts name them too.
-const PACKAGES: [&str; 3] = ["kubernetes=1.34.3", "etcd=3.4.16", "coredns=1.8.4"];
 const IMAGES: &str = include_str!("kubeadm-images.sh");
 const MACHINE: &str = include_str!("kubeadm-machine.sh");
 const PAGE: &str = "docs/migration.md";
@@ -79,11 +77,8 @@ pub fn kubeadm(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
 
 /// Returns the directory with the programs in `conda/`, and their images in `images.tar`.
 fn programs() -> anyhow::Result<PathBuf> {
-    let directory = shell::cache()?
-        .join("kubeadm")
-        .join(PACKAGES.join("_").replace('=', "-"));
+    let directory = tools::KUBEADM.directory()?;
     if !directory.join("images.tar").exists() {
-        conda::install(&directory.join("conda"), &PACKAGES)?;
         let mut pack = Command::new("sh");
         shell::output(
             pack.args(["-ec", IMAGES, "sh", "conda/bin"])

@@ -2,7 +2,6 @@
 //! containerd, runc, the CNI plugins and a static busybox. Needs root.
 
 mod archives;
-mod containerd_2;
 mod damage;
 mod isolation;
 mod layouts;
@@ -40,9 +39,11 @@ fn ran_on_both_versions() -> bool {
     let is_outside = ran_in_a_namespace();
     if is_outside {
         eprintln!("on containerd 2:");
+        let directory = std::env::var("TRIREME_CONTAINERD_2").expect("set by `cargo xtask test --system`");
+        let path = std::env::var("PATH").expect("a PATH");
         run_in_a_namespace(
             std::thread::current().name().expect("the test's name"),
-            Some(containerd_2::path()),
+            Some(format!("{directory}/bin:{path}")),
         );
     }
     is_outside

@@ -14,4 +14,5 @@ END
 chmod +x python
 /usr/bin/python3 -m venv installer
 installer/bin/pip install --quiet --no-compile --python-version 3.13 --only-binary :all: --upgrade --target packages \
-    --requirement requirements.txt
+    --require-hashes --requirement requirements.txt
+./python -c 'import kubernetes'
