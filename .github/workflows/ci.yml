@@ -14,7 +14,7 @@ permissions:
 
 jobs:
   # These tests run without root.
-  quick:
+  portable:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -22,22 +22,32 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: sudo apt-get update && sudo apt-get install --yes g++ libclang-dev
-      - run: cargo xtask test --quick
+      - run: cargo xtask test
 
-  verify:
+  lints:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
-    container:
-      image: rust:1-bookworm
-      # The tests start clusters. Their files need volumes, because overlayfs can't be nested.
-      options: --privileged --init --cgroupns=host --volume /var/lib --volume /tmp
+    timeout-minutes: 60
+    container: rust:1-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: cargo xtask verify
+      - run: cargo xtask verify lints
+
+  system:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1-bookworm
+      # The tests start clusters. Their files need volumes, because overlayfs can't be nested.
+      options: --privileged --init --cgroupns=host --volume /var/tmp --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: cargo xtask verify system
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

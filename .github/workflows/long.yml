@@ -65,6 +65,83 @@ jobs:
           name: fuzz-inputs
           path: target/fuzz
 
+  clusters:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init --cgroupns=host --volume /var/lib --volume /var/tmp --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - cargo xtask test --long
+          - cargo xtask verdicts
+          - cargo xtask bucket
+          - cargo xtask addons
+          - cargo xtask sweep
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: ${{ matrix.command }}
+
+  package:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: cargo xtask verify rocksdb
+      - run: cargo xtask package --no-image
+      - uses: actions/upload-artifact@v4
+        with:
+          name: binary
+          path: target/package-build/release/trireme
+
+  binary:
+    needs: package
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init --cgroupns=host --volume /var/lib --volume /var/tmp --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - command: cargo xtask floods --binary bin/trireme
+          - command: cargo xtask scale --binary bin/trireme
+          - command: cargo xtask bench instructions --binary bin/trireme
+            needs: apt-get install --yes valgrind
+          - command: cargo xtask image --binary bin/trireme --check podman
+            needs: apt-get install --yes podman
+          - command: cargo xtask apidiff --binary bin/trireme --kube-apiserver bin/kube-apiserver --etcd /usr/bin/etcd
+            needs: bash .github/fetch-kubernetes server
+          - command: cargo xtask nodediff --binary bin/trireme --kubelet bin/kubelet --kube-proxy bin/kube-proxy
+            needs: bash .github/fetch-kubernetes server
+          - command: >-
+              cargo xtask e2e conformance --binary bin/trireme --e2e-test bin/e2e.test --ginkgo bin/ginkgo
+              --kubectl bin/kubectl --images images/*.tar
+            needs: bash .github/fetch-kubernetes client test
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - uses: actions/download-artifact@v4
+        with:
+          name: binary
+          path: bin
+      - run: chmod +x bin/trireme && cargo xtask setup
+      - if: matrix.needs
+        run: ${{ matrix.needs }}
+      - run: ${{ matrix.command }}
+
   machines:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

@@ -23,5 +23,5 @@ runs:
           ~/.cache/trireme/rocksdb
           ~/.cache/trireme/tools
         key: >-
-          ${{ github.job }}-${{ hashFiles('Cargo.lock', 'xtask/src/tools.rs',
+          ${{ github.job }}-${{ hashFiles('Cargo.lock', 'xtask/src/tools.rs', '**/client_libraries/*',
           'xtask/src/rocksdb*') }}
