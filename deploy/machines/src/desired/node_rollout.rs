@@ -11,7 +11,6 @@ mod tests;
 
 use super::settings::{Settings, Values, changes, to_take};
 use super::state::{Failure, NodeSettings, Report, State};
-use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +21,7 @@ pub(crate) const KEY: &str = "/registry/trireme/rollout";
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(45);
 /// It is longer than a node's own trial, whose failure says more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(240);
-const MOST_CHANGES: usize = 3;
+const MAX_CHANGES: usize = 3;
 
 /// The record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -105,12 +104,7 @@ impl Stage {
 impl NodeRollout {
     /// Returns the record and the store's revision of it.
     pub async fn read(store: &StoreClient) -> anyhow::Result<Option<(Self, i64)>> {
-        let Some(entry) = store.bytes(KEY).await? else {
-            return Ok(None);
-        };
-        let progress =
-            serde_json::from_slice(&entry.content).context("the record of the roll-out is damaged")?;
-        Ok(Some((progress, entry.revision)))
+        store.get(KEY, "the record of the roll-out").await
     }
 
     pub fn first(state: &State) -> Self {
@@ -152,7 +146,7 @@ impl NodeRollout {
                     keys,
                 },
             );
-            next.changes.truncate(MOST_CHANGES);
+            next.changes.truncate(MAX_CHANGES);
         }
         next
     }

@@ -6,9 +6,10 @@
 
 use super::Found;
 use super::authorities::{Files, Step};
-use super::board::{Board, Done};
+use super::state::{Done, StateStore};
 use crate::restart::Restart;
 use crate::setup::write_kubeconfig;
+use crate::turn::{Purpose, Turn, health};
 use anyhow::Context as _;
 use std::path::Path;
 use std::time::Duration;
@@ -30,18 +31,19 @@ const COMPLETE: &str = "complete";
 
 /// Polls for rotations, and returns once this machine has new files and must restart.
 pub async fn follow(env: &Env, server: &Server) -> Restart {
-    let mut board = None;
+    let mut state = None;
     let mut confirmed = None;
+    let mut may_have_turn = true;
     // After a restart, the first polls may fail because the member doesn't serve yet.
     let mut pause = BUSY_POLL_INTERVAL;
     loop {
-        match reconcile(env, server, &mut board, &mut confirmed).await {
+        match reconcile(env, server, &mut state, &mut confirmed).await {
             Ok(Found::New) => return Restart,
             Ok(Found::Busy) => pause = BUSY_POLL_INTERVAL,
             Ok(Found::Quiet) => pause = IDLE_POLL_INTERVAL,
             Err(error) => {
                 // Rebuild the client, because the store members may have changed.
-                board = None;
+                state = None;
                 pause = IDLE_POLL_INTERVAL.min(pause * 2);
                 tracing::debug!(
                     error = format!("{error:#}"),
@@ -49,22 +51,34 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
                 );
             }
         }
+        may_have_turn = may_have_turn && end_turn(env, server).await.is_err();
         sleep(pause).await;
     }
+}
+
+/// Ends the turn in which this machine has restarted. The command may be gone, or be of an earlier release.
+async fn end_turn(env: &Env, server: &Server) -> anyhow::Result<()> {
+    let address = server.address.to_string();
+    let turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
+    if turn.is_held().await? {
+        health::is_ready(env, server).await?;
+        turn.release().await?;
+    }
+    Ok(())
 }
 
 /// Performs this machine's next step, if there is one.
 async fn reconcile(
     env: &Env,
     server: &Server,
-    board: &mut Option<Board>,
+    state: &mut Option<StateStore>,
     confirmed: &mut Option<Done>,
 ) -> anyhow::Result<Found> {
-    let board = match board {
-        Some(board) => board,
-        None => board.insert(Board::new(env, server)?),
+    let state = match state {
+        Some(state) => state,
+        None => state.insert(StateStore::new(env, server)?),
     };
-    let Some(record) = board.record().await? else {
+    let Some(record) = state.record().await? else {
         return Ok(Found::Quiet);
     };
     let pki = &server.keys.pki;
@@ -86,15 +100,23 @@ async fn reconcile(
     // If the new key files are in place, this process already uses them, because it restarts right after
     // installing them.
     if are_in(pki, &files) {
-        board.report(&address, &done).await?;
+        state.report(&address, &done).await?;
         *confirmed = Some(done);
         return Ok(Found::Busy);
     }
-    if record.turn.as_ref() != Some(&address) {
+    if record.target.as_ref() != Some(&address) {
         return Ok(Found::Busy);
     }
+    // The command's turn may have expired, and a command of an earlier release takes none.
+    let mut turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
+    if !turn.renew().await? {
+        turn.acquire(health::can_spare(env, server, &address)).await?;
+    }
     tracing::info!(step = ?record.step, "replacing the cluster's certificate authorities and keys");
-    prepare(env, server, &files, record.step)?;
+    if let Err(error) = prepare(env, server, &files, record.step) {
+        // A machine with a full disk must not renew its turn forever.
+        return turn.release().await.and(Err(error));
+    }
     finish(server)?;
     Ok(Found::New)
 }
