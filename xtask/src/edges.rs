@@ -66,6 +66,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
     ("http-client", &["support"]),
+    ("trireme-formats", &["proto", "support", "trireme-host"]),
+    ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
     (

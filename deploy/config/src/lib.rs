@@ -7,7 +7,6 @@ pub mod config_file;
 pub mod configuration;
 pub mod encryption;
 pub mod flags;
-pub mod identity;
 pub mod kube_apiserver;
 pub mod kubeconfig;
 pub mod machine;
@@ -18,3 +17,5 @@ pub mod settings;
 pub mod simulated_nodes;
 pub mod store;
 mod store_error;
+
+pub use trireme_formats::identity;

@@ -14,7 +14,6 @@ use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MemberUpdateRequest, StatusRequest,
     StatusResponse,
 };
-use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
@@ -22,6 +21,7 @@ use support::tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+pub use trireme_formats::member::{DEDICATED, KnownMember};
 use trireme_host::{files, ip};
 
 /// Port on which a member serves clients.
@@ -34,14 +34,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// election may add to that.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// Name prefix of members that run on dedicated machines.
-pub const DEDICATED: &str = "store/";
-
-/// Returns `host:port` of a member's URL, whose scheme is optional.
-pub fn host_and_port(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.trim_end_matches('/')
-}
 
 /// A client for store membership. It authenticates with the API server's store client certificate.
 pub struct Members {
@@ -106,7 +98,7 @@ impl Members {
     /// Identifies the member that belongs to `server`. `known` is the server's saved member list.
     pub async fn own(&self, server: &Server, known: &[KnownMember]) -> OwnMember {
         let is_at_its_address = ip::is_local(server.address);
-        let saved = known.iter().find(|member| member.is_of(server));
+        let saved = known.iter().find(|member| server.runs(member));
         let mut id = saved.and_then(|member| member.id);
         // Query the configured address only if this machine still has it.
         // Otherwise another server may answer there.
@@ -279,46 +271,10 @@ impl OwnMember {
     }
 }
 
-/// A member in the saved list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KnownMember {
-    /// The member id, or `None` if an earlier release saved the member list.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<u64>,
-    pub name: String,
-    pub peer_urls: Vec<String>,
-    pub client_urls: Vec<String>,
-}
-
-impl KnownMember {
-    /// Returns the member's client address as `host:port`, or `None` if the member has never started.
-    pub fn endpoint(&self) -> Option<String> {
-        let url = self.client_urls.first()?;
-        Some(
-            url.split_once("://")
-                .map_or(url.as_str(), |(_, rest)| rest)
-                .to_owned(),
-        )
-    }
-
-    /// Whether this member belongs to `server`, the server that saved the list.
-    pub fn is_of(&self, server: &Server) -> bool {
-        self.name == server.name || self.name.is_empty() && self.peer_urls.contains(&server.peer_url())
-    }
-
-    pub fn is_dedicated(&self) -> bool {
-        self.name.starts_with(DEDICATED)
-    }
-}
-
-impl From<&Member> for KnownMember {
-    fn from(member: &Member) -> Self {
-        Self {
-            id: Some(member.id),
-            name: member.name.clone(),
-            peer_urls: member.peer_ur_ls.clone(),
-            client_urls: member.client_ur_ls.clone(),
-        }
+impl Server {
+    /// Whether `member` is this server's own in the list that it has saved.
+    pub fn runs(&self, member: &KnownMember) -> bool {
+        member.name == self.name || member.name.is_empty() && member.peer_urls.contains(&self.peer_url())
     }
 }
 

@@ -28,30 +28,12 @@ use trireme_host::files;
 pub use certificate::{is_issued_by, is_key_of, names_in};
 pub use holder::{Holder, Names, OF_SERVERS, OF_STORES};
 pub use integrity::read_trusted;
-pub use keys::{ENCRYPTION_KEY, new_encryption_key, parse_encryption_keys};
+pub use keys::new_encryption_key;
+pub use trireme_formats::key_files::{ENCRYPTION_KEY, EXTERNAL, SHARED, VOUCHED, parse_encryption_keys};
 
 /// Default validity of certificates.
 pub const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Files that all servers of a cluster share.
-pub const SHARED: [&str; 7] = [
-    "ca.crt",
-    "ca.key",
-    "store-ca.crt",
-    "store-ca.key",
-    "sa.key",
-    "sa.pub",
-    ENCRYPTION_KEY,
-];
-/// Files for an external store: the CA's certificate, the client certificate and its key.
-pub const EXTERNAL: [&str; 3] = [
-    "external-store-ca.crt",
-    "external-store.crt",
-    "external-store.key",
-];
-/// The CA certificate, cross-signed by the previous CA, so that clients that only know the previous CA still
-/// trust the API server.
-pub const VOUCHED: &str = "ca-vouched.crt";
 /// Files that dedicated store members share. Giving them the store CA's key adds no risk, because they
 /// already hold all of the cluster's data.
 pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];

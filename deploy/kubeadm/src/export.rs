@@ -11,7 +11,7 @@ use trireme_config::{encryption, saved};
 use trireme_host::files;
 use trireme_host::steps::Steps;
 use trireme_machines::access::Access;
-use trireme_machines::backup::{self, archive};
+use trireme_machines::backup::{self, server_files};
 use trireme_machines::cli::Target;
 use trireme_machines::cli::operations::Export;
 
@@ -64,7 +64,7 @@ fn keys_of(access: &Access) -> anyhow::Result<(&Path, Option<Server>, Option<Pat
     let server = saved_server(keys)?;
     let providers = server.as_ref().and_then(|server| {
         let file = server.protection.encryption_provider_config.as_deref()?;
-        Some(archive::seen_from_here(file, keys, &server.keys.pki))
+        Some(server_files::seen_from_here(file, keys, &server.keys.pki))
     });
     Ok((keys, server, providers))
 }

@@ -6,33 +6,16 @@
 //! - The unencrypted snapshot is only written to an unlinked file.
 //! - The time and path of the last backup are recorded in the cluster.
 
-pub mod archive;
-pub(crate) mod bucket;
-pub(crate) mod carried;
-mod catalog;
-mod claim;
 pub mod commands;
 pub(crate) mod declared;
+pub(crate) mod examine;
 mod folder;
-pub mod inspect;
-mod key_copy;
-mod layout;
-mod lineage;
-pub(crate) mod list;
-mod places;
-pub(crate) mod progress;
-pub mod released;
 mod renewal;
-pub(crate) mod replay;
 mod request;
-mod retention;
 pub mod schedule;
-mod scratch;
-mod sealed;
-mod settings;
-mod shipping;
+pub mod server_files;
+mod source;
 mod stored;
-pub(crate) mod verify;
 
 use crate::access::Access;
 use crate::cli::Target;
@@ -40,20 +23,17 @@ use crate::cli::operations::Save;
 use crate::desired::local::{Local, TRIAL_TIMEOUT};
 use crate::quorum;
 use anyhow::{Context as _, bail, ensure};
-use archive::Contents;
 use futures::future::join_all;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kvstore_backup_cli::ConnectOptions;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::fs::File;
-use std::os::fd::AsRawFd as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trireme_config::api;
+use trireme_backup::archive::Contents;
+use trireme_backup::last_backup::remember;
+use trireme_backup::scratch::ensure_free;
+use trireme_backup::sealed;
 use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_host::files;
@@ -65,11 +45,6 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// for readiness.
 const TRIAL_WAIT_TIMEOUT: Duration = TRIAL_TIMEOUT.saturating_add(Duration::from_secs(60));
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// What a backup leaves free on the store's disk.
-const MARGIN_BYTES: u64 = 512 << 20;
-/// ConfigMap that records the last backup.
-const RECORD: &str = "trireme-last-backup";
-const NAMESPACE: &str = "kube-system";
 
 /// Whether a backup may come from a member without a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,13 +57,6 @@ pub enum Staleness {
 pub struct Written {
     pub bytes: u64,
     contents: Contents,
-}
-
-/// Time and path of the last backup.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Record {
-    pub time: String,
-    pub file: String,
 }
 
 /// Saves a backup of the cluster. `open` is the function that connects to the cluster.
@@ -154,7 +122,7 @@ pub async fn write(
         );
     }
     let mut contents = match staleness {
-        Staleness::Allowed => Contents::of(keys)?,
+        Staleness::Allowed => server_files::collect(keys)?,
         Staleness::Refused => proven_contents(access, keys).await?,
     };
     let unsealed = files::with_suffix(file, "store.part");
@@ -218,7 +186,7 @@ async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Content
             has_waited = true;
         // After a failed trial, the server restarts once more.
         } else if !has_waited || is_late || (local.is_unchanged() && current(access, keys).await?.is_some()) {
-            let contents = Contents::of(keys);
+            let contents = server_files::collect(keys);
             // A trial is recorded before it changes a file, so this notices one that has begun meanwhile.
             if !local.is_on_trial() {
                 return contents;
@@ -240,23 +208,6 @@ async fn ensure_room(access: &Access, directory: &Path) -> anyhow::Result<()> {
         .map(|status| status.db_size_in_use.unsigned_abs())
         .max();
     ensure_free(directory, 3 * size.context("no member of the store answers")?)
-}
-
-fn ensure_free(directory: &Path, bytes: u64) -> anyhow::Result<()> {
-    let needed = bytes + MARGIN_BYTES;
-    let disk = rustix::fs::statvfs(directory)?;
-    ensure!(
-        disk.f_bavail.saturating_mul(disk.f_frsize) >= needed,
-        "a backup needs {} MiB of free space in {}",
-        needed >> 20,
-        directory.display()
-    );
-    Ok(())
-}
-
-/// Returns a path that opens a file without a name.
-fn path_of(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
@@ -310,39 +261,5 @@ pub async fn fetch(
         ..ConnectOptions::default()
     };
     kvstore_backup_cli::save_into(options.client(&access.env).await?, file, path).await?;
-    Ok(())
-}
-
-/// Returns the record of the last backup, if there is one.
-pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
-    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
-    let map = api::bounded(maps.get_opt(RECORD)).await?;
-    let data = map.and_then(|map| map.data).unwrap_or_default();
-    let text = |key: &str| data.get(key).cloned();
-    Ok(text("time")
-        .zip(text("file"))
-        .map(|(time, file)| Record { time, file }))
-}
-
-/// Records in the cluster that a backup was saved to `file`.
-pub async fn remember(client: &kube::Client, file: &Path, time: Timestamp) -> anyhow::Result<()> {
-    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
-    let time = time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": RECORD}, "data": {"time": time, "file": file.display().to_string()}});
-    let patch = PatchParams::apply("trireme").force();
-    api::bounded(maps.patch(RECORD, &patch, &Patch::Apply(map)))
-        .await
-        .map(drop)
-}
-
-/// Removes the record of the last backup, if that is at or below `place`.
-async fn forget(client: &kube::Client, place: &Path) -> anyhow::Result<()> {
-    if last(client)
-        .await?
-        .is_some_and(|record| Path::new(&record.file).starts_with(place))
-    {
-        let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
-        api::bounded(maps.delete(RECORD, &DeleteParams::default())).await?;
-    }
     Ok(())
 }

@@ -1,23 +1,19 @@
-//! What a restore must not take back: the cluster's revocations, and where and how its backups are saved.
+//! A server's copy of the [`ClusterRecord`].
 //!
 //! A restore often follows the loss of the store, so each server keeps a copy beside its keys. The copy also
 //! says which cluster the machine belongs to.
 
-use crate::backup::carried::Schedule;
-use crate::backup::inspect;
-use crate::tokens;
 use apiserver_server::{Codec, RevocationList};
 use bytes::Bytes;
 use disk::Checkpoint;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{sleep, timeout};
+use trireme_backup::carried::Schedule;
+use trireme_backup::inspect;
+use trireme_backup::record::{ClusterRecord, TOKEN_DIRECTORY};
 use trireme_config::flags::Server;
-use trireme_config::identity::Identity;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
@@ -31,95 +27,9 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long a command waits for the store.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// It holds secrets, so it doesn't implement `Debug`.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ClusterRecord {
-    pub identity: Identity,
-    /// The id of its store, which each recovery replaces.
-    pub store: Option<u64>,
-    pub revocations: RevocationList,
-    /// The ids of the join tokens that nobody has revoked.
-    pub tokens: BTreeSet<String>,
-    pub schedule: Option<Schedule>,
-    /// What the store had in a form that this release can't read. Its field is then outdated or empty.
-    #[serde(default)]
-    pub unreadable: BTreeSet<Field>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Field {
-    Revocations,
-    Schedule,
-}
-
 /// Returns a server's copy.
 pub fn file(pki: &Path) -> Checkpoint<ClusterRecord> {
     Checkpoint::new(pki.join(FILE), "a running server writes it again")
-}
-
-impl ClusterRecord {
-    pub fn new(identity: Identity) -> Self {
-        Self {
-            identity,
-            store: None,
-            revocations: RevocationList::default(),
-            tokens: BTreeSet::new(),
-            schedule: None,
-            unreadable: BTreeSet::new(),
-        }
-    }
-
-    /// Reads it from the store of a backup.
-    pub fn from_snapshot(snapshot: &File, codec: &Codec, identity: Identity) -> anyhow::Result<Self> {
-        let mut record = Self::new(identity);
-        inspect::scan(snapshot, &mut |key, value| record.read(codec, key, value))?;
-        Ok(record)
-    }
-
-    /// Takes in one entry of the store. Of a token, only the key counts.
-    pub fn read(&mut self, codec: &Codec, key: &str, value: &Bytes) {
-        match key {
-            RevocationList::KEY => match serde_json::from_slice(value) {
-                Ok(list) => self.revocations = list,
-                Err(_) => self.unreadable.extend([Field::Revocations]),
-            },
-            Schedule::KEY => match Schedule::open(codec, value) {
-                Ok(schedule) => self.schedule = Some(schedule),
-                Err(_) => self.unreadable.extend([Field::Schedule]),
-            },
-            _ => self.tokens.extend(tokens::id_at(key).map(str::to_owned)),
-        }
-    }
-
-    /// Takes the unreadable fields from a former copy, if that is of the same cluster.
-    pub fn fall_back_on(&mut self, former: Option<&Self>) {
-        let Some(former) = former.filter(|former| former.identity.id == self.identity.id) else {
-            return;
-        };
-        for field in &self.unreadable {
-            match field {
-                Field::Revocations => self.revocations.clone_from(&former.revocations),
-                Field::Schedule => self.schedule.clone_from(&former.schedule),
-            }
-        }
-    }
-
-    /// Adds what is known of the same cluster from another time. What either has revoked stays revoked.
-    pub fn merge(&mut self, other: &Self) {
-        for (revoked, revocation) in other.revocations.iter() {
-            self.revocations.add(&revoked, revocation.clone());
-        }
-        self.unreadable.extend(&other.unreadable);
-        self.tokens.retain(|id| other.tokens.contains(id));
-        self.schedule = Schedule::later(self.schedule.take(), other.schedule.clone());
-        // Going back to an older backup doesn't undo the restores in between.
-        let ancestors = &mut self.identity.ancestors;
-        ancestors.extend(other.identity.ancestors.iter().cloned());
-        ancestors.sort_by_key(|ancestor| std::cmp::Reverse(ancestor.time));
-        ancestors.dedup();
-    }
 }
 
 /// Reads the record from a store with a quorum. `former` stands in for what is unreadable there.
@@ -135,7 +45,7 @@ pub async fn fetch(
             record.read(codec, key, &entry.content);
         }
     }
-    for key in store.keys(tokens::STORE_DIRECTORY).await? {
+    for key in store.keys(TOKEN_DIRECTORY).await? {
         record.read(codec, &key, &Bytes::new());
     }
     record.fall_back_on(former);
@@ -199,37 +109,4 @@ async fn update(env: &Env, server: &Server, store: &StoreClient) -> anyhow::Resu
         file.save(&present)?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use trireme_config::identity::ClusterId;
-
-    #[test]
-    fn damage_in_the_store_does_not_erase_the_former_copy() {
-        let codec = Codec::new(&[[7; 32]], support::Random::from_os());
-        let record = |id, revocations: &'static str, schedule: &'static str| {
-            let mut record = ClusterRecord::new(Identity {
-                id: ClusterId(id),
-                ancestors: Vec::new(),
-            });
-            record.read(&codec, RevocationList::KEY, &revocations.into());
-            record.read(&codec, Schedule::KEY, &schedule.into());
-            record
-        };
-        let former = record(
-            1,
-            r#"{"serials": {"a1": {"time": "1970-01-01T00:00:05Z"}}, "users": {}}"#,
-            r#"{"policy": {}, "origin": "chosen", "key": [1], "begins": 0, "changed": "1970-01-01T00:00:05Z"}"#,
-        );
-        assert!(former.unreadable.is_empty());
-        for (id, is_kept) in [(1, true), (2, false)] {
-            let mut damaged = record(id, "{", r#"{"policy": {"later": 1}}"#);
-            damaged.fall_back_on(Some(&former));
-            assert_eq!(damaged.unreadable, [Field::Revocations, Field::Schedule].into());
-            assert_eq!(damaged.revocations == former.revocations, is_kept);
-            assert_eq!(damaged.schedule == former.schedule, is_kept);
-        }
-    }
 }

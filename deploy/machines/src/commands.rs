@@ -44,12 +44,12 @@ pub fn schedule(options: &Schedule) -> Running<'_> {
 
 /// Runs `trireme backup list`.
 pub fn list_backups(options: &ListBackups, open: Open) -> Running<'_> {
-    Box::pin(crate::backup::list::list(options, open))
+    Box::pin(crate::backup::examine::list(options, open))
 }
 
 /// Runs `trireme backup verify`.
 pub fn verify_backup(options: &Verify, open: Open) -> Running<'_> {
-    Box::pin(crate::backup::verify::verify(options, open))
+    Box::pin(crate::backup::examine::verify(options, open))
 }
 
 /// Runs `trireme backup key`.

@@ -223,7 +223,7 @@ impl Leaving {
         Copies::OfData {
             here: has_store,
             elsewhere,
-            knows_others: known.iter().any(|member| !member.is_of(server)),
+            knows_others: known.iter().any(|member| !server.runs(member)),
             membership,
         }
     }

@@ -29,7 +29,6 @@ mod named_files;
 mod namesake;
 pub mod overview;
 pub mod ownership;
-mod passphrase;
 pub mod permissions;
 pub mod processes;
 mod quorum;

@@ -6,128 +6,36 @@
 //!   An existing file is never replaced.
 
 use anyhow::Context as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use clap::CommandFactory as _;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+pub use trireme_backup::named_files::{Missing, NamedFiles, make_parent};
 use trireme_config::flags::{Cli, ExternalStore, Server, names_file};
 use trireme_config::settings::Setting;
-use trireme_host::files;
 
-/// Keys in a kubeconfig or an AuthorizationConfiguration that refer to further files.
-const NAMING: [&str; 5] = [
-    "certificate-authority",
-    "client-certificate",
-    "client-key",
-    "tokenFile",
-    "kubeConfigFile",
-];
-/// Larger files aren't copied, because joining servers get these files in a Secret, which is
-/// limited to 1 MiB.
-const LARGEST_BYTES: u64 = 384 << 10;
-
-/// Files by their paths. They may hold credentials, so this doesn't implement `Debug`.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct NamedFiles(BTreeMap<PathBuf, NamedFile>);
-
-#[derive(Clone, Serialize, Deserialize)]
-struct NamedFile {
-    /// The settings that need this file.
-    settings: BTreeSet<String>,
-    /// The base64-encoded content, or `None` if the file couldn't be copied.
-    content: Option<String>,
+/// Reads the files that the settings of `server` refer to.
+/// `root` is the root directory of its machine, which isn't `/` in a local cluster.
+pub fn collect(server: &Server, root: &Path) -> anyhow::Result<NamedFiles> {
+    let mut named = NamedFiles::default();
+    for (setting, path) in settings(server)? {
+        if !is_output(&setting) {
+            named.add(&setting, &path, root);
+        }
+    }
+    Ok(named)
 }
 
-/// A server setting that names a file which wasn't copied into [`NamedFiles`] and doesn't exist
-/// on this machine.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Missing {
-    pub setting: String,
-    pub path: PathBuf,
+/// Returns the settings of `server` whose files are neither in `named` nor on this machine.
+pub fn missing(named: &NamedFiles, server: &Server) -> anyhow::Result<Vec<Missing>> {
+    let mut needed = settings(server)?;
+    needed.retain(|(setting, _)| !is_output(setting));
+    Ok(named.missing(needed))
 }
 
-impl NamedFiles {
-    /// Reads the files that the settings of `server` refer to.
-    /// `root` is the root directory of its machine, which isn't `/` in a local cluster.
-    pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
-        let mut named = Self::default();
-        for (setting, path) in settings(server)? {
-            if !is_output(&setting) {
-                named.add(&setting, &path, root);
-            }
-        }
-        Ok(named)
-    }
-
-    /// Adds a file and, recursively, the files that it refers to.
-    pub fn add(&mut self, setting: &str, path: &Path, root: &Path) {
-        let content = read(path, root);
-        let file = self.0.entry(path.to_owned()).or_insert_with(|| NamedFile {
-            settings: BTreeSet::new(),
-            content: content.as_ref().map(|bytes| STANDARD.encode(bytes)),
-        });
-        if !file.settings.insert(setting.to_owned()) {
-            return;
-        }
-        let document = content.and_then(|bytes| yaml::from_slice::<Value>(&bytes).ok());
-        for further in document.iter().flat_map(named_in) {
-            self.add(setting, &path.parent().unwrap_or(path).join(further), root);
-        }
-    }
-
-    /// Returns the files that could be copied.
-    pub fn contents(&self) -> impl Iterator<Item = (&Path, Vec<u8>)> {
-        let files = self.0.iter();
-        files.filter_map(|(path, file)| Some((path.as_path(), STANDARD.decode(file.content.as_ref()?).ok()?)))
-    }
-
-    /// Returns the paths of the files that couldn't be copied.
-    pub fn left_out(&self) -> impl Iterator<Item = &Path> {
-        let left_out = self.0.iter().filter(|(_, file)| file.content.is_none());
-        left_out.map(|(path, _)| path.as_path())
-    }
-
-    /// Returns the settings whose files would be missing on this machine even after [`NamedFiles::put_back`].
-    pub fn missing(&self, server: &Server) -> anyhow::Result<Vec<Missing>> {
-        let mut needed = settings(server)?;
-        needed.retain(|(setting, path)| !is_output(setting) && !self.0.contains_key(path));
-        for (path, file) in self.0.iter().filter(|(_, file)| file.content.is_none()) {
-            needed.extend(
-                file.settings
-                    .iter()
-                    .map(|setting| (setting.clone(), path.clone())),
-            );
-        }
-        needed.retain(|(_, path)| !(path.is_absolute() && path.is_file()));
-        let missing = needed
-            .into_iter()
-            .map(|(setting, path)| Missing { setting, path });
-        Ok(missing.collect())
-    }
-
-    /// Writes the files that this machine lacks, and creates the directories for the server's output files.
-    /// Returns a notice for each file that already exists with different content.
-    pub fn put_back(&self, server: &Server) -> anyhow::Result<Vec<String>> {
-        let mut remarks = Vec::new();
-        for (path, file) in &self.0 {
-            let Some(content) = &file.content else { continue };
-            let content = STANDARD.decode(content);
-            let content = content.with_context(|| format!("the copy of {} is damaged", path.display()))?;
-            if !path.exists() && !path.is_symlink() {
-                make_parent(path)?;
-                files::write(path, &content, files::SECRET)?;
-            } else if std::fs::read(path).ok() != Some(content) {
-                remarks.push(format!(
-                    "{} exists on this machine with other content, which is kept",
-                    path.display()
-                ));
-            }
-        }
-        make_output_directories(server).map(|()| remarks)
-    }
+/// Like [`NamedFiles::put_back`], and creates the directories for the server's output files.
+pub fn put_back(named: &NamedFiles, server: &Server) -> anyhow::Result<Vec<String>> {
+    let remarks = named.put_back()?;
+    make_output_directories(server).map(|()| remarks)
 }
 
 fn is_output(key: &str) -> bool {
@@ -169,49 +77,9 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(settings)
 }
 
-/// Reads a file below `root`. Returns `None` if it is unreadable or too large, or if the path is relative and
-/// so depends on the server's working directory.
-fn read(path: &Path, root: &Path) -> Option<Vec<u8>> {
-    // A machine in a local cluster has only some directories of its own, and shares the rest with the host.
-    let own = root.join(path.strip_prefix("/").ok()?);
-    let found = if own.exists() { own.as_path() } else { path };
-    let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= LARGEST_BYTES;
-    found
-        .metadata()
-        .is_ok_and(is_small)
-        .then(|| std::fs::read(found).ok())?
-}
-
-fn named_in(value: &Value) -> Vec<&str> {
-    match value {
-        Value::Array(items) => items.iter().flat_map(named_in).collect(),
-        Value::Object(fields) => fields
-            .iter()
-            .flat_map(|(key, field)| match field.as_str() {
-                Some(path) if NAMING.contains(&key.as_str()) && !path.is_empty() => vec![path],
-                // In an AdmissionConfiguration. Elsewhere, `path` isn't a file.
-                Some(path) if key == "path" && value["name"] == "PodSecurity" && !path.is_empty() => {
-                    vec![path]
-                }
-                _ => named_in(field),
-            })
-            .collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// Creates a missing parent directory as private. An existing one keeps its mode, because it may
-/// have other uses.
-pub fn make_parent(path: &Path) -> anyhow::Result<()> {
-    match path.parent() {
-        Some(parent) if path.is_absolute() && !parent.exists() => files::private_directory(parent),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Missing, NamedFiles};
+    use super::{Missing, NamedFiles, collect, missing, put_back};
     use std::fs::{read_to_string, write};
     use std::path::Path;
     use trireme_config::saved::server_of;
@@ -235,24 +103,24 @@ mod tests {
         let text = "pki: /p\naddress: 10.0.0.1\naudit-policy-file: @/policy\naudit-log-path: @/logs/audit\n\
                     authorization-config: @/authorizers";
         let server = server_of(&text.replace('@', &directory.to_string_lossy())).expect("a server");
-        let named = NamedFiles::of(&server, Path::new("/")).expect("read");
+        let named = collect(&server, Path::new("/")).expect("read");
         assert_eq!(named.left_out().collect::<Vec<_>>(), [at("gone")]);
 
         disk::remove_tree(&directory).expect("removed");
-        assert_eq!(NamedFiles::default().missing(&server).expect("listed").len(), 2);
+        assert_eq!(missing(&NamedFiles::default(), &server).expect("listed").len(), 2);
         let gone = Missing {
             setting: "authorization-config".to_owned(),
             path: at("gone"),
         };
-        assert_eq!(named.missing(&server).expect("listed"), [gone]);
-        assert!(named.put_back(&server).expect("written").is_empty());
+        assert_eq!(missing(&named, &server).expect("listed"), [gone]);
+        assert!(put_back(&named, &server).expect("written").is_empty());
         for (name, content) in contents {
             assert_eq!(read_to_string(at(name)).expect(name), content);
         }
         assert!(at("logs").is_dir() && !at("logs/audit").exists());
 
         write(at("policy"), "mine").expect("written");
-        let remarks = named.put_back(&server).expect("written");
+        let remarks = put_back(&named, &server).expect("written");
         assert!(remarks.len() == 1 && remarks[0].contains("policy"), "{remarks:?}");
         assert_eq!(read_to_string(at("policy")).expect("kept"), "mine");
     }

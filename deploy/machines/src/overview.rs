@@ -22,7 +22,7 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
-use crate::{backup, cluster_record, diagnosis};
+use crate::{cluster_record, diagnosis};
 use apiserver_server::store_health::Quorum;
 use diagnosis_core::Report;
 use futures::future::{BoxFuture, maybe_done};
@@ -33,6 +33,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
+use trireme_backup::{last_backup, progress};
 use trireme_client::status::{Depth, Reports};
 use trireme_config::api;
 use trireme_config::flags::Location;
@@ -76,7 +77,7 @@ pub struct Overview {
     /// The certificates on this machine, sorted by expiry.
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_backup: Option<backup::Record>,
+    pub last_backup: Option<last_backup::Record>,
     /// When and where backups are taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_schedule: Option<String>,
@@ -196,8 +197,8 @@ impl Overview {
                 let (leaders, nodes, backup, schedule) = tokio::join!(
                     leaders::within(client, leaders::HANDOVER_TIMEOUT),
                     nodes(client),
-                    backup::last(client),
-                    backup::progress::examine(client)
+                    last_backup::last(client),
+                    progress::examine(client)
                 );
                 overview.leaders = leaders;
                 let nodes = overview.or_unknown(Section::Nodes, nodes);

@@ -1,6 +1,6 @@
 //! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
-//! - The result takes the original's place or is a copy ([`relation`]). [`plan`] says what goes back in time.
+//! - The result takes the original's place or is a copy ([`trireme_backup::relation`]). [`plan`] says what goes back in time.
 //! - The backup is first restored into staging directories.
 //!   Until that has succeeded, nothing on the machine is stopped or changed.
 //! - The machine's previous keys and store are set aside, never deleted.
@@ -9,19 +9,14 @@
 //!   ([`recover_store`]).
 //! - After an interruption, the server refuses to start until the command is run again.
 
+mod amendment;
 mod decryption;
-mod difference;
 mod exchange;
-mod objects;
 mod original;
 mod plan;
-mod relation;
 mod settings;
 mod trust;
 
-use crate::backup::archive::Contents;
-use crate::backup::carried;
-use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
@@ -32,12 +27,16 @@ use anyhow::{Context as _, bail, ensure};
 pub use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
 use plan::{LaterState, Plan, Source};
-use relation::Tie;
 use settings::PreviousConfig;
 pub use settings::{Settings, default_init};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use support::Env;
+use trireme_backup::archive::Contents;
+use trireme_backup::carried;
+use trireme_backup::difference;
+use trireme_backup::relation::Tie;
+use trireme_backup::replay::{self, Wanted};
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Relation;
@@ -194,7 +193,15 @@ async fn open(
 
 /// Prints what a restore takes back in the running cluster of `server`.
 async fn preview(env: &Env, server: &Server, snapshot: &File) {
-    match async { difference::lines(snapshot, &StoreClient::new(env, server)?).await }.await {
+    let comparing = async {
+        let store = StoreClient::new(env, server)?;
+        let mut present = difference::Objects::default();
+        store
+            .visit(difference::REGISTRY, &mut |key, value| present.add(key, value))
+            .await?;
+        difference::lines(snapshot, &present)
+    };
+    match comparing.await {
         Ok(lines) => lines.iter().for_each(|line| println!("  {}", printable(line))),
         Err(error) => println!("  the changes since the backup are unknown: {}", explain(&error)),
     }
@@ -283,7 +290,7 @@ pub async fn install(
             carried::disown_backups(&directories.pki)?;
         }
     }
-    remarks.extend(contents.named.put_back(server)?);
+    remarks.extend(crate::named_files::put_back(&contents.named, server)?);
     setup::write_kubeconfig(&directories.pki, server)?;
     // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.
     let amending = async {

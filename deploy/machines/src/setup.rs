@@ -134,7 +134,7 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     let known = members::known(&server.keys.pki)?;
     let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
     let all = Members::new(env, &pki, server.store_endpoints(&known))?;
-    let saved = known.iter().find(|member| member.is_of(server));
+    let saved = known.iter().find(|member| server.runs(member));
     // The list from the time of joining has this member without a name, so it isn't found at another address.
     let has_moved = saved.map_or(!known.is_empty(), |member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {

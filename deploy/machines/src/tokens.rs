@@ -31,14 +31,6 @@ const BUNDLE: &str = "bundle";
 const SERVERS: &str = "system:bootstrappers:trireme:servers";
 const STORES: &str = "system:bootstrappers:trireme:stores";
 
-/// The prefix of the store's keys for the Secrets in the namespace of tokens.
-pub(crate) const STORE_DIRECTORY: &str = "/registry/secrets/kube-system/";
-
-/// Returns the id of the token that the store has at `key`, if that is a token's key.
-pub(crate) fn id_at(key: &str) -> Option<&str> {
-    key.strip_prefix(STORE_DIRECTORY)?.strip_prefix(SECRETS)
-}
-
 /// The kind of machine that may join with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenRole {
@@ -147,7 +139,7 @@ fn bundle(right: TokenRole, source: &Source<'_>) -> anyhow::Result<Bundle> {
             .collect::<anyhow::Result<_>>()?,
         server: source.server.clone(),
         named: match right {
-            TokenRole::Server => NamedFiles::of(&server_of(&source.server)?, Path::new("/"))?,
+            TokenRole::Server => crate::named_files::collect(&server_of(&source.server)?, Path::new("/"))?,
             TokenRole::Node | TokenRole::Store => NamedFiles::default(),
         },
     })

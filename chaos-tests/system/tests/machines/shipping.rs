@@ -13,7 +13,7 @@ const FOREIGN: &str = "s3://b/p belongs to another cluster";
 fn backups_repair_themselves_and_no_stranger_hides_them() {
     let lan = lan();
     let [mut server, mut stranger, storage] = [1, 2, 9].map(|number| lan.machine(number));
-    let s3 = S3::on(&storage);
+    let s3 = test_harness::s3::serve_on(&storage);
     let endpoint = &s3.endpoint;
     let flags = format!(
         "--s3-endpoint {endpoint} --s3-credentials-file /var/log/credentials --key-file /var/log/key"

@@ -130,7 +130,7 @@ impl ClusterFile {
                 "servers" => file.servers = Section::Servers.parse(&node.entries(key)?)?,
                 "nodes" => file.nodes = Section::Nodes.parse(&node.entries(key)?)?,
                 "machines" => file.machines = machines(node)?,
-                "backups" => file.backups = Some(backups::Policy::parse(node)?),
+                "backups" => file.backups = Some(backups::parse(node)?),
                 "addons" => file.addons = Some(node.read(key)?),
                 "release" => file.release = Some(WantedRelease::parse(node)?),
                 _ => bail!(

@@ -3,12 +3,8 @@
 use super::{Pki, read_key};
 use anyhow::{Context as _, ensure};
 use support::Random;
+use trireme_formats::key_files::{ENCRYPTION_KEY, ENCRYPTION_KEY_BYTES, parse_encryption_keys};
 use trireme_host::files;
-
-/// File with the keys that encrypt Secrets in the store: one hex-encoded key per line.
-pub const ENCRYPTION_KEY: &str = "encryption.key";
-/// Key length for AES-256.
-const ENCRYPTION_KEY_BYTES: usize = 32;
 
 impl Pki {
     /// Reads the private key that signs service account tokens.
@@ -68,16 +64,6 @@ impl Pki {
         }
         files::write(&path, new_encryption_key(random).as_bytes(), files::SECRET)
     }
-}
-
-/// Parses the text of an [`ENCRYPTION_KEY`] file.
-pub fn parse_encryption_keys(text: &str) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
-    let key = |line: &str| {
-        let mut key = [0; ENCRYPTION_KEY_BYTES];
-        hex::decode_to_slice(line, &mut key)?;
-        Ok(key)
-    };
-    text.split_whitespace().map(key).collect()
 }
 
 /// Generates a random key in the format of the [`ENCRYPTION_KEY`] file.

@@ -1,17 +1,17 @@
 //! `trireme backup schedule` and `trireme backup key`, and what `trireme init` says about backups.
 
-use super::progress::{self, describe};
 use super::request::{Request, WAITING};
 use super::schedule::{adopted, settle};
-use super::settings::{Damaged, interval_text};
 use super::stored::{MixedReleases, Stored};
-use super::{catalog, folder, key_copy, released};
 use crate::access::Access;
 use crate::cli::operations::{Key, Schedule};
 use anyhow::{Context as _, ensure};
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use support::Env;
+use trireme_backup::progress::{self, describe};
+use trireme_backup::settings::{Damaged, interval_text};
+use trireme_backup::{catalog, folder, key_copy, released};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;

@@ -2,18 +2,18 @@
 //!
 //! A local cluster ignores it, because it names the bucket and the files of the real one.
 
-use super::archive::is_local_machine;
-use super::claim::Denied;
-use super::layout::CLUSTERS;
 use super::request::Request;
+use super::server_files::is_local_machine;
 use super::stored::Stored;
-use super::{catalog, progress};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::settings::{Values, changes};
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use support::Env;
+use trireme_backup::claim::Denied;
+use trireme_backup::layout::CLUSTERS;
+use trireme_backup::{catalog, progress};
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;

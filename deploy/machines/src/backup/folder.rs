@@ -6,19 +6,22 @@
 //! is ignored and kept. A server deletes only its own backups, because servers and clusters may share a
 //! folder. It records those that it writes, and knows those of earlier releases by their contents.
 
-use super::archive::Contents;
-use super::progress::{self, Progress, Work};
-use super::settings::Settings;
-use super::{Staleness, Written, ensure_room, last, remember, retention, write};
+use super::server_files::have_same_origin;
+use super::{Staleness, Written, ensure_room, write};
 use crate::access::Access;
 use anyhow::{Context as _, bail};
-use disk::Checkpoint;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
+use trireme_backup::archive::Contents;
+use trireme_backup::folder::{NAME, create, dated, record};
+use trireme_backup::last_backup::{last, remember};
+use trireme_backup::progress::{self, Progress, Work};
+use trireme_backup::retention;
+use trireme_backup::settings::Settings;
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;
@@ -27,7 +30,6 @@ use trireme_host::files;
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// The longest pause after failures. Each attempt may cost the store a snapshot.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
-const NAME: &str = "trireme-%Y%m%dT%H%M%SZ";
 
 /// What this server knows about files. It avoids opening them again, because deriving a key is slow.
 #[derive(Default)]
@@ -85,14 +87,6 @@ pub fn of(policy: &Policy, server: &Server) -> PathBuf {
 pub fn is_named_after(file: &Path, server: &Server) -> bool {
     let name = file.to_string_lossy();
     name.ends_with("Z.backup") || name.ends_with(&format!("Z-{}.backup", server.name))
-}
-
-/// Creates a folder for backups. An existing one keeps its mode, because it may have other uses.
-pub fn create(folder: &Path) -> anyhow::Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    files::private_directory(folder)
 }
 
 /// Saves backups according to `settings`, until dropped.
@@ -224,55 +218,19 @@ async fn save_if_due(
 
 /// Returns those of `files` that the server has saved whose backup has the contents `own`.
 fn recognize(mut files: Vec<PathBuf>, passphrase: &[u8], own: &Contents) -> Vec<PathBuf> {
-    files.retain(|file| Contents::peek(file, passphrase).is_ok_and(|found| found.has_origin_of(own)));
+    files.retain(|file| Contents::peek(file, passphrase).is_ok_and(|found| have_same_origin(&found, own)));
     files
-}
-
-pub(super) fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
-    Checkpoint::new(
-        keys.join("scheduled-backups.json"),
-        "the server rebuilds it at the next backup",
-    )
-}
-
-/// Lists the files in `directory` that are named like a scheduled backup from up to `now`, oldest first.
-fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
-    let mut found = Vec::new();
-    for entry in
-        std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
-    {
-        let entry = entry?;
-        if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
-            && time <= now
-            && entry.file_type()?.is_file()
-        {
-            found.push((time, entry.path()));
-        }
-    }
-    found.sort();
-    Ok(found)
-}
-
-pub fn time_of(name: &str) -> anyhow::Result<Timestamp> {
-    // Earlier releases didn't add the server's name.
-    let stem = name.strip_suffix(".backup").context("not a backup")?;
-    let time = stem
-        .split_once("Z-")
-        .map_or(stem.to_owned(), |(time, _)| format!("{time}Z"));
-    let time = jiff::civil::DateTime::strptime(NAME, time)?;
-    Ok(time.to_zoned(jiff::tz::TimeZone::UTC)?.timestamp())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Contents, NAME, dated, recognize, time_of};
-    use jiff::Timestamp;
+    use super::{Contents, recognize};
 
     #[test]
     fn an_unrecorded_backup_is_ours_only_with_our_key_and_address() {
         let directory = tempfile::tempdir().expect("a directory");
         let contents = |key: &str, address: &str| {
-            let mut contents = Contents::of(directory.path()).expect("no files");
+            let mut contents = Contents::begin();
             contents.keys.insert("store-ca.key".to_owned(), key.to_owned());
             contents.server = Some(format!("{{name: m1, address: {address}, pki: /p, data: /d}}"));
             contents
@@ -289,24 +247,5 @@ mod tests {
             recognize(files.to_vec(), b"phrase", &contents("a", "10.0.0.1")),
             files[..1]
         );
-    }
-
-    #[test]
-    fn only_backups_of_the_past_are_counted() {
-        let time = Timestamp::from_second(1_800_000_000).expect("a time");
-        let name = format!("{}-m1.backup", time.strftime(NAME));
-        assert_eq!(time_of("trireme-20270115T080000Z.backup").expect("a name"), time);
-        assert_eq!(time_of(&name).expect("a name"), time);
-        let directory = tempfile::tempdir().expect("a directory");
-        for other in [
-            "mine.backup",
-            "trireme-20990101T000000Z.backup",
-            &format!("{name}.new.part"),
-            &name,
-        ] {
-            std::fs::write(directory.path().join(other), "").expect("a file");
-        }
-        let found = dated(directory.path(), time).expect("read");
-        assert_eq!(found, [(time, directory.path().join(&name))]);
     }
 }

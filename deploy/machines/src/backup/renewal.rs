@@ -3,16 +3,16 @@
 //! The file may have other uses, so a lasting key that works is never replaced. The new one goes through the
 //! store, because the server that ships may not have the file.
 
-use super::bucket::{Bucket, Connection, Credentials};
-use super::claim::Claimant;
-use super::progress::Progress;
-use super::settings::Settings;
+use super::source::claimant;
 use super::stored::{IfDamaged, Stored};
 use crate::access::Access;
 use jiff::Timestamp;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::sleep;
+use trireme_backup::bucket::{Bucket, Connection, Credentials};
+use trireme_backup::progress::Progress;
+use trireme_backup::settings::Settings;
 use trireme_config::flags::Server;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ async fn renew(client: &kube::Client, server: &Server, settings: &Settings) -> a
     }
     let access = Access::by_kubeconfig(&server.keys.pki.join("admin.conf"))?;
     let bucket = Bucket::open(s3, &connection).await?;
-    Claimant::of(&access, vec![settings.key.clone()])
+    claimant(&access, vec![settings.key.clone()])
         .await?
         .check(&bucket)
         .await?;

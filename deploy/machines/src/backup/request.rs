@@ -2,16 +2,16 @@
 //!
 //! If the store doesn't answer, the request waits in the server's PKI directory.
 
-use super::bucket::{Address, Bucket, Connection};
-use super::claim::Claimant;
-use super::settings::{Damaged, Origin, Settings};
 use super::stored::{IfDamaged, Stored};
 use crate::access::Access;
-use crate::passphrase::Passphrase;
 use anyhow::Context as _;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use trireme_backup::bucket::{Address, Bucket, Connection};
+use trireme_backup::claim::Claimant;
+use trireme_backup::passphrase::Passphrase;
+use trireme_backup::settings::{Damaged, Origin, Settings};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_host::files;
 
@@ -84,7 +84,7 @@ impl Request {
         };
         let mut passphrases = Vec::from_iter(present.into_iter().chain(self.key.clone()));
         passphrases.dedup();
-        Claimant::of(access, passphrases).await
+        super::source::claimant(access, passphrases).await
     }
 
     /// Returns the settings that follow `present`, unless they stay.

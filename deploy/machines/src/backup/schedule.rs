@@ -1,12 +1,9 @@
 //! A server's part in scheduled backups: it follows the settings in the store, and creates them
 //! if there are none.
 
-use super::progress::{self, Progress};
-use super::released::{FILE, Plan};
 use super::request::Request;
-use super::settings::{Origin, Settings};
 use super::stored::{IfDamaged, Stored};
-use super::{folder, key_copy, renewal, shipping};
+use super::{folder, renewal, source};
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::local::Local;
 use jiff::Timestamp;
@@ -15,11 +12,15 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use trireme_backup::key_copy;
+use trireme_backup::progress::{self, Progress};
+use trireme_backup::released::{FILE, Plan};
+use trireme_backup::settings::{Origin, Settings};
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
 use trireme_host::files;
 
-pub use super::progress::metrics;
+pub use trireme_backup::progress::metrics;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -61,7 +62,7 @@ pub async fn follow(client: &kube::Client, server: &Server) {
                     };
                     tokio::join!(
                         in_folder,
-                        shipping::follow(client, server, settings),
+                        source::ship(client, server, settings),
                         renewal::follow(client, server, settings)
                     );
                 }

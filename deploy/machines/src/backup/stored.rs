@@ -4,9 +4,7 @@
 //! which no permission in the API should give. They are encrypted like a Secret, and `trireme keys rotate`
 //! encrypts them anew.
 
-use super::archive::seen_from_here;
-use super::bucket::Credentials;
-use super::settings::{Damaged, KEY, Settings};
+use super::server_files::seen_from_here;
 use crate::access::Access;
 use crate::records;
 use anyhow::{Context as _, bail};
@@ -14,6 +12,8 @@ use apiserver_server::Codec;
 use apiserver_server::store_health::Machine;
 use std::path::{Path, PathBuf};
 use support::{Env, Random};
+use trireme_backup::bucket::Credentials;
+use trireme_backup::settings::{Damaged, KEY, Settings};
 use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Identity;

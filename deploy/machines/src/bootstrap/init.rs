@@ -145,7 +145,7 @@ async fn restart(
 
 /// Fails if a file that the settings name is missing, because the server wouldn't start.
 fn require_files(server: &Server) -> anyhow::Result<()> {
-    match NamedFiles::default().missing(server)?.first() {
+    match crate::named_files::missing(&NamedFiles::default(), server)?.first() {
         Some(file) => bail!(
             "--{}: {} isn't the absolute path of a file",
             file.setting,

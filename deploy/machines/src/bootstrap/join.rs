@@ -304,9 +304,7 @@ impl<'a> Joining<'a> {
                 },
                 // The servers run an earlier release, so the token has the only settings.
                 None => {
-                    bundle
-                        .named
-                        .put_back(&server)?
+                    crate::named_files::put_back(&bundle.named, &server)?
                         .iter()
                         .for_each(|remark| eprintln!("{remark}"));
                     server

@@ -178,7 +178,7 @@ async fn refuse_copy(env: &Env, before: &Server) -> anyhow::Result<()> {
     let known = trireme_config::members::known(&before.keys.pki)?;
     let own = known
         .iter()
-        .find(|member| member.is_of(before))
+        .find(|member| before.runs(member))
         .and_then(|member| member.id);
     let store = Members::new(env, &Pki::new(&before.keys.pki), Vec::new())?;
     let there = store.status(&format!("{}:{CLIENT_PORT}", before.address)).await;

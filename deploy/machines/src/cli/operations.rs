@@ -1,10 +1,10 @@
 //! The commands that maintain a cluster.
 
 use crate::cli::{Machine, Output, Target};
-use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_backup::passphrase::Passphrase;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
 use trireme_config::identity::Relation;

@@ -1,7 +1,7 @@
 //! Refuses a cluster file that was written for another cluster.
 
 use crate::access::Access;
-use crate::backup::archive::seen_from_here;
+use crate::backup::server_files::seen_from_here;
 use crate::desired::record::Record;
 use crate::records;
 use anyhow::Context as _;

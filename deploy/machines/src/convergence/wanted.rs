@@ -6,7 +6,6 @@ use crate::desired::rollout::Part;
 use crate::desired::settings::{self, Settings, changes};
 use crate::desired::state::{NodeSettings, State};
 use crate::given_flags::Change;
-use crate::named_files::NamedFiles;
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -119,7 +118,7 @@ impl Wanted {
 fn of_servers(flags: &Flags, state: &State, pki: &Path) -> anyhow::Result<(Settings, Contents)> {
     let mut server = settings::server_with(flags)?;
     (server.keys.pki, server.external) = (pki.to_owned(), Default::default());
-    if let Some(path) = NamedFiles::of(&server, Path::new("/"))?
+    if let Some(path) = crate::named_files::collect(&server, Path::new("/"))?
         .left_out()
         .find(|path| !path.is_file())
     {

@@ -4,7 +4,6 @@
 //! digests. So permission to write that Secret isn't permission to change a server's files.
 
 use super::settings::{self, Settings};
-use crate::named_files::NamedFiles;
 use crate::permissions::{SYSTEM, create};
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -34,7 +33,7 @@ pub fn digest(content: &[u8]) -> String {
 pub fn settings_of(server: &Server) -> anyhow::Result<(Settings, Contents)> {
     let mut files = BTreeMap::new();
     let mut contents = Contents::default();
-    for (path, content) in NamedFiles::of(server, Path::new("/"))?.contents() {
+    for (path, content) in crate::named_files::collect(server, Path::new("/"))?.contents() {
         // Each server renews its own certificates, even if a webhook's kubeconfig names them.
         if pki::file_names().all(|name| server.keys.pki.join(name) != path) {
             files.insert(path.to_owned(), digest(&content));

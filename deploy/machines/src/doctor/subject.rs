@@ -43,7 +43,7 @@ impl Subject {
         match (server, agent) {
             (Some(server), _) => {
                 let known = members::known(pki).unwrap_or_default();
-                let others = known.iter().filter(|member| !member.is_of(server));
+                let others = known.iter().filter(|member| !server.runs(member));
                 let ours = server
                     .external
                     .is_ours()

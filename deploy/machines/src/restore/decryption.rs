@@ -1,12 +1,12 @@
 //! Finds the `EncryptionConfiguration` that reads a backup, and gives it to the restored server.
 
-use crate::backup::archive::Contents;
-use crate::backup::inspect::{self, Inventory};
 use crate::named_files::make_parent;
 use apiserver_server::Codec;
 use rustix::fs::Access;
 use std::fs::File;
 use std::path::PathBuf;
+use trireme_backup::archive::Contents;
+use trireme_backup::inspect::{self, Inventory};
 use trireme_config::flags::Server;
 use trireme_config::identity::Relation;
 use trireme_host::files;

@@ -1,17 +1,17 @@
 //! Refuses to take the place of a cluster that still works, because both would then command its nodes.
 
 use super::plan::Plan;
-use super::relation::Tie;
-use crate::backup::bucket::Connection;
-use crate::backup::carried::Schedule;
-use crate::backup::replay::is_being_written;
-use crate::cluster_record::{ClusterRecord, Field};
 use crate::discovery::{UnverifiedServer, with_port};
 use crate::quorum;
 use anyhow::{bail, ensure};
 use futures::future::join_all;
 use std::path::Path;
 use support::Env;
+use trireme_backup::bucket::Connection;
+use trireme_backup::carried::Schedule;
+use trireme_backup::record::{ClusterRecord, Field};
+use trireme_backup::relation::Tie;
+use trireme_backup::replay::is_being_written;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::Server;
 use trireme_config::identity::Relation;

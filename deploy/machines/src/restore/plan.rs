@@ -3,16 +3,14 @@
 //! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
 //! backups, what describes the machine, and its files stay.
 
+use super::amendment::Amendment;
 use super::decryption::Decrypted;
 use super::exchange::Exchange;
-use super::objects::Amendment;
-use super::relation::{self, Places, Tie};
 use super::settings::{PreviousConfig, Settings};
 use super::trust::{self, Keys};
-use crate::backup::archive::Contents;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
-use crate::cluster_record::{self, ClusterRecord, Field};
+use crate::cluster_record;
 use anyhow::ensure;
 use std::fs::File;
 use std::net::IpAddr;
@@ -20,6 +18,9 @@ use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
+use trireme_backup::archive::Contents;
+use trireme_backup::record::{ClusterRecord, Field};
+use trireme_backup::relation::{self, Places, Tie};
 use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
@@ -136,7 +137,14 @@ impl Source {
             remarks.push(format!("WARNING: {unreadable}"));
         }
         let saved = contents.server.as_deref().map(server_of).transpose()?;
-        let places = Places::of(&contents, saved.as_ref(), snapshot, codec)?;
+        let endpoints = saved.iter().flat_map(|saved| saved.shared_endpoints()).collect();
+        let places = Places::of(
+            &contents,
+            saved.map(|saved| saved.address),
+            endpoints,
+            snapshot,
+            codec,
+        )?;
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
         let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,

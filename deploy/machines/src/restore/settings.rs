@@ -1,8 +1,6 @@
 //! Computes a restored server's settings, as the [table](trireme_config::settings::TABLE) says.
 //! The user is told about each setting that isn't restored.
 
-use crate::backup::archive::{Contents, SCHEDULE};
-use crate::backup::released::Plan;
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
 use crate::cli::{AnyCommand, Cli, Command, Init, LOCAL_CLUSTER, Machine};
@@ -12,6 +10,8 @@ use anyhow::{Context as _, bail};
 use clap::Parser as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use trireme_backup::archive::{Contents, SCHEDULE};
+use trireme_backup::released::Plan;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
@@ -128,7 +128,7 @@ impl Settings {
             remarks.push(format!("NOT RESTORED: {error:#}"));
             server.virtual_ip = Default::default();
         }
-        let mut missing = contents.named.missing(&server)?;
+        let mut missing = crate::named_files::missing(&contents.named, &server)?;
         let kept = values(&server)?;
         missing.retain(|file| file.setting == SCHEDULE || kept.contains_key(&file.setting));
         let server = without(server, &missing, &mut remarks)?;
@@ -357,10 +357,10 @@ fn values(flags: &impl Serialize) -> anyhow::Result<Map<String, Value>> {
 #[cfg(test)]
 mod tests {
     use super::{PreviousConfig, Relation, Settings, values};
-    use crate::backup::archive::Contents;
     use crate::cli::operations::Command;
     use crate::cli::{AnyCommand, Cli};
     use clap::Parser as _;
+    use trireme_backup::archive::Contents;
     use trireme_config::saved::server_of;
 
     const SAVED: &str = "pki: /old\naddress: 10.0.0.1\nname: old\nlisten: [10.0.0.1:6443]\nanonymous-auth: false\n\

@@ -44,7 +44,7 @@ impl Cluster {
             server,
             worker,
             copy: None,
-            bucket: model.has_bucket.then(|| S3::on(&desk)),
+            bucket: model.has_bucket.then(|| test_harness::s3::serve_on(&desk)),
             desk,
             lan,
             credentials: BTreeMap::new(),
