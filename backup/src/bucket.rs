@@ -37,7 +37,7 @@ use trireme_formats::backup_policy::S3;
 use trireme_host::files;
 
 const PART: u64 = 8 << 20;
-const MOST_PARTS: u64 = 10_000;
+const MAX_PARTS: u64 = 10_000;
 const RETRIES: usize = 2;
 /// Outside of a cloud, nothing answers at the address of the metadata service.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ impl Connection {
         Ok(Self {
             credentials: match &s3.credentials_file {
                 Some(file) => Credentials::read(file)?,
-                None => Credentials::named(&credentials::environment, Address::of(s3)?.is_amazon)?,
+                None => Credentials::named(&credentials::environment, Address::parse(s3)?.is_amazon)?,
             },
             ca_pem: s3.ca_file.as_deref().map(files::read).transpose()?,
         })
@@ -109,7 +109,7 @@ impl Bucket {
     }
 
     async fn open_over(net: Arc<dyn Network>, s3: &S3, connection: &Connection) -> anyhow::Result<Self> {
-        let address = Address::of(s3)?;
+        let address = Address::parse(s3)?;
         let builder = builder(net, &address, connection).await?;
         let at = |base: &str| {
             let builder = builder.clone().with_endpoint(base);
@@ -370,7 +370,7 @@ async fn builder(
 
 async fn upload(client: AmazonS3, path: Path, file: &File) -> anyhow::Result<()> {
     let length = file.metadata()?.len();
-    let size = PART.max(length.div_ceil(MOST_PARTS));
+    let size = PART.max(length.div_ceil(MAX_PARTS));
     let part = |start: u64| {
         let mut part = vec![0; usize::try_from(size.min(length - start))?];
         file.read_exact_at(&mut part, start)?;

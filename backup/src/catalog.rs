@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::Seek as _;
 use trireme_formats::identity::Identity;
 
-const LARGEST_RECORD: u64 = 1 << 20;
+const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// The writers of a prefix, by the id of their store.
 pub type Catalog = BTreeMap<u64, Writer>;
@@ -38,7 +38,7 @@ pub async fn read(bucket: &Bucket) -> anyhow::Result<Catalog> {
     }
     for name in bucket.list(CLUSTERS, "").await?.into_keys() {
         if let Some(store) = layout::parse_record(&name) {
-            let record = bucket.get(&layout::record_of(store), LARGEST_RECORD).await?;
+            let record = bucket.get(&layout::record_name(store), MAX_RECORD_BYTES).await?;
             catalog.entry(store).or_default().identity = serde_json::from_slice(&record).ok();
         }
     }

@@ -64,7 +64,7 @@ impl Claimant {
 
     /// Like [`Claimant::check`], and records the cluster in the prefix.
     pub async fn claim(&mut self, bucket: &Bucket) -> anyhow::Result<()> {
-        let name = layout::record_of(self.store);
+        let name = layout::record_name(self.store);
         let mut catalog = catalog::read(bucket).await?;
         if catalog.get(&self.store).and_then(|own| own.identity.as_ref()) != Some(&self.identity) {
             self.judge(bucket, catalog).await?;
@@ -88,7 +88,7 @@ impl Claimant {
 
     async fn judge(&mut self, bucket: &Bucket, mut catalog: Catalog) -> anyhow::Result<()> {
         if let Some((store, time)) = self.successor(&catalog) {
-            let (url, record) = (bucket.url.clone(), layout::record_of(store));
+            let (url, record) = (bucket.url.clone(), layout::record_name(store));
             bail!(Denied::Superseded { url, time, record });
         }
         let mut completed = Ok(());
@@ -105,7 +105,7 @@ impl Claimant {
             url: bucket.url.clone(),
             owner,
             own: self.identity.id,
-            record: is_bare.then(|| layout::record_of(*store)),
+            record: is_bare.then(|| layout::record_name(*store)),
         }
         .into())
     }
@@ -272,7 +272,7 @@ mod tests {
                 assert!(is_refused(former, &bucket).await);
             }
             assert!(!mock.requests()[before..].iter().any(Request::is_write));
-            bucket.delete(&layout::record_of(12)).await.unwrap();
+            bucket.delete(&layout::record_name(12)).await.unwrap();
             first().claim(&bucket).await.unwrap();
         }
     }

@@ -31,7 +31,7 @@ pub fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp,
         std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
     {
         let entry = entry?;
-        if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
+        if let Ok(time) = parse_time(&entry.file_name().to_string_lossy())
             && time <= now
             && entry.file_type()?.is_file()
         {
@@ -42,7 +42,7 @@ pub fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp,
     Ok(found)
 }
 
-pub fn time_of(name: &str) -> anyhow::Result<Timestamp> {
+pub fn parse_time(name: &str) -> anyhow::Result<Timestamp> {
     // Earlier releases didn't add the server's name.
     let stem = name.strip_suffix(".backup").context("not a backup")?;
     let time = stem
@@ -60,8 +60,11 @@ mod tests {
     fn only_backups_of_the_past_are_counted() {
         let time = Timestamp::from_second(1_800_000_000).expect("a time");
         let name = format!("{}-m1.backup", time.strftime(NAME));
-        assert_eq!(time_of("trireme-20270115T080000Z.backup").expect("a name"), time);
-        assert_eq!(time_of(&name).expect("a name"), time);
+        assert_eq!(
+            parse_time("trireme-20270115T080000Z.backup").expect("a name"),
+            time
+        );
+        assert_eq!(parse_time(&name).expect("a name"), time);
         let directory = tempfile::tempdir().expect("a directory");
         for other in [
             "mine.backup",

@@ -106,7 +106,10 @@ impl Inventory {
                 _ => {}
             }
         })?;
-        match (Identity::of(record.as_deref(), namespace.as_deref()), unreadable) {
+        match (
+            Identity::from_stored(record.as_deref(), namespace.as_deref()),
+            unreadable,
+        ) {
             (Err(_), Some(unreadable)) => Err(unreadable.into()),
             (identity, unreadable) => Ok(Self {
                 identity: identity?,

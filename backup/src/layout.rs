@@ -52,27 +52,27 @@ pub struct Batch {
     pub events: Vec<Event>,
 }
 
-fn time_of(text: &str) -> Option<Timestamp> {
+fn parse_time(text: &str) -> Option<Timestamp> {
     jiff::tz::Offset::UTC
         .to_timestamp(DateTime::strptime(TIME, text).ok()?)
         .ok()
 }
 
 /// Returns the first whole second that isn't before this millisecond.
-pub fn second_of(millisecond: i64) -> Timestamp {
+pub fn ceil_to_second(millisecond: i64) -> Timestamp {
     Timestamp::from_second(millisecond.saturating_add(999) / 1000).unwrap_or(Timestamp::MAX)
 }
 
-pub fn record_of(store: u64) -> String {
+pub fn record_name(store: u64) -> String {
     format!("{CLUSTERS}{store:016x}.json")
 }
 
 pub fn parse_record(name: &str) -> Option<u64> {
     let store = u64::from_str_radix(name.strip_suffix(".json")?, 16).ok()?;
-    (record_of(store).strip_prefix(CLUSTERS) == Some(name)).then_some(store)
+    (record_name(store).strip_prefix(CLUSTERS) == Some(name)).then_some(store)
 }
 
-pub fn changes_of(cluster: u64, keys: u64) -> String {
+pub fn changes_prefix(cluster: u64, keys: u64) -> String {
     format!("changes/{cluster:016x}-{keys:016x}/")
 }
 
@@ -100,14 +100,14 @@ impl Backup {
         let backup = Self {
             cluster: u64::from_str_radix(parts.next()?, 16).ok()?,
             revision: parts.next()?.parse().ok()?,
-            time: time_of(parts.next()?)?,
+            time: parse_time(parts.next()?)?,
             keys: u64::from_str_radix(parts.next()?, 16).ok()?,
         };
         (backup.name().strip_prefix(FULL) == Some(name)).then_some(backup)
     }
 
     pub fn changes(&self) -> String {
-        changes_of(self.cluster, self.keys)
+        changes_prefix(self.cluster, self.keys)
     }
 }
 
@@ -126,7 +126,7 @@ impl Segment {
         let segment = Self {
             to: parts.next()?.parse().ok()?,
             from: parts.next()?.parse().ok()?,
-            time: time_of(parts.next()?)?,
+            time: parse_time(parts.next()?)?,
         };
         (segment.name() == name).then_some(segment)
     }

@@ -5,7 +5,7 @@ use crate::bucket::Bucket;
 use crate::catalog;
 use crate::layout;
 use crate::lineage::{self, Period};
-use crate::places::Places;
+use crate::locations::Locations;
 use jiff::Timestamp;
 use serde::Serialize;
 use std::fs::File;
@@ -31,15 +31,15 @@ struct Saved {
 ///
 /// # Errors
 /// Fails if a place can't be read.
-pub async fn print(places: &Places, is_text: bool) -> anyhow::Result<()> {
+pub async fn print(locations: &Locations, is_text: bool) -> anyhow::Result<()> {
     let mut listing = Listing::default();
-    for (time, file) in places.files()? {
+    for (time, file) in locations.files()? {
         let mut saved = Saved {
             file,
             time,
             cluster: None,
         };
-        if let Some(Err(error)) = places
+        if let Some(Err(error)) = locations
             .passphrase
             .as_ref()
             .map(|passphrase| saved.open(passphrase))
@@ -52,16 +52,16 @@ pub async fn print(places: &Places, is_text: bool) -> anyhow::Result<()> {
         listing.files.push(saved);
     }
     // This comes first, because the bucket may be away.
-    if let Some(path) = places.path.as_ref().filter(|_| is_text) {
+    if let Some(path) = locations.path.as_ref().filter(|_| is_text) {
         let rows = listing.files.iter().map(Saved::row);
         show(
             &path.to_string_lossy(),
             &table(["CLUSTER", "TIME", "FILE", "ORIGIN"], rows),
         );
     }
-    if let Some((s3, connection)) = &places.bucket {
+    if let Some((s3, connection)) = &locations.bucket {
         let bucket = Bucket::open(s3, connection).await?;
-        listing.periods = periods(&bucket, places.passphrase.clone()).await?;
+        listing.periods = periods(&bucket, locations.passphrase.clone()).await?;
         if is_text {
             show(&bucket.url, &lineage::describe(&listing.periods));
         }
@@ -69,7 +69,7 @@ pub async fn print(places: &Places, is_text: bool) -> anyhow::Result<()> {
     }
     let is_unknown =
         !listing.files.is_empty() || listing.periods.iter().any(|period| period.cluster.is_none());
-    if is_unknown && places.passphrase.is_none() {
+    if is_unknown && locations.passphrase.is_none() {
         eprintln!("note: with --key-file, the backups are opened to find their cluster");
     }
     if is_text { Ok(()) } else { print_json(&listing) }

@@ -19,7 +19,7 @@ const NAMING: [&str; 5] = [
 ];
 /// Larger files aren't copied, because joining servers get these files in a Secret, which is
 /// limited to 1 MiB.
-const LARGEST_BYTES: u64 = 384 << 10;
+const MAX_FILE_BYTES: u64 = 384 << 10;
 
 /// Files by their paths. They may hold credentials, so this doesn't implement `Debug`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ fn read(path: &Path, root: &Path) -> Option<Vec<u8>> {
     // A machine in a local cluster has only some directories of its own, and shares the rest with the host.
     let own = root.join(path.strip_prefix("/").ok()?);
     let found = if own.exists() { own.as_path() } else { path };
-    let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= LARGEST_BYTES;
+    let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= MAX_FILE_BYTES;
     found
         .metadata()
         .is_ok_and(is_small)

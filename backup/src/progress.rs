@@ -1,7 +1,7 @@
 //! What the servers have saved, and what is overdue. It is kept in a Lease, because it changes all the time.
 
 use crate::last_backup;
-use crate::settings::{MAX_CLOCK_SKEW, Settings, Timetable, interval_text};
+use crate::settings::{MAX_CLOCK_SKEW, Schedule, Settings, interval_text};
 use anyhow::Context as _;
 use diagnosis_core::{Problem, Scope, Severity};
 use jiff::{SignedDuration, Timestamp};
@@ -16,12 +16,12 @@ use trireme_formats::backup_policy::Policy;
 use trireme_host::requests;
 
 const NAME: &str = "trireme-backup-progress";
-const TIMETABLE: &str = "trireme.io/schedule";
+const SCHEDULE: &str = "trireme.io/schedule";
 /// How long a full backup may take.
 const GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(15);
 /// How old the record of shipped changes may be.
 const MAX_SHIPPING_LAG: SignedDuration = SignedDuration::from_mins(2);
-const LONGEST_REASON: usize = 500;
+const MAX_REASON_CHARS: usize = 500;
 
 /// The samples of the last look, so that a scrape waits for nothing.
 static SAMPLES: Mutex<[Option<i64>; 3]> = Mutex::new([None; 3]);
@@ -86,30 +86,30 @@ impl Progress {
             .any(|work| self.0.contains_key(work.annotations()[1]))
     }
 
-    pub fn timetable(&self) -> anyhow::Result<Option<Timetable>> {
-        let timetable = self.0.get(TIMETABLE).map(|text| serde_json::from_str(text));
-        timetable
+    pub fn schedule(&self) -> anyhow::Result<Option<Schedule>> {
+        let schedule = self.0.get(SCHEDULE).map(|text| serde_json::from_str(text));
+        schedule
             .transpose()
             .context("failed to read the schedule of backups")
     }
 
-    fn problems(&self, timetable: &Timetable, now: Timestamp) -> Vec<Problem> {
+    fn problems(&self, schedule: &Schedule, now: Timestamp) -> Vec<Problem> {
         let problem = |work: Work| {
             let last = self.last(work, now);
             let reason = self.0.get(work.annotations()[1]);
             let (due, grace, cause) = match work {
                 Work::Folder => (
-                    timetable.due(last, now),
+                    schedule.due(last, now),
                     GRACE_PERIOD,
                     "The scheduled backup is overdue.",
                 ),
                 Work::Bucket => (
-                    timetable.due(last, now),
+                    schedule.due(last, now),
                     GRACE_PERIOD,
                     "Full backups to the bucket fail or are overdue.",
                 ),
                 Work::Changes => (
-                    timetable.begins(now).max(last.unwrap_or_default()),
+                    schedule.begins(now).max(last.unwrap_or_default()),
                     MAX_SHIPPING_LAG,
                     "Changes don't reach the bucket.",
                 ),
@@ -136,7 +136,7 @@ impl Progress {
                 ..Problem::default()
             })
         };
-        works(&timetable.policy).into_iter().filter_map(problem).collect()
+        works(&schedule.policy).into_iter().filter_map(problem).collect()
     }
 
     /// Sets the values that [`metrics`] returns.
@@ -213,7 +213,7 @@ pub async fn failed(client: &kube::Client, work: Work, server: &str, error: &any
     );
     let reason: String = format!("{server}: {error:#}")
         .chars()
-        .take(LONGEST_REASON)
+        .take(MAX_REASON_CHARS)
         .collect();
     let [_, failure] = work.annotations();
     if let Err(error) = annotate(client, json!({failure: reason})).await {
@@ -241,8 +241,8 @@ async fn annotate(client: &kube::Client, annotations: serde_json::Value) -> anyh
 
 /// Tells `trireme status` what the servers should do. Only the store's settings decide what they do.
 pub async fn announce(client: &kube::Client, settings: &Settings) -> anyhow::Result<()> {
-    let timetable = serde_json::to_string(&settings.timetable())?;
-    annotate(client, json!({TIMETABLE: timetable})).await
+    let schedule = serde_json::to_string(&settings.schedule())?;
+    annotate(client, json!({SCHEDULE: schedule})).await
 }
 
 /// Like [`announce`], for a command. If it fails, a server makes up for it.
@@ -282,9 +282,9 @@ pub async fn examine(client: &kube::Client) -> anyhow::Result<Option<(String, Ve
         Err(error) if requests::is_status(&error, 403) => return Ok(None),
         progress => progress?,
     };
-    Ok(progress.timetable()?.map(|timetable| {
-        let problems = progress.problems(&timetable, Timestamp::now());
-        (describe(&timetable.policy), problems)
+    Ok(progress.schedule()?.map(|schedule| {
+        let problems = progress.problems(&schedule, Timestamp::now());
+        (describe(&schedule.policy), problems)
     }))
 }
 
@@ -299,7 +299,7 @@ mod tests {
         let mut settings = Settings::by_default(None, at(0));
         let mut progress = Progress::default();
         let late = |progress: &Progress, minutes: [i64; 2]| {
-            minutes.map(|minutes| progress.problems(&settings.timetable(), at(minutes)).len())
+            minutes.map(|minutes| progress.problems(&settings.schedule(), at(minutes)).len())
         };
         assert_eq!(late(&progress, [0, 21]), [0, 1]);
         let [success, failure] = Work::Folder.annotations().map(str::to_owned);
@@ -308,6 +308,6 @@ mod tests {
         progress.0.insert(failure, "m1: the disk is full".to_owned());
         assert_eq!(late(&progress, [369, 371]), [0, 1]);
         settings.policy.disabled = true;
-        assert!(progress.problems(&settings.timetable(), at(9999)).is_empty());
+        assert!(progress.problems(&settings.schedule(), at(9999)).is_empty());
     }
 }

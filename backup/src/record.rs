@@ -1,7 +1,7 @@
 //! What a restore must not take back: the cluster's revocations, and where and how its backups are saved.
 
-use crate::carried::Schedule;
 use crate::inspect;
+use crate::settings::{self, Settings};
 use apiserver_server::{Codec, RevocationList};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ pub struct ClusterRecord {
     pub revocations: RevocationList,
     /// The ids of the join tokens that nobody has revoked.
     pub tokens: BTreeSet<String>,
-    pub schedule: Option<Schedule>,
+    pub schedule: Option<Settings>,
     /// What the store had in a form that this release can't read. Its field is then outdated or empty.
     #[serde(default)]
     pub unreadable: BTreeSet<Field>,
@@ -61,7 +61,7 @@ impl ClusterRecord {
                 Ok(list) => self.revocations = list,
                 Err(_) => self.unreadable.extend([Field::Revocations]),
             },
-            Schedule::KEY => match Schedule::open(codec, value) {
+            settings::KEY => match Settings::open(codec, value) {
                 Ok(schedule) => self.schedule = Some(schedule),
                 Err(_) => self.unreadable.extend([Field::Schedule]),
             },
@@ -89,7 +89,7 @@ impl ClusterRecord {
         }
         self.unreadable.extend(&other.unreadable);
         self.tokens.retain(|id| other.tokens.contains(id));
-        self.schedule = Schedule::later(self.schedule.take(), other.schedule.clone());
+        self.schedule = Settings::later(self.schedule.take(), other.schedule.clone());
         // Going back to an older backup doesn't undo the restores in between.
         let ancestors = &mut self.identity.ancestors;
         ancestors.extend(other.identity.ancestors.iter().cloned());
@@ -118,7 +118,7 @@ mod tests {
                 ancestors: Vec::new(),
             });
             record.read(&codec, RevocationList::KEY, &revocations.into());
-            record.read(&codec, Schedule::KEY, &schedule.into());
+            record.read(&codec, settings::KEY, &schedule.into());
             record
         };
         let former = record(

@@ -57,15 +57,15 @@ pub fn decide(asked: Option<Relation>, tie: Tie) -> Result<(Relation, &'static s
 }
 
 /// Where a cluster's machines were when it saved a backup.
-pub struct Places {
+pub struct Addresses {
     pub servers: Vec<IpAddr>,
     pub nodes: Vec<IpAddr>,
     endpoints: Vec<String>,
 }
 
-impl Places {
+impl Addresses {
     /// `address` and `endpoints` are those of the server that saved the backup.
-    pub fn of(
+    pub fn from_backup(
         contents: &Contents,
         address: Option<IpAddr>,
         endpoints: Vec<String>,
@@ -135,7 +135,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_deliberate_step_takes_the_place_of_the_original() {
         let ip = |last| IpAddr::from([192, 0, 2, last]);
-        let places = Places {
+        let addresses = Addresses {
             servers: vec![ip(1)],
             nodes: vec![ip(2)],
             endpoints: vec!["192.0.2.3".to_owned(), "localhost".to_owned()],
@@ -149,7 +149,7 @@ mod tests {
             (4, "192.0.2.3", None, Successor),
             (4, "other", Some(Successor), Successor),
         ] {
-            let tie = places.tie(ip(address), &[endpoint.to_owned()]).await;
+            let tie = addresses.tie(ip(address), &[endpoint.to_owned()]).await;
             assert_eq!(decide(asked, tie).unwrap().0, expected, "{address} {endpoint}");
         }
         assert_eq!(decide(Some(Copy), Tie::Member), Err(Refusal::CopyOnMember));

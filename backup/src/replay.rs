@@ -23,7 +23,7 @@ use trireme_formats::backup_policy::S3;
 use trireme_formats::identity::ClusterId;
 use trireme_host::files;
 
-pub const LARGEST_SEGMENT: u64 = 256 << 20;
+pub const MAX_SEGMENT_BYTES: u64 = 256 << 20;
 const DOWNLOADS: usize = 8;
 /// The time to live of leases that were granted after the full backup. Events have the longest, an hour.
 const LEASE_SECONDS: i64 = 3600;
@@ -151,18 +151,6 @@ async fn ends(bucket: &Bucket, cluster: ClusterId) -> anyhow::Result<Vec<(i64, T
 ///
 /// # Errors
 /// Fails if the bucket can't be read, or an object that is needed is missing or damaged.
-pub async fn fetch(
-    s3: &S3,
-    wanted: Wanted,
-    passphrase: &[u8],
-    snapshot: &File,
-    spool: &Path,
-) -> anyhow::Result<Contents> {
-    let bucket = Bucket::open(s3, &Connection::read(s3)?).await?;
-    rebuild(&bucket, wanted, passphrase, snapshot, spool).await
-}
-
-/// Like [`fetch`], for an open bucket.
 pub async fn rebuild(
     bucket: &Bucket,
     wanted: Wanted,
@@ -198,7 +186,7 @@ pub async fn rebuild(
     let chain = layout::chain(backup.revision, &segments);
     let names = chain.iter().map(|segment| backup.changes() + &segment.name());
     let downloads = futures::stream::iter(names)
-        .map(|name| async move { (bucket.get(&name, LARGEST_SEGMENT).await, name) });
+        .map(|name| async move { (bucket.get(&name, MAX_SEGMENT_BYTES).await, name) });
     let mut downloads = downloads.buffered(DOWNLOADS);
     let mut events = BufWriter::new(files::nameless(spool)?);
     let mut keyring = Keyring::new(passphrase);
@@ -212,7 +200,7 @@ pub async fn rebuild(
             )
         })?;
         for batch in changes.batches {
-            let time = layout::second_of(batch.millisecond);
+            let time = layout::ceil_to_second(batch.millisecond);
             if wanted.at.is_some_and(|at| time > at) {
                 break 'segments;
             }

@@ -47,6 +47,6 @@ pub fn ensure_free(directory: &Path, bytes: u64) -> anyhow::Result<()> {
 }
 
 /// Returns a path that opens a file without a name.
-pub fn path_of(file: &File) -> PathBuf {
+pub fn descriptor_path(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

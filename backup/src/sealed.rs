@@ -27,8 +27,8 @@ const TAG: usize = 16;
 const MEMORY_KIB: u32 = 64 << 10;
 const PASSES: u32 = 3;
 /// Limits the Argon2 parameters that a file can request, because the file may come from an attacker.
-const MOST_MEMORY_KIB: u32 = 1 << 20;
-const MOST_PASSES: u32 = 16;
+const MAX_MEMORY_KIB: u32 = 1 << 20;
+const MAX_PASSES: u32 = 16;
 
 /// The cipher state that is used for all chunks of one backup.
 struct Seal {
@@ -56,7 +56,7 @@ impl Seal {
         let memory = number(0);
         let passes = number(4);
         ensure!(
-            memory <= MOST_MEMORY_KIB && passes <= MOST_PASSES,
+            memory <= MAX_MEMORY_KIB && passes <= MAX_PASSES,
             "the backup is damaged: it asks for {memory} KiB of memory to derive the key"
         );
         let params = Params::new(memory, passes, 1, Some(32)).map_err(|error| anyhow::anyhow!("{error}"))?;

@@ -1,4 +1,7 @@
-//! The policy with its secrets, as the cluster stores it.
+//! The backup policy with its secrets, as the cluster stores it.
+//!
+//! Backups in one destination with one passphrase form a series. A new series needs its first backup at once.
+//! Any other change, such as another interval, continues from the last backup.
 
 use crate::bucket::Connection;
 use apiserver_server::Codec;
@@ -6,8 +9,9 @@ use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use support::Random;
-use trireme_formats::backup_policy::Policy;
+use trireme_formats::backup_policy::{Policy, S3};
 
+/// The store's key. No API request reaches it, and its value is encrypted like a Secret.
 pub const KEY: &str = "/registry/trireme/keys/backups";
 /// A new cluster has nothing to lose, and its servers are busy, so its first backup waits.
 const FIRST_BACKUP_DELAY: SignedDuration = SignedDuration::from_mins(5);
@@ -30,6 +34,7 @@ pub enum Origin {
     Default,
     /// It comes from a server's `backup.yaml`.
     Adopted,
+    /// A command or a cluster file has set it.
     Chosen,
 }
 
@@ -39,9 +44,10 @@ pub enum Origin {
 pub struct Settings {
     pub policy: Policy,
     pub origin: Origin,
-    pub key: Vec<u8>,
+    #[serde(rename = "key")]
+    pub passphrase: Vec<u8>,
     pub connection: Option<Connection>,
-    /// When the first backup in this place and with this key is due, in seconds since 1970.
+    /// When the first backup of the series is due, in seconds since 1970.
     begins: i64,
     /// When the policy or a secret was last changed.
     pub changed: Timestamp,
@@ -49,7 +55,7 @@ pub struct Settings {
 
 /// The settings without their secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timetable {
+pub struct Schedule {
     pub policy: Policy,
     begins: i64,
 }
@@ -64,44 +70,73 @@ impl Settings {
         Ok(settings)
     }
 
+    pub fn seal(&self, codec: &Codec) -> serde_json::Result<Bytes> {
+        Ok(codec.seal(KEY, &serde_json::to_vec(self)?))
+    }
+
     /// Returns the settings of a cluster without a policy.
-    pub fn by_default(key: Option<Vec<u8>>, now: Timestamp) -> Self {
+    pub fn by_default(passphrase: Option<Vec<u8>>, now: Timestamp) -> Self {
         Self {
             origin: Origin::Default,
-            ..Self::chosen(None, Policy::default(), key, None, now + FIRST_BACKUP_DELAY)
+            ..Self::chosen(
+                None,
+                Policy::default(),
+                passphrase,
+                None,
+                now + FIRST_BACKUP_DELAY,
+            )
         }
     }
 
-    /// Returns the settings that follow `present`. Without `key`, the present one stays.
+    /// Returns the settings that a user has chosen in the place of `previous`.
+    /// Without a `passphrase`, the previous one stays, or one is generated.
     pub fn chosen(
-        present: Option<&Self>,
+        previous: Option<&Self>,
         policy: Policy,
-        key: Option<Vec<u8>>,
+        passphrase: Option<Vec<u8>>,
         connection: Option<Connection>,
         now: Timestamp,
     ) -> Self {
-        let key = key.or_else(|| present.map(|present| present.key.clone()));
-        let key = key.unwrap_or_else(|| Random::from_os().characters(ALPHABET, 32).into_bytes());
-        let place = |policy: &Policy| {
+        let passphrase = passphrase
+            .or_else(|| Some(previous?.passphrase.clone()))
+            .unwrap_or_else(|| Random::from_os().characters(ALPHABET, 32).into_bytes());
+        let mut next = Self {
+            policy,
+            origin: Origin::Chosen,
+            passphrase,
+            connection,
+            begins: now.as_second(),
+            changed: now,
+        };
+        if let Some(previous) = previous
+            && next.continues_series(previous)
+        {
+            next.begins = previous.begins;
+            // Repeating a choice changes nothing, so that it interrupts no backup.
+            if previous.origin == Origin::Chosen
+                && previous.policy == next.policy
+                && previous.connection == next.connection
+            {
+                next.changed = previous.changed;
+            }
+        }
+        next
+    }
+
+    fn continues_series(&self, previous: &Self) -> bool {
+        let destination = |policy: &Policy| {
             let bucket = policy.bucket().map(|s3| (s3.url.clone(), s3.endpoint.clone()));
             (policy.disabled, policy.folder.clone(), bucket)
         };
-        let same = present.filter(|present| {
-            present.origin != Origin::Default
-                && present.key == key
-                && place(&present.policy) == place(&policy)
-        });
-        let unchanged = same.filter(|same| same.policy == policy && same.connection == connection);
-        Self {
-            begins: same.map_or(now.as_second(), |same| same.begins),
-            changed: unchanged
-                .filter(|same| same.origin == Origin::Chosen)
-                .map_or(now, |same| same.changed),
-            policy,
-            origin: Origin::Chosen,
-            key,
-            connection,
-        }
+        // The default's series may not have begun, and a user shouldn't wait for that.
+        previous.origin != Origin::Default
+            && previous.passphrase == self.passphrase
+            && destination(&previous.policy) == destination(&self.policy)
+    }
+
+    /// Returns the bucket and its credentials, if backups go to one.
+    pub fn bucket(&self) -> Option<(&S3, &Connection)> {
+        self.policy.bucket().zip(self.connection.as_ref())
     }
 
     /// Returns a server's own settings, which began with those of the `cluster`.
@@ -113,15 +148,16 @@ impl Settings {
         }
     }
 
-    pub fn timetable(&self) -> Timetable {
-        Timetable {
+    pub fn schedule(&self) -> Schedule {
+        Schedule {
             policy: self.policy.clone(),
             begins: self.begins,
         }
     }
 }
 
-impl Timetable {
+impl Schedule {
+    /// Returns when the series begins. A time from a wrong clock must not put backups off.
     pub fn begins(&self, now: Timestamp) -> Timestamp {
         let begins = Timestamp::from_second(self.begins).ok();
         begins
@@ -159,7 +195,7 @@ mod tests {
         let at = |second| Timestamp::from_second(second).expect("a time");
         let default = Settings::by_default(None, at(0));
         assert_eq!(
-            (default.key.len(), default.timetable().due(None, at(0))),
+            (default.passphrase.len(), default.schedule().due(None, at(0))),
             (32, at(300))
         );
         let policy = |every: &str| Policy {
@@ -168,13 +204,13 @@ mod tests {
         };
         let first = Settings::chosen(Some(&default), policy("1h"), None, None, at(10));
         assert_eq!(
-            (&first.key, first.timetable().due(None, at(10))),
-            (&default.key, at(10))
+            (&first.passphrase, first.schedule().due(None, at(10))),
+            (&default.passphrase, at(10))
         );
         assert!(Settings::chosen(Some(&first), policy("1h"), None, None, at(20)) == first);
         let slower = Settings::chosen(Some(&first), policy("2h"), None, None, at(20));
-        assert_eq!(slower.timetable().due(Some(at(10)), at(20)), at(7210));
+        assert_eq!(slower.schedule().due(Some(at(10)), at(20)), at(7210));
         let rekeyed = Settings::chosen(Some(&first), policy("1h"), Some(b"new".to_vec()), None, at(20));
-        assert_eq!(rekeyed.timetable().due(Some(at(10)), at(20)), at(20));
+        assert_eq!(rekeyed.schedule().due(Some(at(10)), at(20)), at(20));
     }
 }

@@ -5,8 +5,8 @@
 
 mod audit;
 mod changes;
+mod election;
 mod repairs;
-mod turn;
 
 use crate::archive::Contents;
 use crate::bucket::Bucket;
@@ -16,7 +16,7 @@ use crate::last_backup::remember;
 use crate::layout::{self, Backup};
 use crate::progress::{self, Work};
 use crate::retention;
-use crate::scratch::path_of;
+use crate::scratch::descriptor_path;
 use crate::settings::Settings;
 use anyhow::{bail, ensure};
 use audit::{Audit, Broken};
@@ -43,7 +43,7 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(120);
 /// How often a cluster looks whether another one still has the prefix.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a server waits after [`run`] has failed. Another one gets its chance, because it may reach the bucket.
-pub const HANDOVER_DELAY: Duration = turn::DURATION.saturating_add(RETRY_DELAY);
+pub const HANDOVER_DELAY: Duration = election::DURATION.saturating_add(RETRY_DELAY);
 
 /// The server that ships, and its store.
 #[async_trait::async_trait]
@@ -89,7 +89,7 @@ struct Shipper<'a> {
 /// Ships whenever it is this server's turn, until that fails.
 pub async fn run(client: &kube::Client, source: &dyn Source, settings: &Settings) -> anyhow::Result<()> {
     loop {
-        turn::hold(client, source.name(), Box::pin(ship(client, source, settings))).await?;
+        election::hold(client, source.name(), Box::pin(ship(client, source, settings))).await?;
     }
 }
 
@@ -106,11 +106,11 @@ fn fingerprint(contents: &Contents, secrets: &[u8]) -> u64 {
 }
 
 async fn ship(client: &kube::Client, source: &dyn Source, settings: &Settings) -> anyhow::Result<()> {
-    let (Some(s3), Some(connection)) = (settings.policy.bucket(), &settings.connection) else {
+    let Some((s3, connection)) = settings.bucket() else {
         bail!("the bucket has no credentials");
     };
-    let secrets = [settings.key.clone(), source.settings()?].concat();
-    let mut claimant = source.claimant(settings.key.clone()).await?;
+    let secrets = [settings.passphrase.clone(), source.settings()?].concat();
+    let mut claimant = source.claimant(settings.passphrase.clone()).await?;
     let shipper = Shipper {
         client,
         source,
@@ -124,7 +124,7 @@ async fn ship(client: &kube::Client, source: &dyn Source, settings: &Settings) -
         needs_full: AtomicBool::new(false),
         shipped: AtomicI64::new(0),
         is_restorable: AtomicBool::new(false),
-        audit: Audit::new(&settings.key),
+        audit: Audit::new(&settings.passphrase),
     };
     // An empty prefix has no backups, even if it can't be claimed.
     if backups(&shipper.bucket).await?.is_empty() {
@@ -172,7 +172,7 @@ impl Shipper<'_> {
             let last = newest
                 .map(|backup| backup.time)
                 .filter(|time| *time <= now + RETRY_DELAY);
-            let is_due = self.needs_full.load(SeqCst) || now >= self.settings.timetable().due(last, now);
+            let is_due = self.needs_full.load(SeqCst) || now >= self.settings.schedule().due(last, now);
             if !is_due && Instant::now() < next_check {
                 sleep(Duration::from_secs(1)).await;
                 continue;
@@ -261,16 +261,16 @@ impl Shipper<'_> {
         let snapshot = files::nameless(&spool)?;
         let sealed = files::nameless(&spool)?;
         self.source.snapshot(&snapshot, &spool).await?;
-        let time = layout::second_of(Timestamp::now().as_millisecond());
-        let passphrase = self.settings.key.clone();
+        let time = layout::ceil_to_second(Timestamp::now().as_millisecond());
+        let passphrase = self.settings.passphrase.clone();
         let random = Random::from_os();
         let packing = tokio::task::spawn_blocking(move || {
-            let revision = kvstore_backup_cli::snapshot_status(&path_of(&snapshot))?
+            let revision = kvstore_backup_cli::snapshot_status(&descriptor_path(&snapshot))?
                 .revision
                 .0;
             let sealed = contents.pack(&snapshot, sealed, &passphrase, &random)?;
             Contents::verify(&sealed, &passphrase)?;
-            anyhow::Ok((revision, digest_of(&sealed)?, sealed))
+            anyhow::Ok((revision, sha256(&sealed)?, sealed))
         });
         let (revision, digest, sealed) = packing.await??;
         // Changes go on from here during the upload, before the store compacts them.
@@ -285,7 +285,7 @@ impl Shipper<'_> {
         let name = backup.name();
         self.bucket.upload(&name, &sealed).await?;
         let version = self.bucket.download(&name, &sealed).await?;
-        if tokio::task::spawn_blocking(move || digest_of(&sealed)).await?? != digest {
+        if tokio::task::spawn_blocking(move || sha256(&sealed)).await?? != digest {
             self.bucket.delete(&name).await?;
             bail!("{}/{name} differed from what was written", self.bucket.url);
         }
@@ -317,7 +317,7 @@ impl Shipper<'_> {
     }
 }
 
-fn digest_of(mut file: &File) -> anyhow::Result<Vec<u8>> {
+fn sha256(mut file: &File) -> anyhow::Result<Vec<u8>> {
     let mut digest = Sha256::new();
     file.rewind()?;
     std::io::copy(&mut file, &mut digest)?;

@@ -19,7 +19,7 @@ pub struct Address {
 }
 
 impl Address {
-    pub fn of(s3: &S3) -> anyhow::Result<Self> {
+    pub fn parse(s3: &S3) -> anyhow::Result<Self> {
         let path = s3
             .url
             .strip_prefix("s3://")
@@ -38,8 +38,8 @@ impl Address {
         );
         let amazon = format!("https://s3.{region}.amazonaws.com");
         let endpoint = s3.endpoint.as_deref().unwrap_or(&amazon).trim_end_matches('/');
-        let host =
-            host_of(endpoint).context("the bucket's endpoint isn't a URL such as https://s3.example.com")?;
+        let host = parse_host(endpoint)
+            .context("the bucket's endpoint isn't a URL such as https://s3.example.com")?;
         let in_path = format!("{endpoint}/{name}");
         let in_host = endpoint.replacen("://", &format!("://{name}."), 1);
         let is_ip = host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
@@ -67,7 +67,7 @@ fn is_plain(part: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-fn host_of(endpoint: &str) -> Option<String> {
+fn parse_host(endpoint: &str) -> Option<String> {
     let uri: Uri = endpoint.parse().ok()?;
     let host = uri.host().filter(|host| !host.is_empty())?;
     let is_valid = matches!(uri.scheme_str()?, "http" | "https")
@@ -88,7 +88,7 @@ mod tests {
                 endpoint: endpoint.map(str::to_owned),
                 ..S3::default()
             };
-            let address = Address::of(&s3).ok()?;
+            let address = Address::parse(&s3).ok()?;
             Some(format!("{}/{}", address.base, address.prefix))
         };
         for (url, endpoint, expected) in [

@@ -3,7 +3,7 @@
 use http::{HeaderMap, StatusCode};
 use trireme_host::output::printable;
 
-const LONGEST_TEXT: usize = 300;
+const MAX_TEXT_CHARS: usize = 300;
 
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{status}{details}")]
@@ -28,7 +28,7 @@ impl Refusal {
             ("; its endpoint is ", element("Endpoint")),
         ];
         let details = parts.into_iter().filter_map(|(label, text)| {
-            let text: String = text?.trim_end_matches('.').chars().take(LONGEST_TEXT).collect();
+            let text: String = text?.trim_end_matches('.').chars().take(MAX_TEXT_CHARS).collect();
             (!text.is_empty()).then(|| format!("{label}{}", printable(&text)))
         });
         Self {

@@ -23,9 +23,9 @@ use trireme_host::output::explain;
 /// How long a server may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// An upload gets this many bytes per second before it counts as silent.
-const SLOWEST: usize = 16 << 10;
+const MIN_UPLOAD_RATE: usize = 16 << 10;
 /// The limit for all but objects. A page of 1,000 names has less than half of it.
-const LARGEST_DOCUMENT: usize = 2 << 20;
+const MAX_DOCUMENT_BYTES: usize = 2 << 20;
 
 #[derive(Clone)]
 pub struct Transport {
@@ -83,7 +83,7 @@ impl HttpService for Transport {
 impl Transport {
     async fn exchange(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
         let (head, body) = request.into_parts();
-        let secrets = secrets_of(&head);
+        let secrets = request_secrets(&head);
         let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type="));
         let is_download = head.method.is_safe() && !is_listing && head.headers.contains_key("x-amz-date");
         let response = self.send(head, body.collect().await?.to_bytes()).await?;
@@ -91,7 +91,7 @@ impl Transport {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, LARGEST_DOCUMENT).map_err(std::io::Error::other);
+        let body = Limited::new(body, MAX_DOCUMENT_BYTES).map_err(std::io::Error::other);
         let body = body.boxed().collect().await?.to_bytes();
         let text = String::from_utf8_lossy(&body);
         if !head.status.is_success() {
@@ -117,7 +117,7 @@ impl Transport {
         if !head.method.is_safe() {
             head.headers.insert(CONTENT_LENGTH, body.len().into());
         }
-        let time_limit = IDLE_TIMEOUT + Duration::from_secs((body.len() / SLOWEST) as u64);
+        let time_limit = IDLE_TIMEOUT + Duration::from_secs((body.len() / MIN_UPLOAD_RATE) as u64);
         let asking = async {
             let stream = if is_https {
                 let tls = self
@@ -157,7 +157,7 @@ impl Transport {
     }
 }
 
-fn secrets_of(request: &Parts) -> Vec<String> {
+fn request_secrets(request: &Parts) -> Vec<String> {
     let headers = [AUTHORIZATION.as_str(), "x-amz-security-token"].map(|name| request.headers.get(name));
     let headers = headers
         .into_iter()

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
 /// How many segments one check reads. After a change of servers, the others follow in later checks.
-const MOST_READS: usize = 200;
+const MAX_READS: usize = 200;
 
 /// What only a new full backup repairs.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,11 +71,11 @@ impl Audit {
             opened.map_err(|error| error.context(Broken::Damaged(name.clone())))?;
             self.trust(name, version);
         }
-        let mut reads = 0..MOST_READS;
+        let mut reads = 0..MAX_READS;
         for segment in chain {
             let (name, version) = (backup.changes() + &segment.name(), &objects[&segment.name()]);
             if !self.trusts(&name, version) && reads.next().is_some() {
-                let sealed = bucket.get(&name, replay::LARGEST_SEGMENT).await?;
+                let sealed = bucket.get(&name, replay::MAX_SEGMENT_BYTES).await?;
                 let (keyring, own) = (self.keyring.clone(), name.clone());
                 let opened = spawn_blocking(move || replay::open(&mut keyring.lock(), &sealed, &own)).await?;
                 opened.map_err(|error| error.context(Broken::Damaged(name.clone())))?;

@@ -30,7 +30,7 @@ const UPLOAD_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const BUFFER_BYTES: usize = 16 << 20;
 /// One revision can delete many keys.
-const LARGEST_MESSAGE: usize = 128 << 20;
+const MAX_MESSAGE_BYTES: usize = 128 << 20;
 /// A member that sends nothing for this long is cut off, because the turn's Lease changes more often.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const RECORD_INTERVAL: Duration = Duration::from_secs(30);
@@ -111,7 +111,7 @@ async fn watch(channel: Channel, cluster: u64, buffer: &Mutex<Buffer>) -> anyhow
         })),
     };
     let requests = futures::stream::iter([create]).chain(futures::stream::pending());
-    let mut client = WatchClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
+    let mut client = WatchClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let mut responses = timeout(WATCH_IDLE_TIMEOUT, client.watch(requests))
         .await??
         .into_inner();
@@ -148,7 +148,7 @@ async fn watch(channel: Channel, cluster: u64, buffer: &Mutex<Buffer>) -> anyhow
 }
 
 async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result<()> {
-    let passphrase = shipper.settings.key.clone();
+    let passphrase = shipper.settings.passphrase.clone();
     let mut series =
         tokio::task::spawn_blocking(move || Series::new(&passphrase, &Random::from_os())).await??;
     let mut taken_at = Instant::now();
@@ -175,14 +175,14 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
         if fingerprint(&shipper.source.contents()?, &shipper.secrets) != shipper.keys {
             return Ok(());
         }
-        let time = |batch: Option<&Batch>| layout::second_of(batch.map_or(0, |batch| batch.millisecond));
+        let time = |batch: Option<&Batch>| layout::ceil_to_second(batch.map_or(0, |batch| batch.millisecond));
         let segment = Segment {
             from,
             to,
             time: time(batches.first()),
         };
         let reached = time(batches.last());
-        let name = layout::changes_of(shipper.cluster, shipper.keys) + &segment.name();
+        let name = layout::changes_prefix(shipper.cluster, shipper.keys) + &segment.name();
         let sealed = seal(
             &mut series,
             Changes {

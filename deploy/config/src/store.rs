@@ -277,11 +277,11 @@ impl StoreClient {
     /// Reads the identity of the cluster that the store holds. It needs a quorum.
     pub async fn identity(&self, codec: &Codec) -> anyhow::Result<Identity> {
         if let Some(record) = self.bytes(identity::KEY).await? {
-            return Ok(Identity::of(Some(&record.content), None)?);
+            return Ok(Identity::from_stored(Some(&record.content), None)?);
         }
         let namespace = self.bytes(NAMESPACE_KEY).await?;
         let namespace = namespace.map(|entry| codec.open(NAMESPACE_KEY.as_bytes(), &entry.content));
-        Ok(Identity::of(None, namespace.transpose()?.as_deref())?)
+        Ok(Identity::from_stored(None, namespace.transpose()?.as_deref())?)
     }
 
     /// Returns the peer URLs of all members. Like [`StoreClient::read`], it needs no quorum.

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{sleep, timeout};
-use trireme_backup::carried::Schedule;
 use trireme_backup::inspect;
 use trireme_backup::record::{ClusterRecord, TOKEN_DIRECTORY};
+use trireme_backup::settings;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::server_of;
@@ -40,7 +40,7 @@ pub async fn fetch(
 ) -> anyhow::Result<ClusterRecord> {
     let mut record = ClusterRecord::new(store.identity(codec).await?);
     record.store = (store.bytes(inspect::STORE).await?).and_then(|entry| inspect::store_id(&entry.content));
-    for key in [RevocationList::KEY, Schedule::KEY] {
+    for key in [RevocationList::KEY, settings::KEY] {
         if let Some(entry) = store.bytes(key).await? {
             record.read(codec, key, &entry.content);
         }

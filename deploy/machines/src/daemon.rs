@@ -14,7 +14,9 @@ use crate::overview::AFTER_REMOVAL;
 use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
-use crate::{address, integrity, maintenance, namesake, rotation, server_data, servers, setup, unfinished};
+use crate::{
+    address, duplicate_name, integrity, maintenance, rotation, server_data, servers, setup, unfinished,
+};
 use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
 use nodeagent_server::CertificatePurpose;
@@ -330,7 +332,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         return found.map_or(Ok(()), |anew| Err(anew.into()));
     }
     if convergence::node::local(&options).is_some() && !server_label::is_on_server(&options) {
-        namesake::refuse_at_start(&Env::production(), &options).await?;
+        duplicate_name::refuse_at_start(&Env::production(), &options).await?;
     }
     let mut config = configuration::agent(&options)?;
     if server_label::is_on_server(&options) {

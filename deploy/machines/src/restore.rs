@@ -25,18 +25,18 @@ use crate::ownership::Ownership;
 use crate::{address, cluster_record, processes, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 pub use exchange::{Exchange, has_store};
-use kvstore_backup_cli::RestoreOptions;
 use plan::{LaterState, Plan, Source};
 use settings::PreviousConfig;
 pub use settings::{Settings, default_init};
 use std::fs::File;
-use std::os::fd::AsRawFd as _;
 use support::Env;
 use trireme_backup::archive::Contents;
-use trireme_backup::carried;
+use trireme_backup::bucket::{Bucket, Connection};
 use trireme_backup::difference;
+use trireme_backup::handover;
 use trireme_backup::relation::Tie;
 use trireme_backup::replay::{self, Wanted};
+use trireme_backup::verify::rebuild_store;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Relation;
@@ -150,9 +150,10 @@ async fn open(
     let spool = exchange.store().with_extension("snapshot");
     let fetch = async |wanted: Wanted| {
         let snapshot = files::nameless(&spool)?;
-        if let Some(bucket) = bucket(options)? {
+        if let Some(s3) = bucket(options)? {
+            let bucket = Bucket::open(&s3, &Connection::read(&s3)?).await?;
             return Ok((
-                replay::fetch(&bucket, wanted, passphrase, &snapshot, &spool).await?,
+                replay::rebuild(&bucket, wanted, passphrase, &snapshot, &spool).await?,
                 snapshot,
             ));
         }
@@ -167,11 +168,11 @@ async fn open(
         cluster: options.cluster_id,
     })
     .await?;
-    let own = LaterState::of_machine(env, exchange, machine, former).await;
+    let own = LaterState::from_machine(env, exchange, machine, former).await;
     let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
     let id = source.decrypted.inventory.identity.id;
     if !source.has_later_state
-        && let Some(state) = LaterState::of_replaced(exchange, id)?
+        && let Some(state) = LaterState::from_replaced(exchange, id)?
     {
         source.keep_from(&state);
         // The cluster may have lived on elsewhere.
@@ -180,7 +181,7 @@ async fn open(
     if options.at.is_some() && source.relation == Relation::Successor && !source.has_later_state {
         let cluster = Some(id.0);
         let last = fetch(Wanted { at: None, cluster }).await;
-        match last.and_then(|(contents, snapshot)| LaterState::of_backup(contents, &snapshot)) {
+        match last.and_then(|(contents, snapshot)| LaterState::from_backup(contents, &snapshot)) {
             Ok(state) => source.keep_from(&state),
             Err(error) => eprintln!(
                 "WARNING: failed to read later revocations from the bucket: {}",
@@ -244,17 +245,7 @@ pub fn stage(
         ..server.clone()
     };
     stage_keys(env, &staged, contents)?;
-    kvstore_backup_cli::restore(&RestoreOptions {
-        file: format!("/proc/self/fd/{}", snapshot.as_raw_fd()).into(),
-        data_dir: staged.data.clone(),
-        name: server.name.clone(),
-        initial_cluster: format!("{}={}", server.name, server.peer_url()),
-        initial_cluster_token: String::new(),
-        peer_urls: vec![server.peer_url()],
-        skip_hash_check: false,
-        bump_revision: 0,
-        mark_compacted: false,
-    })?;
+    rebuild_store(&snapshot, &staged.data, &server.name, &server.peer_url())?;
     recover_store(&staged).map(drop)
 }
 
@@ -287,7 +278,7 @@ pub async fn install(
     if let Some(plan) = plan {
         plan.decrypted.install()?;
         if plan.tie != Tie::Member {
-            carried::disown_backups(&directories.pki)?;
+            handover::disown_backups(&directories.pki)?;
         }
     }
     remarks.extend(crate::named_files::put_back(&contents.named, server)?);

@@ -62,7 +62,7 @@ pub enum IdentityError {
 
 impl Identity {
     /// Returns the identity of a store that has these decrypted values at [`KEY`] and [`NAMESPACE_KEY`].
-    pub fn of(record: Option<&[u8]>, namespace: Option<&[u8]>) -> Result<Self, IdentityError> {
+    pub fn from_stored(record: Option<&[u8]>, namespace: Option<&[u8]>) -> Result<Self, IdentityError> {
         if let Some(record) = record {
             return serde_json::from_slice(record).map_err(|_| IdentityError::Damaged(KEY));
         }
@@ -149,12 +149,12 @@ mod tests {
 
     #[test]
     fn a_successor_keeps_the_id_and_a_copy_remembers_it() {
-        let original = Identity::of(None, Some(NAMESPACE)).unwrap();
+        let original = Identity::from_stored(None, Some(NAMESPACE)).unwrap();
         // The start of the SHA-256 of "abc".
         assert_eq!(original.to_string(), "ba7816bf8f01cfea");
         let restored = |of: &Identity, relation| {
             let identity = of.restored(relation, None, Timestamp::UNIX_EPOCH, &Random::from_os());
-            Identity::of(Some(&serde_json::to_vec(&identity).unwrap()), Some(NAMESPACE)).unwrap()
+            Identity::from_stored(Some(&serde_json::to_vec(&identity).unwrap()), Some(NAMESPACE)).unwrap()
         };
         let successor = restored(&original, Relation::Successor);
         assert_eq!((successor.id, successor.original()), (original.id, None));
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_copy_with_a_damaged_record_is_not_taken_for_its_original() {
-        let identity = Identity::of(Some(b"{"), Some(NAMESPACE));
+        let identity = Identity::from_stored(Some(b"{"), Some(NAMESPACE));
         assert_eq!(identity, Err(IdentityError::Damaged(KEY)));
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use support::Env;
 use trireme_backup::progress::{self, describe};
 use trireme_backup::settings::{Damaged, interval_text};
-use trireme_backup::{catalog, folder, key_copy, released};
+use trireme_backup::{catalog, folder, key_copy, legacy};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;
@@ -60,7 +60,7 @@ fn policy_of(options: &Schedule) -> anyhow::Result<Policy> {
 pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     let pki = &options.pki;
     if options.off && !is_server(pki) {
-        files::remove(&pki.join(released::FILE))?;
+        files::remove(&pki.join(legacy::FILE))?;
         println!(
             "this machine isn't a server, so it takes no backups; a cluster's schedule is ended on a server"
         );
@@ -92,7 +92,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
             );
         }
     }
-    files::remove(&pki.join(released::FILE))?;
+    files::remove(&pki.join(legacy::FILE))?;
     if !policy.disabled && policy.key_file.is_none() {
         println!("keep their passphrase away from the cluster: `trireme backup key` prints it");
     }
@@ -126,7 +126,11 @@ async fn check_bucket(request: &Request, pki: &Path) -> anyhow::Result<()> {
 pub async fn key(options: &Key) -> anyhow::Result<()> {
     let stored = async { Stored::open(&open(&options.pki)?)?.read().await };
     let key = match stored.await {
-        Ok(settings) => settings.context("this cluster has no scheduled backups")?.key,
+        Ok(settings) => {
+            settings
+                .context("this cluster has no scheduled backups")?
+                .passphrase
+        }
         Err(error) => {
             let Ok(Some(copy)) = key_copy::read(&options.pki) else {
                 return Err(error);
@@ -156,7 +160,7 @@ pub async fn announce(client: &kube::Client, server: &Server) {
             println!("KEEP THEIR PASSPHRASE away from the cluster; `trireme backup key` prints it");
             // Other output may end up in a log.
             if settings.policy.key_file.is_none() && std::io::stdout().is_terminal() {
-                println!("  {}", String::from_utf8_lossy(&settings.key));
+                println!("  {}", String::from_utf8_lossy(&settings.passphrase));
             }
             println!();
         }

@@ -97,7 +97,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let changes = changes(&values(&before.unwrap_or_default())?, &values(policy)?);
     let mut lines = Vec::from_iter(changes.iter().map(ToString::to_string));
     if let Some(present) = &present {
-        if present.key != next.key {
+        if present.passphrase != next.passphrase {
             lines.push("the passphrase changes".to_owned());
         }
         if present.connection.is_some() && next.connection.is_some() && present.connection != next.connection

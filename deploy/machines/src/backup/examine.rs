@@ -10,8 +10,8 @@ use anyhow::{Context as _, ensure};
 use std::path::Path;
 use trireme_backup::archive::Contents;
 use trireme_backup::bucket::{Bucket, Connection};
+use trireme_backup::locations::Locations;
 use trireme_backup::passphrase::Passphrase;
-use trireme_backup::places::Places;
 use trireme_backup::replay::{self, Wanted};
 use trireme_backup::scratch;
 use trireme_backup::verify::rehearse;
@@ -22,8 +22,8 @@ pub type Open = fn(&Target) -> anyhow::Result<Access>;
 
 /// Lists the backups. It never asks for a passphrase.
 pub async fn list(options: &ListBackups, open: Open) -> anyhow::Result<()> {
-    let (places, _) = find(&options.backups, open).await?;
-    trireme_backup::list::print(&places, options.output == Output::Text).await
+    let (locations, _) = find(&options.backups, open).await?;
+    trireme_backup::list::print(&locations, options.output == Output::Text).await
 }
 
 /// Verifies the newest backup in each place. It changes neither them nor the cluster.
@@ -31,17 +31,17 @@ pub async fn list(options: &ListBackups, open: Open) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if a place has no backup, or one that wouldn't restore.
 pub async fn verify(options: &Verify, open: Open) -> anyhow::Result<()> {
-    let (places, cluster) = find(&options.backups, open).await?;
+    let (locations, cluster) = find(&options.backups, open).await?;
     let mut wanted = Wanted {
         at: options.at,
         cluster: options.cluster_id,
     };
     let is_latest = wanted.at.is_none() && wanted.cluster.is_none();
     ensure!(
-        is_latest || places.bucket.is_some(),
+        is_latest || locations.bucket.is_some(),
         "--at and --cluster-id need a bucket"
     );
-    let passphrase = places
+    let passphrase = locations
         .passphrase
         .clone()
         .map_or_else(|| Passphrase { key_file: None }.read(false), Ok)?;
@@ -53,10 +53,10 @@ pub async fn verify(options: &Verify, open: Open) -> anyhow::Result<()> {
         wanted.cluster = Some(if is_latest { store_id(access).await? } else { id.0 });
     }
     let mut results = Vec::new();
-    if let Some(path) = places.path.as_ref().filter(|_| is_latest) {
-        results.push(verify_file(&places, cluster.as_ref(), path, &passphrase, own));
+    if let Some(path) = locations.path.as_ref().filter(|_| is_latest) {
+        results.push(verify_file(&locations, cluster.as_ref(), path, &passphrase, own));
     }
-    if let Some((s3, connection)) = &places.bucket {
+    if let Some((s3, connection)) = &locations.bucket {
         let verifying = async {
             let bucket = Bucket::open(s3, connection).await?;
             let (snapshot, directory) = (scratch::file()?, scratch::directory()?);
@@ -82,13 +82,13 @@ pub async fn verify(options: &Verify, open: Open) -> anyhow::Result<()> {
 }
 
 fn verify_file(
-    places: &Places,
+    locations: &Locations,
     cluster: Option<&Access>,
     path: &Path,
     passphrase: &[u8],
     own: Option<ClusterId>,
 ) -> anyhow::Result<()> {
-    let mut files = places.files()?;
+    let mut files = locations.files()?;
     if let Some(access) = cluster
         && let Some(server) = access.own_server()?
     {
@@ -106,7 +106,7 @@ fn verify_file(
 }
 
 /// Only without a place in `options` does it ask a cluster, which it then returns too.
-async fn find(options: &Backups, open: Open) -> anyhow::Result<(Places, Option<Access>)> {
+async fn find(options: &Backups, open: Open) -> anyhow::Result<(Locations, Option<Access>)> {
     let url = options
         .place
         .as_deref()
@@ -117,25 +117,25 @@ async fn find(options: &Backups, open: Open) -> anyhow::Result<(Places, Option<A
         "the flags that begin with --s3- need s3://BUCKET/PREFIX"
     );
     let mut cluster = None;
-    let mut places = Places::default();
+    let mut locations = Locations::default();
     if let Some(url) = url {
         let s3 = options.bucket.at(url)?;
-        places.bucket = Some((s3.clone(), Connection::read(&s3)?));
+        locations.bucket = Some((s3.clone(), Connection::read(&s3)?));
     } else if options.place.is_some() {
-        places.path.clone_from(&options.place);
+        locations.path.clone_from(&options.place);
     } else {
         let context = "failed to find the cluster's backups, so name a file, a folder or a bucket";
         let access = cluster.insert(open(&options.target).context(context)?);
-        places = scheduled(access).await.context(context)?;
+        locations = scheduled(access).await.context(context)?;
     }
     if options.key_file.is_some() {
         let key_file = options.key_file.clone();
-        places.passphrase = Some(Passphrase { key_file }.read(false)?);
+        locations.passphrase = Some(Passphrase { key_file }.read(false)?);
     }
-    Ok((places, cluster))
+    Ok((locations, cluster))
 }
 
-async fn scheduled(access: &Access) -> anyhow::Result<Places> {
+async fn scheduled(access: &Access) -> anyhow::Result<Locations> {
     let settings = Stored::open(access)?.read().await?;
     let settings = settings
         .filter(|settings| !settings.policy.disabled)
@@ -145,11 +145,12 @@ async fn scheduled(access: &Access) -> anyhow::Result<Places> {
         .own_server()?
         .zip(access.keys.as_deref())
         .filter(|_| policy.uses_folder());
-    Ok(Places {
-        path: server
-            .map(|(server, keys)| seen_from_here(&folder::of(policy, &server), keys, &server.keys.pki)),
+    Ok(Locations {
+        path: server.map(|(server, keys)| {
+            seen_from_here(&folder::directory(policy, &server), keys, &server.keys.pki)
+        }),
         bucket: policy.bucket().cloned().zip(settings.connection),
-        passphrase: Some(settings.key),
+        passphrase: Some(settings.passphrase),
         is_scheduled: true,
     })
 }

@@ -76,7 +76,7 @@ impl Examined {
 }
 
 /// Returns the folder in which `server` saves its backups.
-pub fn of(policy: &Policy, server: &Server) -> PathBuf {
+pub fn directory(policy: &Policy, server: &Server) -> PathBuf {
     policy
         .folder
         .clone()
@@ -147,7 +147,7 @@ async fn save_if_due(
     let keys = &server.keys.pki;
     let policy = &settings.policy;
     let now = Timestamp::from_second(Timestamp::now().as_second())?;
-    if now < settings.timetable().begins(now) {
+    if now < settings.schedule().begins(now) {
         return Ok(None);
     }
     let record = record(keys);
@@ -159,7 +159,7 @@ async fn save_if_due(
             None
         })
         .unwrap_or_default();
-    let folder = of(policy, server);
+    let folder = directory(policy, server);
     // A chosen folder that has disappeared may be on a disk that isn't mounted.
     if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(folder.as_path())) {
         create(&folder)?;
@@ -167,8 +167,8 @@ async fn save_if_due(
     let mut found = dated(&folder, now)?;
     let newest = found.iter().rfind(|(_, path)| own.contains(path)).cloned();
     if let Some((time, file)) = &newest
-        && now < settings.timetable().due(Some(*time), now)
-        && examined.is_sound(file, &settings.key).await?
+        && now < settings.schedule().due(Some(*time), now)
+        && examined.is_sound(file, &settings.passphrase).await?
     {
         return Ok(newest);
     }
@@ -188,7 +188,7 @@ async fn save_if_due(
     own.retain(|path| !matches!(path.try_exists(), Ok(false)));
     own.push(path.clone());
     record.save(&own)?;
-    let passphrase = settings.key.clone();
+    let passphrase = settings.passphrase.clone();
     let Written { bytes, contents } = write(&access, &path, &passphrase, Staleness::Refused).await?;
     tracing::info!(file = %path.display(), bytes, "saved a backup of the cluster");
     examined.sound = Examined::stamp(&path)?;

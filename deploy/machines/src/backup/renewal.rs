@@ -33,7 +33,7 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
 }
 
 async fn renew(client: &kube::Client, server: &Server, settings: &Settings) -> anyhow::Result<()> {
-    let Some((s3, present)) = settings.policy.bucket().zip(settings.connection.as_ref()) else {
+    let Some((s3, present)) = settings.bucket() else {
         return Ok(());
     };
     // Servers with different files must not take turns.
@@ -58,7 +58,7 @@ async fn renew(client: &kube::Client, server: &Server, settings: &Settings) -> a
     }
     let access = Access::by_kubeconfig(&server.keys.pki.join("admin.conf"))?;
     let bucket = Bucket::open(s3, &connection).await?;
-    claimant(&access, vec![settings.key.clone()])
+    claimant(&access, vec![settings.passphrase.clone()])
         .await?
         .check(&bucket)
         .await?;

@@ -31,7 +31,7 @@ impl Request {
     /// Checks the policy, and reads its files.
     pub fn new(policy: &Policy) -> anyhow::Result<Self> {
         policy.check()?;
-        policy.s3.as_ref().map(Address::of).transpose()?;
+        policy.s3.as_ref().map(Address::parse).transpose()?;
         let key_file = policy.key_file.clone().filter(|_| !policy.disabled);
         let key = key_file.map(|file| Passphrase { key_file: Some(file) }.read(false));
         Ok(Self {
@@ -80,7 +80,7 @@ impl Request {
     pub async fn claimant(&self, access: &Access) -> anyhow::Result<Claimant> {
         let present = match Stored::open(access)?.read().await {
             Err(error) if error.is::<Damaged>() => None,
-            present => present?.map(|present| present.key),
+            present => present?.map(|present| present.passphrase),
         };
         let mut passphrases = Vec::from_iter(present.into_iter().chain(self.key.clone()));
         passphrases.dedup();
@@ -173,7 +173,7 @@ mod tests {
         };
         let default = Settings::by_default(None, at(50));
         let chosen = request(1, 20).after_waiting(Some(&default)).expect("a change");
-        assert_eq!(chosen.key, default.key);
+        assert_eq!(chosen.passphrase, default.passphrase);
         assert!(request(2, 10).after_waiting(Some(&chosen)).is_none());
         assert!(request(2, 30).after_waiting(Some(&chosen)).is_some());
         assert!(request(2, 10).after(Some(&chosen)).is_some());

@@ -13,8 +13,8 @@ use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trireme_backup::key_copy;
+use trireme_backup::legacy::{FILE, Plan};
 use trireme_backup::progress::{self, Progress};
-use trireme_backup::released::{FILE, Plan};
 use trireme_backup::settings::{Origin, Settings};
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
@@ -124,11 +124,11 @@ async fn reconcile(
         tracing::info!("the cluster's schedule of backups replaces this server's {FILE}");
         files::remove(&keys.join(FILE))?;
     }
-    if !own.policy.disabled && now >= own.timetable().begins(now) {
-        key_copy::keep(keys, &own.key)?;
+    if !own.policy.disabled && now >= own.schedule().begins(now) {
+        key_copy::keep(keys, &own.passphrase)?;
     }
     // The settings are read again, because a command may have changed and announced them meanwhile.
-    if progress.timetable().ok().flatten() != Some(settings.timetable())
+    if progress.schedule().ok().flatten() != Some(settings.schedule())
         && let Some(settings) = stored.read().await?
     {
         progress::announce(client, &settings).await?;

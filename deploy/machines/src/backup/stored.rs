@@ -123,7 +123,7 @@ impl Stored {
                 return Ok((present, false));
             };
             self.check_releases(present.as_ref(), &next).await?;
-            let sealed = self.codec()?.seal(KEY, &serde_json::to_vec(&next)?);
+            let sealed = next.seal(&self.codec()?)?;
             let written = self.store.replace_bytes(KEY, revision, &sealed).await;
             if written.context("failed to write the schedule of backups")? {
                 return Ok((Some(next), true));

@@ -13,7 +13,7 @@ use crate::convergence;
 use crate::desired::record::Record;
 use crate::discovery::{self, UnverifiedServer};
 use crate::doctor::{self, Subject};
-use crate::namesake;
+use crate::duplicate_name;
 use crate::ownership::Ownership;
 use crate::setup;
 use crate::token::{Token, hash_of};
@@ -212,7 +212,7 @@ impl<'a> Joining<'a> {
         let store = contact.settings.store.clone();
         match self.right {
             TokenRole::Node => {
-                namesake::refuse_at_join(client, &self.name, self.address).await?;
+                duplicate_name::refuse_at_join(client, &self.name, self.address).await?;
                 self.prepare_node(&agent, &contact.ca_pem)
             }
             TokenRole::Server => self.prepare_server(steps, &contact).await,
@@ -294,7 +294,7 @@ impl<'a> Joining<'a> {
             pki.ensure_named(&saved::names(&server)?, &self.env.random, Timestamp::now())?;
             let admin = api::as_admin(self.env, std::slice::from_ref(&contact.address), &pki)?;
             if self.has_node() {
-                namesake::refuse_at_join(&admin, &self.name, self.address).await?;
+                duplicate_name::refuse_at_join(&admin, &self.name, self.address).await?;
             }
             let server = match self.with_present_settings(&server, admin, &store).await? {
                 Some(server) => Server {
@@ -490,7 +490,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
         // The heartbeat may have been that of a machine that has joined under this name at the same time.
-        namesake::refuse_at_start(env, &agent).await?;
+        duplicate_name::refuse_at_start(env, &agent).await?;
         if let Some(client) = &admin {
             setup::mark_server(client, &agent.name)
                 .await

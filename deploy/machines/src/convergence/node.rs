@@ -9,7 +9,7 @@ use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::node_rollout::Stage;
 use crate::desired::settings::{self, Settings, Values};
 use crate::desired::state::{Failure, REPORT, Report, report_of, reporting_address};
-use crate::namesake::{self, Namesake};
+use crate::duplicate_name::{self, DuplicateName};
 use crate::restart::Restart;
 use crate::setup::as_node;
 use anyhow::Context as _;
@@ -68,7 +68,7 @@ enum Response {
 }
 
 /// Follows the desired state. Returns [`Restart`] once the agent that started at `since` must restart, or
-/// [`Namesake`] if another machine runs as its node.
+/// [`DuplicateName`] if another machine runs as its node.
 pub async fn follow(follower: Option<&Follower<'_>>, since: Timestamp) -> anyhow::Error {
     let Some(follower) = follower else {
         return std::future::pending().await;
@@ -100,7 +100,7 @@ pub async fn follow(follower: Option<&Follower<'_>>, since: Timestamp) -> anyhow
         match looking.await {
             Ok(Next::Restart) => return Restart.into(),
             Ok(_) => backoff.reset(),
-            Err(error) if error.is::<Namesake>() => return error,
+            Err(error) if error.is::<DuplicateName>() => return error,
             Err(error) => {
                 tracing::debug!(error = explain(&error), "failed to follow the cluster's settings");
                 sleep(backoff.delay()).await;
@@ -147,7 +147,7 @@ impl<'a> Follower<'a> {
         let nodes: Api<Node> = Api::all(client.clone());
         let node = bounded(nodes.get(&agent.name)).await?;
         if let Some(other) = reporting_address(&node) {
-            namesake::refuse_running(&agent.name, &other).await?;
+            duplicate_name::refuse_running(&agent.name, &other).await?;
         }
         let mut memory = local.load()?;
         if let Some(trial) = memory.trial.take() {

@@ -33,7 +33,7 @@ impl Publisher {
         let record = store.bytes(identity::KEY).await?.map(|entry| entry.content);
         let request = http::Request::get(format!("/api/v1/namespaces/{SYSTEM}")).body(Vec::new())?;
         let namespace = with_retries(|| self.0.request_text(request.clone())).await?;
-        Ok(Identity::of(record.as_deref(), Some(namespace.as_bytes()))?.id)
+        Ok(Identity::from_stored(record.as_deref(), Some(namespace.as_bytes()))?.id)
     }
 
     pub async fn read(&self, name: &str) -> anyhow::Result<Option<ConfigMap>> {

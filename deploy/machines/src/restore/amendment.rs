@@ -12,9 +12,9 @@ use apiserver_server::{Codec, FrontProxyCa, RevocationList};
 use futures::{StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 use support::Env;
-use trireme_backup::carried::{self, Schedule};
 use trireme_backup::objects::{Edit, decode, edits};
 use trireme_backup::record::{ClusterRecord, Field, TOKEN_DIRECTORY, token_id};
+use trireme_backup::{handover, settings};
 use trireme_config::flags::Server;
 use trireme_config::identity::{self, Relation};
 use trireme_config::store::{ORDER, StoreClient, TURN, UPGRADES};
@@ -22,7 +22,7 @@ use trireme_host::output::printable;
 
 /// The backup may have been taken during a roll-out, perhaps the very one that is being taken back.
 /// Servers publish the ConfigMaps again.
-const OF_THE_PAST: [&str; 8] = [
+const STALE_KEYS: [&str; 8] = [
     "/registry/masterleases",
     MACHINES,
     TURN,
@@ -32,7 +32,7 @@ const OF_THE_PAST: [&str; 8] = [
     "/registry/configmaps/kube-system/trireme-revocations",
     "/registry/configmaps/kube-system/trireme-settings",
 ];
-const OF_FORMER_CAS: [&str; 5] = [
+const FORMER_CA_KEYS: [&str; 5] = [
     FrontProxyCa::KEY,
     "/registry/trireme/rotation",
     "/registry/configmaps/kube-system/trireme-authorities",
@@ -40,7 +40,7 @@ const OF_FORMER_CAS: [&str; 5] = [
     "/registry/configmaps/kube-public/cluster-info",
 ];
 /// With the attachments or the nodes' ids, a CSI driver in a copy would detach the original's disks.
-const OF_THE_ORIGINAL: [&str; 7] = [
+const ORIGINAL_ONLY_KEYS: [&str; 7] = [
     "/registry/storage.k8s.io/volumeattachments",
     "/registry/storage.k8s.io/csinodes",
     crate::records::REPORTS,
@@ -81,11 +81,11 @@ impl Amendment {
         }
         // A copy must not keep a schedule that only a later release can read.
         if record.schedule.is_some() || self.relation == Relation::Copy {
-            store.remove(Schedule::KEY, false).await?;
+            store.remove(settings::KEY, false).await?;
         }
         if let Some(schedule) = &record.schedule {
             store
-                .replace_bytes(Schedule::KEY, 0, &schedule.seal(codec)?)
+                .replace_bytes(settings::KEY, 0, &schedule.seal(codec)?)
                 .await?;
         }
         for key in self.removals() {
@@ -127,13 +127,13 @@ impl Amendment {
     }
 
     fn removals(&self) -> Vec<&'static str> {
-        let mut keys = OF_THE_PAST.to_vec();
+        let mut keys = STALE_KEYS.to_vec();
         if self.has_new_trust {
-            keys.extend(OF_FORMER_CAS);
+            keys.extend(FORMER_CA_KEYS);
         }
         if self.relation == Relation::Copy {
-            keys.extend(OF_THE_ORIGINAL);
-            keys.extend(carried::PROGRESS);
+            keys.extend(ORIGINAL_ONLY_KEYS);
+            keys.extend(handover::PROGRESS);
         }
         keys
     }

@@ -8,10 +8,10 @@ use futures::future::join_all;
 use std::path::Path;
 use support::Env;
 use trireme_backup::bucket::Connection;
-use trireme_backup::carried::Schedule;
 use trireme_backup::record::{ClusterRecord, Field};
 use trireme_backup::relation::Tie;
 use trireme_backup::replay::is_being_written;
+use trireme_backup::settings::Settings;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::Server;
 use trireme_config::identity::Relation;
@@ -144,7 +144,7 @@ async fn refuse_if_shipping(
     is_take_over: bool,
 ) -> anyhow::Result<Option<String>> {
     let cluster = record.identity.id;
-    let is_shipping = match (record.schedule.as_ref().and_then(Schedule::bucket), given) {
+    let is_shipping = match (record.schedule.as_ref().and_then(Settings::bucket), given) {
         (Some((s3, connection)), _) => is_being_written(s3, connection, cluster).await,
         (None, Some(s3)) => is_being_written(s3, &Connection::read(s3)?, cluster).await,
         (None, None) => Ok(false),

@@ -20,13 +20,13 @@ use support::Env;
 use tokio::time::timeout;
 use trireme_backup::archive::Contents;
 use trireme_backup::record::{ClusterRecord, Field};
-use trireme_backup::relation::{self, Places, Tie};
+use trireme_backup::relation::{self, Addresses, Tie};
 use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
 use trireme_host::ip::{self, ELSEWHERE};
 
-/// How long a restore waits for the store that it replaces.
+/// How long a restore waits for the store that it readdresses.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is known of a cluster apart from the backup.
@@ -37,7 +37,7 @@ pub struct LaterState {
 
 impl LaterState {
     /// Returns what this machine knows of its cluster. A store that works knows best.
-    pub async fn of_machine(
+    pub async fn from_machine(
         env: &Env,
         exchange: &Exchange,
         machine: &Machine,
@@ -58,7 +58,7 @@ impl LaterState {
     }
 
     /// Returns what this machine knew of `cluster` when a restore of another one replaced it.
-    pub fn of_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
+    pub fn from_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
         Ok(exchange.replaced_keys()?.into_iter().rev().find_map(|directory| {
             let record = load_record(&directory)?;
             (record.identity.id == cluster).then(|| Self {
@@ -69,7 +69,7 @@ impl LaterState {
     }
 
     /// Returns what a later backup knows.
-    pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
+    pub fn from_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
         let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
         Ok(Self {
             record: Some(ClusterRecord::from_snapshot(
@@ -138,7 +138,7 @@ impl Source {
         }
         let saved = contents.server.as_deref().map(server_of).transpose()?;
         let endpoints = saved.iter().flat_map(|saved| saved.shared_endpoints()).collect();
-        let places = Places::of(
+        let addresses = Addresses::from_backup(
             &contents,
             saved.map(|saved| saved.address),
             endpoints,
@@ -151,7 +151,7 @@ impl Source {
             // Workers, store machines and servers of earlier releases have no record.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
-        let is_listed = places.nodes.contains(&address) || places.servers.contains(&address);
+        let is_listed = addresses.nodes.contains(&address) || addresses.servers.contains(&address);
         let is_member = match &own.record {
             Some(own) => {
                 let is_same_store = own.store.is_some() && own.store == inventory.store;
@@ -162,9 +162,9 @@ impl Source {
         };
         let tie = match options.relation() {
             _ if is_member => Tie::Member,
-            _ if is_proven && !places.servers.contains(&address) => Tie::Keys,
+            _ if is_proven && !addresses.servers.contains(&address) => Tie::Keys,
             Some(_) => Tie::None,
-            None => places.tie(address, &options.endpoints).await,
+            None => addresses.tie(address, &options.endpoints).await,
         };
         let (relation, reason) = relation::decide(options.relation(), tie)?;
         if let Some(other) = own.record.as_ref().filter(|_| !is_proven) {
@@ -178,7 +178,7 @@ impl Source {
             contents,
             decrypted,
             tie,
-            servers: places.servers,
+            servers: addresses.servers,
             relation,
             reason,
             has_later_state: false,
@@ -256,7 +256,7 @@ impl Source {
                 trust::renew(&mut self.contents.keys, &env.random, now)?;
                 self.has_new_trust = true;
                 remarks.push(format!("it is a COPY of cluster {original}, because {reason}"));
-                remarks.extend(OF_COPY.map(str::to_owned));
+                remarks.extend(COPY_REMARKS.map(str::to_owned));
                 if let Some(schedule) = &mut record.schedule {
                     remarks.extend(schedule.detach(now));
                 }
@@ -305,7 +305,7 @@ const UNREADABLE_SCHEDULE: &str = "WARNING: the schedule of backups is damaged, 
                                    it again with `trireme backup schedule` and --key-file";
 const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers; keep those switched off until you \
                               have run `trireme keys rotate`";
-const OF_COPY: [&str; 2] = [
+const COPY_REMARKS: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
     "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",
 ];

@@ -11,7 +11,7 @@ use clap::Parser as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use trireme_backup::archive::{Contents, SCHEDULE};
-use trireme_backup::released::Plan;
+use trireme_backup::legacy::Plan;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
@@ -275,7 +275,7 @@ impl Target {
 
     /// Returns the text of the configuration file.
     fn merge(self, sources: &Sources, remarks: &mut Vec<String>) -> anyhow::Result<String> {
-        let of_machine = sources
+        let from_machine = sources
             .former
             .as_ref()
             .or(self.is_same_machine.then_some(&sources.saved));
@@ -292,7 +292,7 @@ impl Target {
             let (source, reason) = match treatment {
                 Restored::Backup => (Some(&sources.saved), None),
                 Restored::Anew => (Some(&sources.new), None),
-                Restored::Machine => (of_machine, Some("describes the machine that saved the backup")),
+                Restored::Machine => (from_machine, Some("describes the machine that saved the backup")),
                 Restored::Dropped => (None, Some("belongs to the cluster of which this is a copy")),
             };
             if let Some(value) = source.and_then(|source| source.get(key)) {

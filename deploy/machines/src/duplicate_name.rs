@@ -25,18 +25,18 @@ const START_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
     "the machine at {address} is already the node {name}. Give this one another name with --name, after `trireme leave \
      --force` if it has joined; or remove the other one first"
 )]
-pub struct Namesake {
+pub struct DuplicateName {
     name: String,
     address: IpAddr,
 }
 
 /// Fails if another machine has this address, and an agent with the node's name answers there.
-pub async fn refuse_running(name: &str, address: &str) -> Result<(), Namesake> {
+pub async fn refuse_running(name: &str, address: &str) -> Result<(), DuplicateName> {
     let Some(address) = address.parse().ok().filter(|address| !is_local(*address)) else {
         return Ok(());
     };
     match UnverifiedServer::at(&SocketAddr::new(address, AGENT_PORT).to_string()).await {
-        Ok(agent) if agent.names().iter().any(|own| own == name) => Err(Namesake {
+        Ok(agent) if agent.names().iter().any(|own| own == name) => Err(DuplicateName {
             name: name.to_owned(),
             address,
         }),
@@ -45,7 +45,7 @@ pub async fn refuse_running(name: &str, address: &str) -> Result<(), Namesake> {
 }
 
 /// Fails if another machine runs as the agent's node. Succeeds if the cluster doesn't say so at once.
-pub async fn refuse_at_start(env: &Env, agent: &Agent) -> Result<(), Namesake> {
+pub async fn refuse_at_start(env: &Env, agent: &Agent) -> Result<(), DuplicateName> {
     let asking = async {
         let nodes: Api<Node> = Api::all(as_node(env, agent).ok()??);
         reporting_address(&nodes.get(&agent.name).await.ok()?)
@@ -77,7 +77,7 @@ pub async fn refuse_at_join(client: &kube::Client, name: &str, own: IpAddr) -> a
         refuse_running(name, &address.to_string()).await?;
         if start.elapsed() >= NODE_GRACE_PERIOD {
             let name = name.to_owned();
-            return Err(Namesake { name, address }.into());
+            return Err(DuplicateName { name, address }.into());
         }
         tokio::time::sleep(NODE_GRACE_PERIOD / 20).await;
     }

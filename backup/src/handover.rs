@@ -2,11 +2,8 @@
 
 use crate::bucket::{Bucket, Connection};
 use crate::folder;
-use crate::settings::{self, Damaged, Origin, Settings};
-use apiserver_server::Codec;
-use bytes::Bytes;
+use crate::settings::{Origin, Settings};
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 use std::path::Path;
 use trireme_formats::backup_policy::S3;
 use trireme_host::files;
@@ -18,36 +15,22 @@ pub const PROGRESS: [&str; 3] = [
     "/registry/coordination.k8s.io/leases/kube-system/trireme-backup-progress",
 ];
 
-/// It holds secrets, so it doesn't implement `Debug`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Schedule(Settings);
-
-impl Schedule {
-    pub const KEY: &str = settings::KEY;
-
-    pub fn open(codec: &Codec, value: &Bytes) -> Result<Self, Damaged> {
-        Settings::open(codec, value).map(Self)
-    }
-
-    pub fn seal(&self, codec: &Codec) -> serde_json::Result<Bytes> {
-        Ok(codec.seal(Self::KEY, &serde_json::to_vec(self)?))
-    }
-
+impl Settings {
     /// Returns the one that was chosen last. The time of a default is that of its first backup.
     pub fn later(one: Option<Self>, other: Option<Self>) -> Option<Self> {
-        let age = |Self(settings): &Self| (settings.origin != Origin::Default, settings.changed);
+        let age = |settings: &Self| (settings.origin != Origin::Default, settings.changed);
         one.into_iter().chain(other).max_by_key(age)
     }
 
     /// Takes away the places that a copy would share with its original. Returns a notice for each.
     pub fn detach(&mut self, now: Timestamp) -> Vec<String> {
-        let mut policy = self.0.policy.clone();
+        let mut policy = self.policy.clone();
         let bucket = policy.s3.take().map(|s3| s3.url);
         let folder = policy
             .folder
             .take_if(|folder| !files::entries(folder).is_ok_and(|found| found.is_empty()));
-        if policy != self.0.policy {
-            self.0 = Settings::chosen(Some(&self.0), policy, None, None, now);
+        if policy != self.policy {
+            *self = Settings::chosen(Some(self), policy, None, None, now);
         }
         let places = bucket
             .into_iter()
@@ -74,14 +57,10 @@ impl Schedule {
             "{} refuses the backup's credentials, so the cluster uses this machine's",
             s3.url
         );
-        let mut policy = self.0.policy.clone();
+        let mut policy = self.policy.clone();
         policy.s3 = Some(other);
-        self.0 = Settings::chosen(Some(&self.0), policy, None, Some(connection), Timestamp::now());
+        *self = Settings::chosen(Some(self), policy, None, Some(connection), Timestamp::now());
         Some(remark)
-    }
-
-    pub fn bucket(&self) -> Option<(&S3, &Connection)> {
-        self.0.policy.bucket().zip(self.0.connection.as_ref())
     }
 }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use trireme_formats::backup_policy::S3;
 
 #[derive(Default)]
-pub struct Places {
+pub struct Locations {
     /// A folder, or one file.
     pub path: Option<PathBuf>,
     pub bucket: Option<(S3, Connection)>,
@@ -19,7 +19,7 @@ pub struct Places {
     pub is_scheduled: bool,
 }
 
-impl Places {
+impl Locations {
     /// Returns the backup files, oldest first. Their time is that in their name, or that of their last change.
     pub fn files(&self) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
         match &self.path {
@@ -48,7 +48,7 @@ fn files_at(path: &Path) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
 }
 
 fn dated(file: PathBuf) -> anyhow::Result<(Timestamp, PathBuf)> {
-    let time = match folder::time_of(&file.file_name().unwrap_or_default().to_string_lossy()) {
+    let time = match folder::parse_time(&file.file_name().unwrap_or_default().to_string_lossy()) {
         Ok(time) => time,
         Err(_) => file.metadata()?.modified()?.try_into()?,
     };
