@@ -5,6 +5,8 @@ pub mod difference;
 pub mod requests;
 pub mod words;
 
+pub use words::parse_time;
+
 use crate::cluster::Cluster;
 use crate::output::Output;
 use crate::subject::{self, Subject};

@@ -9,7 +9,7 @@ mod command;
 mod dashboard;
 mod debug;
 pub mod diagnosis;
-mod history;
+pub mod history;
 pub mod leaders;
 pub mod output;
 pub mod status;

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_backup::passphrase::Passphrase;
+use trireme_client::history::parse_time;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
 use trireme_config::identity::Relation;
@@ -367,15 +368,4 @@ pub struct Upgrade {
     pub force: bool,
     #[command(flatten)]
     pub target: Target,
-}
-
-/// Parses a duration before now, or a time in RFC 3339.
-fn parse_time(text: &str) -> Result<jiff::Timestamp, &'static str> {
-    let before_now = || {
-        jiff::Timestamp::now()
-            .checked_sub(trireme_config::flags::duration(text).ok()?)
-            .ok()
-    };
-    let time = text.parse().ok().or_else(before_now);
-    time.ok_or("expected a duration such as 12h, or a time with its zone such as 2026-03-01T22:00:00Z")
 }
