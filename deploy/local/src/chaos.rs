@@ -1,59 +1,48 @@
-//! `trireme chaos`: chaos tests of an application (`run`) and of an operator (`operator`).
-//!
-//! Errors in printing are ignored, so that a test continues when the terminal is gone.
+//! `trireme chaos`: gives the chaos runner the selected cluster.
 
-mod check;
-mod machines;
-mod namespaces;
-mod operator;
-mod oracles;
-mod pods;
-mod probe;
-mod problems;
-mod reports;
-mod run;
-mod work;
-mod writes;
-
-use crate::cli::chaos::{Command, NO_VERDICT};
+use crate::cli::chaos::{Command, OperatorArgs, RunArgs};
+use crate::cluster::{Cluster, fault};
+use crate::{access, profile};
 use anyhow::Context as _;
-use chaos_engine::Verdict;
-use std::io::Write as _;
+use chaos_runner::cluster::KubeContext;
+use chaos_runner::{block_on, operator, run};
+use futures::TryFutureExt as _;
 use std::process::ExitCode;
-use std::time::Duration;
-use trireme_host::output::explain;
-
-const FAILED: u8 = 1;
+use trireme_config::api;
+use trireme_host::sudo;
+use trireme_machines::access::Access;
+use trireme_machines::cli::Target;
 
 /// Runs a chaos test, prints any error, and returns the exit code.
 pub fn run(command: Command) -> ExitCode {
-    // Run the writers, probes and checks on worker threads, because injecting a fault blocks the main thread.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
-    let verdict = runtime
-        .context("failed to start the async runtime")
-        .and_then(|runtime| {
-            let verdict = match &command {
-                Command::Run(options) => runtime.block_on(run::test(options)),
-                Command::Operator(options) => runtime.block_on(operator::test(options)).map(Some),
-            };
-            // Don't wait long: a probe may be blocked in a DNS lookup.
-            runtime.shutdown_timeout(Duration::from_secs(1));
-            verdict
-        });
-    match verdict {
-        Ok(None | Some(Verdict::Passed)) => ExitCode::SUCCESS,
-        Ok(Some(Verdict::Failed)) => ExitCode::from(FAILED),
-        Ok(Some(Verdict::Incomplete)) => ExitCode::from(NO_VERDICT),
-        Err(error) => {
-            let _closed_output = writeln!(std::io::stderr(), "trireme: {}", explain(&error));
-            ExitCode::from(NO_VERDICT)
+    match command {
+        Command::Run(RunArgs { selected, options }) => block_on(run::test(&options, &|| {
+            let name = &selected.profile;
+            crate::simulated::refuse(name)?;
+            sudo::require_root()?;
+            let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
+            Ok(Box::new(fault::Adapter::new(Cluster::open(name)?, guard)))
+        })),
+        Command::Operator(OperatorArgs { target, options }) => {
+            block_on(operator::test(&options, Box::pin(connect(&target))).map_ok(Some))
         }
     }
 }
 
-fn say(line: &str) {
-    let _closed_output = writeln!(std::io::stdout(), "{line}");
+async fn connect(target: &Target) -> anyhow::Result<KubeContext> {
+    let selection = access::as_user(target)?;
+    let access = Access::remote(&selection.access)?;
+    // A server on loopback isn't listed.
+    let api_servers = match access.api_servers().await {
+        Err(error) if api::is_status(&error, 404) => Vec::new(),
+        listed => listed.context("failed to list the API servers")?,
+    };
+    let local = profile::of_context(&selection.context).and_then(|name| Cluster::open(name).ok());
+    Ok(KubeContext {
+        name: selection.context,
+        access: fault::access(access, selection.access.server),
+        ca_pem: selection.access.ca_pem,
+        api_servers,
+        inventory: local.map(|cluster| fault::inventory(&cluster.profile)),
+    })
 }

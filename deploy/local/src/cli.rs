@@ -2,7 +2,6 @@
 
 pub mod chaos;
 pub mod minikube;
-pub mod url;
 
 use crate::profile::{self, regions};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};

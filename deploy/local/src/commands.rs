@@ -2,12 +2,13 @@
 
 use crate::cli::minikube::Driver;
 use crate::cli::{Command, Fault, Image, Node, Profile, Snapshot, Up};
+use crate::cluster;
 use crate::cluster::fault::command;
-use crate::cluster::{self, forwarder};
 use crate::load::{self, load_archive};
 use crate::twin;
 use crate::{chaos, choice, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
 use anyhow::{Context as _, bail, ensure};
+use chaos_runner::forwarder;
 use std::path::Path;
 use std::process::ExitCode;
 use trireme_client::addons;

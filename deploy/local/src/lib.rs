@@ -13,7 +13,6 @@ pub mod enclosure;
 mod firewall;
 mod health;
 mod image;
-mod interrupts;
 mod listings;
 mod load;
 mod logs;

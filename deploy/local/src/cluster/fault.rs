@@ -4,19 +4,18 @@
 //!   from the whole list. Frames are dropped and delayed at the switch and at the machines'
 //!   interfaces, so pods are affected too.
 //! - The delay between regions isn't a fault. It stays when everything is healed.
-//! - The faults of [`pods`] have a list too. All other faults are detected from the state of processes, disks
+//! - The faults of pods have a list too. All other faults are detected from the state of processes, disks
 //!   and clocks, so healing needs no record of them.
 //! - Network faults also apply to the host: a machine that is cut off from all others can't be
 //!   reached from the host.
 //! - Nothing here prints, because healing must also work when the terminal is gone.
 
+mod adapter;
 pub mod command;
-mod links;
-pub mod pods;
 mod queues;
 mod switch;
 
-pub use links::{Delay, HOST, Link, Links};
+pub use adapter::{Adapter, access, inventory};
 
 use crate::cluster::disk::Disk;
 use crate::cluster::forwarder::{self, FORWARDER};
@@ -24,6 +23,8 @@ use crate::cluster::{Cluster, pause};
 use crate::machine;
 use crate::profile::Profile;
 use anyhow::Context as _;
+use chaos_runner::links::Links;
+use chaos_runner::pod_faults;
 use rustix::process::Signal;
 use std::path::PathBuf;
 use trireme_host::files;
@@ -173,7 +174,7 @@ pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
 /// The first failure.
 pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
     let mut healed = set_links_and_rates(cluster, &Links::default()).await;
-    healed = healed.and(pods::end_all(&cluster.profile));
+    healed = healed.and(pod_faults::end_all(&cluster.profile.run_directory()));
     for machine in names(&cluster.profile) {
         healed = healed.and(restore_power(&cluster.profile, &machine).await);
         healed = healed.and(heal_disk(&cluster.profile, &machine));
@@ -186,7 +187,7 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
 /// Describes the current faults for `trireme status`, one per line.
 pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     let mut lines = load(profile)?.describe();
-    lines.extend(pods::describe(profile)?);
+    lines.extend(pod_faults::describe(&profile.run_directory())?);
     let processes = process::Processes::new(&profile.run_directory(), &profile.logs());
     if forwarder::file(profile).exists() && processes.find(FORWARDER).is_none() {
         lines.push("the process that delays packets has ended, so they are dropped".to_owned());
@@ -248,7 +249,11 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     let clocks = names(profile)
         .into_iter()
         .map(|machine| clock_file(profile, &machine));
-    for file in clocks.chain([file(profile), forwarder::file(profile), pods::file(profile)]) {
+    for file in clocks.chain([
+        file(profile),
+        forwarder::file(profile),
+        pod_faults::file(&profile.run_directory()),
+    ]) {
         match std::fs::remove_file(file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use trireme_config::configuration::API_PORT;
 
 /// The name of the server of a cluster without a topology.
-pub const CONTROL_PLANE: &str = "control-plane";
+pub const CONTROL_PLANE: &str = chaos_runner::links::CONTROL_PLANE;
 
 static SERVER: LazyLock<Machine> = LazyLock::new(|| Machine {
     name: CONTROL_PLANE.to_owned(),

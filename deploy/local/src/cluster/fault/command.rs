@@ -1,11 +1,12 @@
 //! `trireme fault`: injects a single fault, which lasts until the user heals it.
 
-use super::{Delay, Link, Links, load, names, set_links_and_rates};
+use super::{load, names, set_links_and_rates};
 use crate::cli::{self, Fault};
 use crate::cluster::disk::Disk;
 use crate::cluster::{Cluster, fault};
 use crate::profile;
 use anyhow::{Context as _, ensure};
+use chaos_runner::links::{Delay, Link, Links};
 use trireme_host::sudo;
 
 /// Runs a `trireme fault` subcommand.

@@ -1,10 +1,10 @@
 //! Limits the bandwidth of links with the kernel's queueing disciplines (tc).
 
-use super::links::{Link, Links};
 use super::switch::port;
 use crate::cluster::CONTROL_PLANE;
 use crate::network::{self, Device};
 use crate::profile::Profile;
+use chaos_runner::links::{Link, Links};
 use std::collections::BTreeMap;
 use trireme_host::command::run;
 

@@ -1,14 +1,16 @@
 //! The nftables rules of the cluster's bridge (the "switch").
 //! They drop frames, or redirect them to the forwarder process, which delays them.
 
-use super::links::{HOST, Link, Links};
-use crate::cluster::forwarder::{self, PORT as DELAYED};
+use crate::cluster::forwarder;
 use crate::cluster::{CONTROL_PLANE, Cluster};
 use crate::network::{self, Device};
 use crate::profile::Profile;
 use anyhow::Context as _;
+use chaos_runner::forwarder::PORT as DELAYED;
+use chaos_runner::links::{HOST, Link, Links};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::time::Duration;
 use trireme_host::command::run_with_input;
 
 /// The name of our nftables tables in the `bridge` and `netdev` families.
@@ -20,7 +22,7 @@ type Addresses<'a> = BTreeMap<&'a str, String>;
 /// Replaces all rules in one transaction.
 pub async fn apply(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     let profile = &cluster.profile;
-    let delays = links.delays(profile);
+    let delays = delays(links, profile);
     let ends: BTreeSet<&str> = delays.keys().flat_map(|(from, to)| [*from, *to]).collect();
     let mut addresses = Addresses::new();
     for end in ends {
@@ -146,10 +148,81 @@ pub fn port(profile: &Profile, name: &str) -> anyhow::Result<String> {
     Ok(network::port(machine))
 }
 
+/// Returns the delay of each sender and receiver pair that has one.
+/// Delays from regions and from faults add up.
+fn delays<'a>(links: &'a Links, profile: &'a Profile) -> BTreeMap<(&'a str, &'a str), Duration> {
+    let mut delays = BTreeMap::new();
+    let mut add = |from: &'a str, to: &'a str, delay: Duration| {
+        if from != to && !delay.is_zero() {
+            *delays.entry((from, to)).or_default() += delay;
+        }
+    };
+    if let Some(regions) = &profile.regions {
+        for from in profile.machines() {
+            for to in profile.machines() {
+                add(&from.name, &to.name, regions.delay(from, to));
+            }
+        }
+    }
+    let all: Vec<&str> = profile
+        .machines()
+        .map(|machine| &*machine.name)
+        .chain([HOST, CONTROL_PLANE])
+        .collect();
+    let ends = |end: &'a Option<String>| end.as_deref().map_or_else(|| all.clone(), |one| vec![one]);
+    for (link, delay) in &links.slow {
+        for from in ends(&link.from) {
+            for to in ends(&link.to) {
+                add(
+                    from,
+                    to,
+                    Duration::from_millis(delay.milliseconds.unwrap_or(0).into()),
+                );
+            }
+        }
+    }
+    delays
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::links::tests::{link, profile};
-    use super::{Addresses, matches};
+    use super::{Addresses, Link, Links, delays, matches};
+    use crate::profile::{Profile, Role};
+    use chaos_runner::links::Delay;
+
+    /// Returns a profile with three nodes; the first and the third are in the same region.
+    fn profile() -> Profile {
+        let text = r#"{"version": 3, "name": "blue", "slot": 0, "nodes": [],
+                       "regions": {"names": ["eu", "us"], "round_trip_ms": 80}}"#;
+        let mut profile: Profile = serde_json::from_str(text).expect("a profile");
+        profile.grow(Role::Node, 3).expect("room");
+        profile
+    }
+
+    fn link(from: &str, to: &str) -> Link {
+        let [from, to] = [from, to].map(|name| (name != "*").then(|| name.to_owned()));
+        Link { from, to }
+    }
+
+    #[test]
+    fn a_fault_adds_to_the_delay_between_regions_which_stays() {
+        let profile = profile();
+        let mut links = Links::default();
+        let delays = |links: &Links| {
+            let delays = delays(links, &profile);
+            ["blue-2", "blue-3", "host"].map(|to| delays.get(&("blue-1", to)).map(|delay| delay.as_millis()))
+        };
+        links.slow(
+            link("blue-1", "*"),
+            Delay {
+                rate: None,
+                milliseconds: Some(100),
+            },
+        );
+        assert_eq!(delays(&links), [Some(140), Some(100), Some(100)]);
+        links.heal(&["blue-1".to_owned()]);
+        assert_eq!(delays(&links), [Some(40), None, None]);
+    }
 
     #[test]
     fn a_link_is_cut_in_every_hook_that_it_passes() {

@@ -4,7 +4,7 @@
 //! So a later write can't hide the loss of an earlier one.
 
 use super::namespaces;
-use crate::cluster::Cluster;
+use crate::cluster::{Access, Cluster};
 use anyhow::bail;
 use chaos_engine::{Durability, Journal, LostWrite, SeriesId, Source};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -17,10 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use trireme_config::api;
-use trireme_config::configuration::API_PORT;
 use trireme_host::output::explain;
-use trireme_machines::access::Access;
+use trireme_host::requests;
 
 /// The label that marks the namespaces of chaos runs.
 pub const LABEL: &str = "trireme.io/chaos-test";
@@ -46,16 +44,16 @@ pub struct Writes {
 
 impl Writes {
     /// Creates a namespace, and deletes those that earlier runs have left.
-    pub async fn prepare(cluster: &Cluster) -> anyhow::Result<Self> {
-        let profile = &cluster.profile;
+    pub async fn prepare(cluster: &dyn Cluster) -> anyhow::Result<Self> {
         let access = cluster.access()?;
         namespaces::delete_all(&access.client, LABEL).await?;
         let namespace = namespaces::create(&access.client, LABEL).await?;
-        let servers = profile.servers.iter().filter(|_| profile.servers.len() > 1);
-        let servers = servers.map(|server| format!("{}:{API_PORT}", profile.address_of(server)));
+        let hosts = &cluster.inventory().hosts;
+        let servers = Vec::from_iter(hosts.iter().filter_map(|host| host.api.clone()));
+        let servers = servers.iter().filter(|_| servers.len() > 1).cloned();
         Ok(Self {
             namespace,
-            addresses: [profile.api_address()].into_iter().chain(servers).collect(),
+            addresses: [access.server.clone()].into_iter().chain(servers).collect(),
             access: Arc::new(access),
             acknowledged: Arc::default(),
         })
@@ -86,7 +84,7 @@ impl Writes {
                 let maps = connection
                     .take()
                     .map_or_else(|| self.maps(&self.addresses[writer]), Ok)?;
-                api::bounded(put(&maps, &key.0, &key.1)).await?;
+                requests::bounded(put(&maps, &key.0, &key.1)).await?;
                 // Reuse the connection only after a success.
                 // After a failure, reconnect, as a new `kubectl` process would.
                 connection = Some(maps);
@@ -115,7 +113,7 @@ impl Writes {
             .take(if everywhere { usize::MAX } else { 1 })
         {
             let read = || async { Ok(self.read(address).await.map_err(|error| explain(&error))) };
-            lost = match api::wait_for(time_limit, read).await {
+            lost = match requests::wait_for(time_limit, read).await {
                 Ok(stored) => missing(&acknowledged, &stored),
                 Err(error) => return Durability::Unchecked(format!("failed to read at {address}: {error}")),
             };
@@ -144,7 +142,7 @@ impl Writes {
         let mut stored = BTreeSet::new();
         let mut page = ListParams::default().limit(MAPS_PER_PAGE);
         loop {
-            let list = api::bounded(maps.list(&page)).await?;
+            let list = requests::bounded(maps.list(&page)).await?;
             for map in &list.items {
                 let intact = map.data.iter().flatten().filter(|(key, value)| key == value);
                 stored.extend(intact.map(|(key, _)| (map.name_any(), key.clone())));

@@ -1,7 +1,8 @@
 //! The users of the operator and of the steps, and their kubeconfigs.
 
-use crate::chaos::namespaces;
-use crate::cli::chaos::Operator;
+use crate::cli::Operator;
+use crate::cluster::KubeContext;
+use crate::namespaces;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,9 +12,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use trireme_config::api;
-use trireme_config::kubeconfig::Selection;
 use trireme_host::files;
+use trireme_host::requests;
 
 /// The label of the test's namespaces.
 pub const LABEL: &str = "trireme.io/chaos-operator";
@@ -40,16 +40,16 @@ fn user(namespace: &str, name: &str) -> String {
 }
 
 impl Accounts {
-    pub fn new(options: &Operator, selection: &Selection, client: &kube::Client) -> Self {
+    pub fn new(options: &Operator, context: &KubeContext) -> Self {
         let namespace = namespaces::new_name();
-        let access = &selection.access;
+        let access = &context.access;
         let account = options
             .service_account
             .clone()
             .unwrap_or_else(|| (namespace.clone(), OPERATOR.to_owned()));
         Self {
-            client: client.clone(),
-            cluster: json!({"server": format!("https://{}", access.server), "certificate-authority-data": STANDARD.encode(&access.ca_pem)}),
+            client: access.client.clone(),
+            cluster: json!({"server": format!("https://{}", access.server), "certificate-authority-data": STANDARD.encode(&context.ca_pem)}),
             operator: options
                 .user
                 .clone()
@@ -137,6 +137,6 @@ impl Accounts {
 
     async fn post(&self, path: &str, object: Value) -> anyhow::Result<Value> {
         let request = super::objects::request(http::Method::POST, path, &object)?;
-        api::bounded(self.client.request(request)).await
+        requests::bounded(self.client.request(request)).await
     }
 }

@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use support::Random;
-use trireme_config::api;
+use trireme_host::requests;
 
 const PARALLEL_READS: usize = 8;
 
@@ -175,8 +175,8 @@ async fn send(
     body: &Value,
 ) -> anyhow::Result<Option<Value>> {
     let request = request(method.clone(), path, body)?;
-    match api::with_retries(|| client.request(request.clone())).await {
-        Err(error) if api::is_status(&error, 404) || api::is_status(&error, 409) => Ok(None),
+    match requests::with_retries(|| client.request(request.clone())).await {
+        Err(error) if requests::is_status(&error, 404) || requests::is_status(&error, 409) => Ok(None),
         sent => sent
             .map(Some)
             .with_context(|| format!("failed to {method} {path}")),

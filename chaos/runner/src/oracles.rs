@@ -7,9 +7,8 @@ mod history;
 mod observations;
 mod recorder;
 
-use crate::cluster::Cluster;
-use crate::cluster::fault::pods::Sandbox;
-use crate::profile::{Profile, Role};
+use crate::cluster::{Cluster, Inventory};
+use crate::pod_faults::Sandbox;
 use anyhow::Context as _;
 use chaos_engine::{Finding, Journal, Judgement};
 use chaos_oracles::editor::{Calls, Editor};
@@ -61,13 +60,13 @@ struct Client {
 impl Oracles {
     /// Starts to record a run of this length. The editors use `namespace`.
     pub async fn start(
-        cluster: &Cluster,
+        cluster: &dyn Cluster,
         namespace: &str,
         journal: &Journal,
         duration: Duration,
         shifts_clocks: bool,
     ) -> anyhow::Result<Self> {
-        let profile = &cluster.profile;
+        let inventory = cluster.inventory();
         let access = cluster.access()?;
         let history = History::new(namespace, shifts_clocks);
         let recorder = Recorder::start(cluster, history, journal).await;
@@ -79,8 +78,9 @@ impl Oracles {
             census: Arc::default(),
             clients: JoinSet::new(),
         };
-        for server in profile.all_of(Role::Server) {
-            let maps = Api::<ConfigMap>::namespaced(access.client_of(&profile.api_of(server))?, namespace);
+        for server in &inventory.hosts {
+            let Some(address) = &server.api else { continue };
+            let maps = Api::<ConfigMap>::namespaced(access.client_of(address)?, namespace);
             let client = Client {
                 name: server.name.clone(),
                 random: Random::from_os(),
@@ -105,7 +105,7 @@ impl Oracles {
             });
         }
         oracles.clients.spawn(count_pods(
-            profile.clone(),
+            inventory.clone(),
             journal.clone(),
             Arc::clone(&oracles.census),
         ));
@@ -191,11 +191,9 @@ impl Oracles {
 }
 
 /// Runs until it is dropped.
-async fn count_pods(profile: Profile, journal: Journal, census: Arc<Mutex<Census>>) {
+async fn count_pods(inventory: Inventory, journal: Journal, census: Arc<Mutex<Census>>) {
     let count = || {
-        let nodes = profile
-            .with_runtime()
-            .map(|node| (node, Sandbox::all_of(&profile, node)));
+        let nodes = inventory.nodes().map(|node| (node, Sandbox::all_of(node)));
         let pods = Vec::from_iter(
             nodes.flat_map(|(node, sandboxes)| sandboxes.into_iter().map(|sandbox| (&*node.name, sandbox))),
         );

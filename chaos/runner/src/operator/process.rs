@@ -1,10 +1,9 @@
 //! Starts, kills and stops the operator: a command on this machine, or the pods of a ServiceAccount.
 
-use crate::chaos::check::{self, Group};
-use crate::chaos::{pods, say};
-use crate::cli::chaos::Operator;
-use crate::cluster::Cluster;
-use crate::profile;
+use crate::check::{self, Group};
+use crate::cli::Operator;
+use crate::cluster::{Inventory, KubeContext};
+use crate::{say, workloads};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -16,7 +15,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use trireme_config::api;
+use trireme_host::requests;
 
 /// An operator that exits by itself is started again after this time, as a kubelet would do it.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -25,7 +24,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Process {
     Command(Command),
     Pods {
-        cluster: Box<Cluster>,
+        cluster: Box<Inventory>,
         client: kube::Client,
         account: (String, String),
     },
@@ -44,8 +43,8 @@ pub struct Command {
 }
 
 impl Process {
-    pub fn new(options: &Operator, context: &str, client: &kube::Client, log: PathBuf) -> Self {
-        let cluster = profile::of_context(context).and_then(|name| Cluster::open(name).ok());
+    pub fn new(options: &Operator, context: &KubeContext, log: PathBuf) -> Self {
+        let cluster = context.inventory.clone();
         match (&options.command, &options.service_account, cluster) {
             (Some(script), ..) => Self::Command(Command {
                 script: script.clone(),
@@ -56,7 +55,7 @@ impl Process {
             }),
             (None, Some(account), Some(cluster)) => Self::Pods {
                 cluster: Box::new(cluster),
-                client: client.clone(),
+                client: context.access.client.clone(),
                 account: account.clone(),
             },
             (None, Some(_), None) => {
@@ -177,17 +176,18 @@ impl Command {
 
 /// A pod with a controller is replaced, because the restarts of a container would take longer each time.
 async fn kill_pods(
-    cluster: &Cluster,
+    cluster: &Inventory,
     client: &kube::Client,
     namespace: &str,
     name: &str,
 ) -> anyhow::Result<()> {
     let of_account = ListParams::default().fields(&format!("spec.serviceAccountName={name}"));
-    let listed = api::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;
+    let listed =
+        requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;
     let running = Vec::from_iter(
         listed
             .iter()
-            .filter_map(|pod| Some((pod, pods::sandbox_of(cluster, pod)?.1))),
+            .filter_map(|pod| Some((pod, workloads::sandbox_of(cluster, pod)?.1))),
     );
     ensure!(
         !running.is_empty(),
@@ -199,14 +199,14 @@ async fn kill_pods(
         sandbox.signal(Signal::STOP);
         let doomed = KillOnDrop(sandbox);
         if !pod.owner_references().is_empty() {
-            pods::delete(client, &doomed.0, DeleteParams::default().grace_period(0)).await?;
+            workloads::delete(client, &doomed.0, DeleteParams::default().grace_period(0)).await?;
         }
     }
     Ok(())
 }
 
 /// Kills a pod when it is dropped, so that no error or interrupt leaves the pod suspended.
-struct KillOnDrop(crate::cluster::fault::pods::Sandbox);
+struct KillOnDrop(crate::pod_faults::Sandbox);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {

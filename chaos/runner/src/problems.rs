@@ -3,8 +3,8 @@
 use chaos_engine::{Journal, Problem};
 use std::time::Duration;
 use tokio::time::sleep;
+use trireme_client::diagnosis::{self, EVERYTHING};
 use trireme_host::output::printable;
-use trireme_machines::diagnosis::{self, EVERYTHING};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -2,7 +2,7 @@
 //! pod nor its node has to cooperate.
 //!
 //! A pod is recorded before it gets a fault that lasts, so that `trireme fault heal` can end what
-//! a killed run has left.
+//! a killed run has left. The record is in `directory`, the cluster's run directory.
 
 mod network;
 mod sandbox;
@@ -10,11 +10,10 @@ mod sandbox;
 pub use network::Ranges;
 pub use sandbox::Sandbox;
 
-use crate::profile::Profile;
 use chaos_engine::PodEffect;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Hit {
@@ -24,7 +23,7 @@ struct Hit {
 
 /// Begins a fault. `ranges` is needed only for a partition. Returns why it can have no effect, if so.
 pub fn begin(
-    profile: &Profile,
+    directory: &Path,
     sandbox: &Sandbox,
     effect: PodEffect,
     ranges: &Ranges,
@@ -36,13 +35,13 @@ pub fn begin(
         PodEffect::Kill => sandbox.signal(Signal::KILL),
         PodEffect::Delete => {}
         PodEffect::Pause => {
-            change(profile, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            change(directory, |hits| hits.push(Hit::of(sandbox, effect)))?;
             sandbox.signal(Signal::STOP);
         }
         // These rules would cut the whole node off.
         _ if !sandbox.has_own_network() => return Ok(Some("uses the network of its node")),
         _ => {
-            change(profile, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            change(directory, |hits| hits.push(Hit::of(sandbox, effect)))?;
             match network::begin(sandbox, effect, ranges) {
                 Err(_) if !sandbox.exists() => return Ok(Some("has ended")),
                 begun => begun?,
@@ -57,27 +56,27 @@ pub fn has_met_nothing(sandbox: &Sandbox, effect: PodEffect) -> bool {
     network::packets(sandbox, name(effect)) == Some(0)
 }
 
-pub fn end(profile: &Profile, sandbox: &Sandbox, effect: PodEffect) -> anyhow::Result<()> {
+pub fn end(directory: &Path, sandbox: &Sandbox, effect: PodEffect) -> anyhow::Result<()> {
     let hit = Hit::of(sandbox, effect);
-    if load(profile)?.contains(&hit) {
+    if load(directory)?.contains(&hit) {
         hit.end()?;
-        change(profile, |hits| hits.retain(|other| *other != hit))?;
+        change(directory, |hits| hits.retain(|other| *other != hit))?;
     }
     Ok(())
 }
 
-pub(super) fn end_all(profile: &Profile) -> anyhow::Result<()> {
-    let hits = load(profile)?;
+pub fn end_all(directory: &Path) -> anyhow::Result<()> {
+    let hits = load(directory)?;
     hits.iter().map(Hit::end).fold(Ok(()), Result::and)?;
     if hits.is_empty() {
         Ok(())
     } else {
-        change(profile, Vec::clear)
+        change(directory, Vec::clear)
     }
 }
 
-pub(super) fn describe(profile: &Profile) -> anyhow::Result<Vec<String>> {
-    let hits = load(profile)?.into_iter().filter(|hit| hit.sandbox.exists());
+pub fn describe(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let hits = load(directory)?.into_iter().filter(|hit| hit.sandbox.exists());
     Ok(hits
         .map(|hit| format!("pod {} has the fault `{}`", hit.sandbox.name, hit.fault))
         .collect())
@@ -115,20 +114,20 @@ fn name(effect: PodEffect) -> &'static str {
     }
 }
 
-pub(super) fn file(profile: &Profile) -> PathBuf {
-    profile.run_directory().join("pod-faults.json")
+pub fn file(directory: &Path) -> PathBuf {
+    directory.join("pod-faults.json")
 }
 
-fn record(profile: &Profile) -> disk::Checkpoint<Vec<Hit>> {
-    disk::Checkpoint::new(file(profile), "run `trireme stop` and `trireme start`")
+fn record(directory: &Path) -> disk::Checkpoint<Vec<Hit>> {
+    disk::Checkpoint::new(file(directory), "run `trireme stop` and `trireme start`")
 }
 
-fn load(profile: &Profile) -> anyhow::Result<Vec<Hit>> {
-    Ok(record(profile).load()?.unwrap_or_default())
+fn load(directory: &Path) -> anyhow::Result<Vec<Hit>> {
+    Ok(record(directory).load()?.unwrap_or_default())
 }
 
-fn change(profile: &Profile, edit: impl FnOnce(&mut Vec<Hit>)) -> anyhow::Result<()> {
-    let mut hits = load(profile)?;
+fn change(directory: &Path, edit: impl FnOnce(&mut Vec<Hit>)) -> anyhow::Result<()> {
+    let mut hits = load(directory)?;
     edit(&mut hits);
-    Ok(record(profile).save(&hits)?)
+    Ok(record(directory).save(&hits)?)
 }

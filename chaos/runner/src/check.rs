@@ -1,7 +1,6 @@
 //! Runs a user's commands: `--check` and `--invariant` again and again, but never twice at once,
 //! and others once.
 
-use crate::profile::Profile;
 use anyhow::bail;
 use chaos_engine::{Journal, SeriesId, Source};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -51,16 +50,16 @@ pub enum Exit {
 
 impl Check {
     /// Creates a check. A run that takes longer than `max_outage` (at least one second) is killed.
-    pub fn new(profile: &Profile, command: &str, max_outage: Duration) -> Self {
+    pub fn new(profile: &str, command: &str, max_outage: Duration) -> Self {
         Self {
             source: Source::Application,
             command: command.to_owned(),
-            profile: profile.name.clone(),
+            profile: profile.to_owned(),
             time_limit: max_outage.max(INTERVAL),
         }
     }
 
-    pub fn invariant(profile: &Profile, command: &str) -> Self {
+    pub fn invariant(profile: &str, command: &str) -> Self {
         Self {
             source: Source::Invariant,
             ..Self::new(profile, command, INVARIANT_TIMEOUT)

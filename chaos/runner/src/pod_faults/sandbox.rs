@@ -1,6 +1,6 @@
 //! Finds the processes of pods in containerd's state directory. That also works while a node's runtime hangs.
 
-use crate::profile::{Machine, Profile};
+use crate::cluster::Host;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_host::process::{self, Identity};
 
-const BUNDLES: &str = "containerd/io.containerd.runtime.v2.task/k8s.io";
+const BUNDLES: &str = "io.containerd.runtime.v2.task/k8s.io";
 
 /// The sandbox of a pod. Its shim is the parent of all its containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +22,11 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Returns the sandboxes that run on a node.
-    pub fn all_of(profile: &Profile, node: &Machine) -> Vec<Self> {
-        let bundles = std::fs::read_dir(profile.run_directory_of(node).join(BUNDLES));
+    pub fn all_of(node: &Host) -> Vec<Self> {
+        let bundles = node
+            .runtime
+            .as_ref()
+            .and_then(|state| std::fs::read_dir(state.join(BUNDLES)).ok());
         bundles
             .into_iter()
             .flatten()

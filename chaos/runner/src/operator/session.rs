@@ -3,6 +3,7 @@
 use super::accounts::Accounts;
 use super::objects;
 use super::process::Process;
+use crate::cluster::KubeContext;
 use anyhow::{Context as _, bail};
 use api_faults::{Action, Notice, ORDERS, Order, SESSION};
 use chaos_engine::operator::{Director, Reaction};
@@ -15,8 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, interval};
-use trireme_config::api;
-use trireme_machines::access::Access;
+use trireme_host::requests;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -35,13 +35,9 @@ pub struct Session {
 
 impl Session {
     /// Opens a session with each API server. It lasts until the notices are dropped.
-    pub async fn open(access: &Access, accounts: &Accounts) -> anyhow::Result<(Self, Notices)> {
-        // A server on loopback isn't listed.
-        let listed = match access.api_servers().await {
-            Err(error) if api::is_status(&error, 404) => Vec::new(),
-            listed => listed.context("failed to list the API servers")?,
-        };
-        let servers = match &listed[..] {
+    pub async fn open(context: &KubeContext, accounts: &Accounts) -> anyhow::Result<(Self, Notices)> {
+        let access = &context.access;
+        let servers = match &context.api_servers[..] {
             [] | [_] => vec![access.client.clone()],
             all => all
                 .iter()
@@ -55,8 +51,8 @@ impl Session {
                 SESSION,
                 &json!({"users": [accounts.operator, accounts.steps]}),
             )?;
-            let lines = match api::bounded(server.request_stream(request)).await {
-                Err(error) if api::is_status(&error, 404) || api::is_status(&error, 405) => {
+            let lines = match requests::bounded(server.request_stream(request)).await {
+                Err(error) if requests::is_status(&error, 404) || requests::is_status(&error, 405) => {
                     bail!(
                         "this cluster has no API faults; `trireme up --driver simulated --api-faults -p NAME` creates one that has"
                     )

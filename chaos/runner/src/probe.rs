@@ -5,12 +5,12 @@
 
 use crate::cli::url::Url;
 use crate::cluster::Cluster;
-use crate::service::node_ports;
 use anyhow::{Context as _, bail, ensure};
 use chaos_engine::{Journal, SeriesId};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http::Uri;
+use k8s_openapi::api::core::v1::Service;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,8 +18,8 @@ use std::time::Duration;
 use support::tls::ClientTls;
 use support::{Network as _, TokioNetwork};
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use trireme_config::api;
 use trireme_host::output::explain;
+use trireme_host::requests;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The request timeout is `--max-outage`, clamped to this minimum and maximum.
@@ -46,7 +46,7 @@ pub enum ProbeError {
 impl Probe {
     /// # Errors
     /// When the URL names a Service that the host can't reach.
-    pub async fn new(cluster: &Cluster, url: &Url, max_outage: Duration) -> anyhow::Result<Self> {
+    pub async fn new(cluster: &dyn Cluster, url: &Url, max_outage: Duration) -> anyhow::Result<Self> {
         let is_secure = url.0.scheme_str() == Some("https");
         let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let addresses = match url.service() {
@@ -135,33 +135,32 @@ impl fmt::Display for Probe {
 
 /// Returns the `address:nodePort` of a Service's port for every node.
 async fn on_nodes(
-    cluster: &Cluster,
+    cluster: &dyn Cluster,
     namespace: &str,
     name: &str,
     port: u16,
 ) -> anyhow::Result<Vec<(String, Option<usize>)>> {
-    let service = api::service(&cluster.client()?, namespace, name).await?;
-    let ports = node_ports(&service);
-    let Some(found) = ports
-        .iter()
-        .find(|found| found.is_tcp && found.of_service == port)
-    else {
+    let services = kube::Api::<Service>::namespaced(cluster.access()?.client, namespace);
+    let service = requests::bounded(services.get_opt(name)).await?;
+    let service = service.with_context(|| format!("no Service `{name}` in namespace `{namespace}`"))?;
+    let ports = service.spec.and_then(|spec| spec.ports).unwrap_or_default();
+    let found = ports.iter().find(|found| {
+        found.port == i32::from(port) && matches!(found.protocol.as_deref(), None | Some("TCP"))
+    });
+    let Some(node_port) = found.and_then(|found| found.node_port) else {
         bail!(
             "Service `{name}` has no node port for TCP port {port}; the Service must have that port, and type NodePort or LoadBalancer"
         );
     };
-    let profile = &cluster.profile;
-    let nodes = if profile.nodes.is_empty() {
-        &profile.servers
-    } else {
-        &profile.nodes
-    };
-    ensure!(!nodes.is_empty(), "the cluster has no node");
-    let addresses = nodes.iter().map(|node| {
-        let index = profile.all_machines().position(|machine| machine == node);
-        (format!("{}:{}", profile.address_of(node), found.number), index)
-    });
-    Ok(addresses.collect())
+    let inventory = cluster.inventory();
+    // Servers get requests only in a cluster without workers.
+    let has_workers = inventory.nodes().any(|node| node.api.is_none());
+    let hosts = inventory.hosts.iter().enumerate();
+    let nodes = hosts.filter(|(_, host)| host.runtime.is_some() && host.api.is_none() == has_workers);
+    let addresses =
+        Vec::from_iter(nodes.map(|(index, node)| (format!("{}:{node_port}", node.address), Some(index))));
+    ensure!(!addresses.is_empty(), "the cluster has no node");
+    Ok(addresses)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Finds the pods that a target names, and gives them their faults.
 
-use crate::cluster::Cluster;
-use crate::cluster::fault::pods::{self, Ranges, Sandbox};
+use crate::cluster::Inventory;
+use crate::pod_faults::{self, Ranges, Sandbox};
 use anyhow::Context as _;
-use chaos_engine::{Choice, Layout, PodEffect, Pods};
+use chaos_engine::{Choice, PodEffect, Pods};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
@@ -11,12 +11,10 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use trireme_config::api;
-use trireme_config::simulated_nodes::real_nodes;
+use trireme_host::requests;
 
 pub struct Workloads<'a> {
-    cluster: &'a Cluster,
-    layout: &'a Layout,
+    inventory: &'a Inventory,
     client: kube::Client,
     /// The sandboxes that were ever found. Their indexes are the engine's ids.
     sandboxes: RefCell<Vec<Sandbox>>,
@@ -28,16 +26,15 @@ pub struct Workloads<'a> {
 }
 
 impl<'a> Workloads<'a> {
-    pub fn new(cluster: &'a Cluster, layout: &'a Layout) -> anyhow::Result<Self> {
-        Ok(Self {
-            client: cluster.client()?,
-            cluster,
-            layout,
+    pub fn new(inventory: &'a Inventory, client: kube::Client) -> Self {
+        Self {
+            inventory,
+            client,
             sandboxes: RefCell::default(),
             known: RefCell::default(),
             ranges: RefCell::default(),
             missed: RefCell::default(),
-        })
+        }
     }
 
     /// Returns the matching pods that run, sorted by name. While the API is away, its last answer is used.
@@ -59,7 +56,7 @@ impl<'a> Workloads<'a> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), &wanted.namespace);
         let mut found = match &wanted.choice {
             Choice::One(selector) | Choice::All(selector) => {
-                api::bounded(pods.list(&ListParams::default().labels(selector)))
+                requests::bounded(pods.list(&ListParams::default().labels(selector)))
                     .await?
                     .items
             }
@@ -73,7 +70,7 @@ impl<'a> Workloads<'a> {
     /// client-go's users append `_` and a UUID.
     async fn holder(&self, namespace: &str, lease: &str) -> anyhow::Result<Vec<Pod>> {
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
-        let holder = api::bounded(leases.get_opt(lease))
+        let holder = requests::bounded(leases.get_opt(lease))
             .await?
             .and_then(|lease| lease.spec?.holder_identity);
         let name = holder.as_deref().and_then(|holder| holder.split('_').next());
@@ -81,7 +78,7 @@ impl<'a> Workloads<'a> {
             return Ok(Vec::new());
         };
         let named = ListParams::default().fields(&format!("metadata.name={name}"));
-        let all = api::bounded(Api::<Pod>::all(self.client.clone()).list(&named))
+        let all = requests::bounded(Api::<Pod>::all(self.client.clone()).list(&named))
             .await?
             .items;
         let (beside, others): (Vec<Pod>, Vec<Pod>) = all
@@ -96,12 +93,15 @@ impl<'a> Workloads<'a> {
     }
 
     async fn read_ranges(&self) -> anyhow::Result<Ranges> {
-        let nodes = api::bounded(Api::<Node>::all(self.client.clone()).list(&real_nodes())).await?;
+        let nodes =
+            requests::bounded(Api::<Node>::all(self.client.clone()).list(&ListParams::default())).await?;
         let services =
-            api::bounded(Api::<ServiceCIDR>::all(self.client.clone()).list(&ListParams::default())).await?;
+            requests::bounded(Api::<ServiceCIDR>::all(self.client.clone()).list(&ListParams::default()))
+                .await?;
         Ok(Ranges {
             pods: nodes
                 .into_iter()
+                .filter(|node| self.inventory.nodes().any(|real| real.name == node.name_any()))
                 .filter_map(|node| node.spec?.pod_cidrs)
                 .flatten()
                 .collect(),
@@ -114,12 +114,7 @@ impl<'a> Workloads<'a> {
     }
 
     fn locate(&self, pod: &Pod) -> Option<chaos_engine::Pod> {
-        let (node, sandbox) = sandbox_of(self.cluster, pod)?;
-        let machine = self
-            .layout
-            .machines
-            .iter()
-            .position(|machine| machine.name == node)?;
+        let (machine, sandbox) = sandbox_of(self.inventory, pod)?;
         let mut sandboxes = self.sandboxes.borrow_mut();
         let name = sandbox.name.clone();
         let id = sandboxes
@@ -134,7 +129,12 @@ impl<'a> Workloads<'a> {
 
     pub async fn begin(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
         let sandbox = self.sandboxes.borrow()[pod].clone();
-        let begun = pods::begin(&self.cluster.profile, &sandbox, effect, &self.ranges.borrow());
+        let begun = pod_faults::begin(
+            &self.inventory.run_directory,
+            &sandbox,
+            effect,
+            &self.ranges.borrow(),
+        );
         let mut missed = begun.with_context(|| format!("failed to give pod {} its fault", sandbox.name))?;
         if effect == PodEffect::Delete {
             let deleted = delete(&self.client, &sandbox, DeleteParams::default()).await;
@@ -148,7 +148,11 @@ impl<'a> Workloads<'a> {
 
     pub fn end(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
         self.missed.borrow_mut().remove(&(pod, effect));
-        pods::end(&self.cluster.profile, &self.sandboxes.borrow()[pod], effect)
+        pod_faults::end(
+            &self.inventory.run_directory,
+            &self.sandboxes.borrow()[pod],
+            effect,
+        )
     }
 
     pub fn idleness(&self, pod: usize, effect: PodEffect) -> Option<String> {
@@ -160,25 +164,24 @@ impl<'a> Workloads<'a> {
             PodEffect::Cut | PodEffect::Delay(_) | PodEffect::Loss(_) => Some("had no packet that was hit"),
         };
         let missed = self.missed.borrow().get(&(pod, effect)).copied();
-        let reason = missed.or_else(|| untouched.filter(|_| pods::has_met_nothing(sandbox, effect)))?;
+        let reason = missed.or_else(|| untouched.filter(|_| pod_faults::has_met_nothing(sandbox, effect)))?;
         Some(format!("pod {} {reason}", sandbox.name))
     }
 }
 
-/// Returns the name of the pod's node and its sandbox there, if it runs.
-pub fn sandbox_of<'c>(cluster: &'c Cluster, pod: &Pod) -> Option<(&'c str, Sandbox)> {
-    let profile = &cluster.profile;
+/// Returns the index of the pod's node and its sandbox there, if it runs.
+pub fn sandbox_of(inventory: &Inventory, pod: &Pod) -> Option<(usize, Sandbox)> {
     let name = pod.spec.as_ref()?.node_name.as_ref()?;
-    let node = profile.with_runtime().find(|node| node.name == *name)?;
+    let node = inventory.hosts.iter().position(|node| node.name == *name)?;
     // The sandbox of a static pod has the UID that its mirror pod names.
     let uid = pod
         .annotations()
         .get("kubernetes.io/config.mirror")
         .or(pod.metadata.uid.as_ref())?;
-    let sandbox = Sandbox::all_of(profile, node)
+    let sandbox = Sandbox::all_of(&inventory.hosts[node])
         .into_iter()
         .find(|sandbox| sandbox.uid == *uid)?;
-    Some((&node.name, sandbox))
+    Some((node, sandbox))
 }
 
 /// Deletes the pod of this sandbox, but no later one of the same name.
@@ -192,7 +195,7 @@ pub async fn delete(
         uid: Some(sandbox.uid.clone()),
         resource_version: None,
     });
-    api::bounded(Api::<Pod>::namespaced(client.clone(), namespace).delete(name, &parameters))
+    requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).delete(name, &parameters))
         .await
         .map(drop)
 }

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
 use support::Random;
-use trireme_config::api;
+use trireme_host::requests;
 
 /// Creates a namespace with a new name, and returns that.
 pub async fn create(client: &kube::Client, label: &str) -> anyhow::Result<String> {
@@ -32,14 +32,15 @@ pub async fn create_named(client: &kube::Client, label: &str, name: &str) -> any
         },
         ..Namespace::default()
     };
-    let created = api::bounded(Api::all(client.clone()).create(&PostParams::default(), &namespace)).await;
+    let created =
+        requests::bounded(Api::all(client.clone()).create(&PostParams::default(), &namespace)).await;
     created.context("failed to create a namespace for the test")
 }
 
 /// Deletes the namespaces that earlier tests have left.
 pub async fn delete_all(client: &kube::Client, label: &str) -> anyhow::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    for namespace in api::bounded(namespaces.list(&ListParams::default().labels(label))).await? {
+    for namespace in requests::bounded(namespaces.list(&ListParams::default().labels(label))).await? {
         delete(client, &namespace.name_any()).await?;
     }
     Ok(())
@@ -47,15 +48,15 @@ pub async fn delete_all(client: &kube::Client, label: &str) -> anyhow::Result<()
 
 /// Begins to delete a namespace of a test.
 pub async fn delete(client: &kube::Client, name: &str) -> anyhow::Result<()> {
-    let is_gone = |error: &anyhow::Error| api::is_status(error, 404) || api::is_status(error, 409);
+    let is_gone = |error: &anyhow::Error| requests::is_status(error, 404) || requests::is_status(error, 409);
     let maps = Api::<ConfigMap>::namespaced(client.clone(), name);
     let namespaces = Api::<Namespace>::all(client.clone());
     // The editors play with the finalizers of this ConfigMap.
     let release = Patch::Merge(json!({"metadata": {"finalizers": null}}));
-    let released = api::bounded(maps.patch(LIST, &PatchParams::default(), &release))
+    let released = requests::bounded(maps.patch(LIST, &PatchParams::default(), &release))
         .await
         .map(drop);
-    let deleted = api::bounded(namespaces.delete(name, &DeleteParams::default()))
+    let deleted = requests::bounded(namespaces.delete(name, &DeleteParams::default()))
         .await
         .map(drop);
     let done = [released, deleted]

@@ -12,8 +12,8 @@ mod trial;
 
 use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
 use super::say;
-use crate::access;
-use crate::cli::chaos::Operator;
+use crate::cli::Operator;
+use crate::cluster::KubeContext;
 use crate::interrupts::Interrupts;
 use accounts::Accounts;
 use anyhow::{Context as _, anyhow, bail};
@@ -21,31 +21,29 @@ use chaos_engine::operator::{
     ApiFault, ApiKind, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario, write_scenario,
 };
 use chaos_engine::{Verdict, clock, shrink};
+use futures::future::LocalBoxFuture;
 use process::Process;
 use session::Session;
 use support::Random;
 use trial::Bench;
 use trireme_host::files;
 use trireme_host::output::explain;
-use trireme_machines::access::Access;
 
 const REPORTS: [&str; 3] = ["report.json", "junit.xml", "operator.log"];
 
-pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
+/// Runs the test. It connects only once the scenario has been read.
+pub async fn test(
+    options: &Operator,
+    connect: LocalBoxFuture<'_, anyhow::Result<KubeContext>>,
+) -> anyhow::Result<Verdict> {
     let read = |file| {
         let faults = read_scenario(files::read(file)?.as_bytes(), options.steps.len());
         faults.with_context(|| format!("in {}", file.display()))
     };
     let scenario = options.scenario.as_deref().map(read).transpose()?;
-    let selection = access::as_user(&options.target)?;
-    let access = Access::remote(&selection.access)?;
-    let accounts = Accounts::new(options, &selection, &access.client);
-    let process = Process::new(
-        options,
-        &selection.context,
-        &access.client,
-        options.report.join(REPORTS[2]),
-    );
+    let context = connect.await?;
+    let accounts = Accounts::new(options, &context);
+    let process = Process::new(options, &context, options.report.join(REPORTS[2]));
     let kinds = kinds(options, scenario.as_deref(), &process)?;
     let seed = options
         .seed
@@ -57,21 +55,21 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
             Vec::from_iter(kinds.iter().map(ToString::to_string)).join(",")
         ),
     };
-    let (session, notices) = Session::open(&access, &accounts).await?;
+    let (session, notices) = Session::open(&context, &accounts).await?;
     // The page of an earlier `chaos run` must not be taken for this test's.
     reports::remove(&options.report, &[&REPORTS[..], &["report.html"]].concat())?;
     say(&format!(
         "chaos test of an operator in context `{}`: {plan}",
-        selection.context
+        context.name
     ));
     let mut report = OperatorReport::new(
-        &selection.context,
+        &context.name,
         plan,
         format!("{:.0}", jiff::Timestamp::now()),
         &kinds,
     );
     let mut interrupts = Interrupts::catch()?;
-    let bench = Bench::new(options, &access.client, &accounts, &session, &process);
+    let bench = Bench::new(options, &context.access.client, &accounts, &session, &process);
 
     let testing = async {
         accounts.create().await?;

@@ -2,7 +2,7 @@
 //! Each fault has a table, which counts the packets that it meets.
 
 use super::{Sandbox, name};
-use crate::cluster::forwarder::{self, PORT};
+use crate::forwarder::{self, PORT};
 use anyhow::Context as _;
 use chaos_engine::PodEffect;
 use std::net::IpAddr;

@@ -1,36 +1,34 @@
-//! `trireme chaos run`: a chaos test of a local cluster and of the application in it.
+//! `trireme chaos run`: a chaos test of a cluster and of the application in it.
 //!
 //! - All preconditions are checked before the first fault: the plan is valid, the report directory is
 //!   writable, the cluster is healthy and does its work, and the probes succeed.
 //! - A run holds the cluster's lock, so no other command changes the cluster meanwhile.
 
 use super::check::{self, Check};
-use super::machines::{self, Machines};
+use super::machines::Machines;
 use super::oracles::Oracles;
 use super::probe::Probe;
 use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
 use super::work::Work;
 use super::writes::{LABEL, Writes};
 use super::{namespaces, problems, say};
-use crate::cli::chaos::Run;
-use crate::cluster::{Cluster, fault};
+use crate::cli::Run;
+use crate::cluster::Cluster;
 use crate::interrupts::Interrupts;
-use crate::profile;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chaos_engine::{
     Draw, Durability, Ending, Fault, Journal, Kind, Layout, Machines as _, Overlap, Plan, Report, Setting,
     Source, Step, Tempo, Verdict, conduct, shrink,
 };
-use clap::ValueEnum as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use trireme_config::api;
+use trireme_host::files;
 use trireme_host::output::explain;
-use trireme_host::{files, sudo};
+use trireme_host::requests;
 
 const DURATION: Duration = Duration::from_secs(10 * 60);
 /// How long to wait for the cluster and the application before the first fault.
@@ -43,14 +41,14 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
 
+/// Locks and opens the cluster. A reset may have replaced it since the last call.
+pub type Open<'a> = &'a dyn Fn() -> anyhow::Result<Box<dyn Cluster>>;
+
 /// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
-pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
-    let name = &options.selected.profile;
-    crate::simulated::refuse(name)?;
-    sudo::require_root()?;
-    let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
-    let cluster = Cluster::open(name)?;
-    let (plan, source) = plan(options, &machines::layout(&cluster.profile))?;
+pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdict>> {
+    let cluster = open()?;
+    let name = cluster.inventory().name.clone();
+    let (plan, source) = plan(options, &cluster.inventory().layout)?;
     let count = plan.steps.len();
     let seconds = plan.duration.as_secs();
     let faults = if count == 1 { "fault" } else { "faults" };
@@ -63,7 +61,7 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     }
     reports::remove(&options.report, &REPORTS)?;
     let mut interrupts = Interrupts::catch()?;
-    let report = execute(options, &cluster, &plan, source, &mut interrupts, START_TIMEOUT).await?;
+    let report = execute(options, &*cluster, &plan, source, &mut interrupts, START_TIMEOUT).await?;
     for (file, text) in REPORTS
         .into_iter()
         .zip([report.html(), report.json(), report.junit()])
@@ -72,7 +70,7 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     }
     say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));
     // The command of `--reset` may need the lock.
-    drop(guard);
+    drop(cluster);
     let (replay, _) = report.replay();
     if report.verdict == Verdict::Failed && !replay.steps.is_empty() {
         reports::save_scenario(
@@ -83,7 +81,7 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
         );
         if options.shrink
             && !interrupts.has_come()
-            && let Err(error) = reduce(options, &report, &mut interrupts).await
+            && let Err(error) = reduce(options, &name, open, &report, &mut interrupts).await
         {
             say(&format!("failed to shrink the run: {}", explain(&error)));
         }
@@ -92,7 +90,13 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
 }
 
 /// Repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
-async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> anyhow::Result<()> {
+async fn reduce(
+    options: &Run,
+    name: &str,
+    open: Open<'_>,
+    failed: &Report,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<()> {
     let (plan, blamed) = failed.replay();
     let broken = failed.broken();
     let save = |kept: &[usize]| {
@@ -104,7 +108,6 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
         );
     };
     let kept = shrink(plan.steps.len(), blamed, async |kept: &[usize]| {
-        let name = &options.selected.profile;
         let fewer = plan.keeping(kept);
         say(&format!(
             "\nshrinking: trying {} of {} faults",
@@ -121,11 +124,10 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
                 _ = interrupts.next() => bail!("it was interrupted"),
             }
         }
-        let _guard = profile::lock(name)?;
-        let cluster = Cluster::open(name)?;
+        let cluster = open()?;
         let report = execute(
             options,
-            &cluster,
+            &*cluster,
             &fewer,
             "shrinking".to_owned(),
             interrupts,
@@ -155,20 +157,20 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
 /// for it.
 async fn execute(
     options: &Run,
-    cluster: &Cluster,
+    cluster: &dyn Cluster,
     plan: &Plan,
     source: String,
     interrupts: &mut Interrupts,
     time_limit: Duration,
 ) -> anyhow::Result<Report> {
-    let layout = machines::layout(&cluster.profile);
-    let machines = Machines::new(cluster, &layout)?;
+    let layout = &cluster.inventory().layout;
+    let machines = Machines::new(cluster)?;
     let preparing = async {
         ensure_healthy(cluster, &machines, time_limit).await?;
         let application = Application::find(cluster, options, time_limit).await?;
         ensure_pods(plan, &machines, time_limit).await?;
         let writes = Writes::prepare(cluster).await?;
-        let namespace = namespaces::create(&cluster.client()?, LABEL).await?;
+        let namespace = namespaces::create(&cluster.access()?.client, LABEL).await?;
         let work = Work::prepare(cluster, &namespace).await?;
         machines.work.get_or_init(|| work);
         anyhow::Ok((application, writes, namespace))
@@ -190,7 +192,7 @@ async fn execute(
     application.start(&journal, &mut observers);
     observers.spawn(show_progress(journal.clone()));
     observers.spawn(machines.watch_leaders()?);
-    observers.spawn(problems::watch(cluster.client()?, journal.clone()));
+    observers.spawn(problems::watch(cluster.access()?.client, journal.clone()));
     machines.await_leaders().await;
     let mut reason = "";
     let interrupt = async {
@@ -201,15 +203,7 @@ async fn execute(
         };
         journal.tell(&format!("{reason}; healing the cluster"));
     };
-    let ending = conduct(
-        plan,
-        &layout,
-        &machines,
-        &journal,
-        options.max_recovery,
-        interrupt,
-    )
-    .await;
+    let ending = conduct(plan, layout, &machines, &journal, options.max_recovery, interrupt).await;
     observers.shutdown().await;
     let mut record = journal.record();
 
@@ -239,9 +233,9 @@ async fn execute(
         checked = checking => checked,
         _ = interrupts.next() => (Durability::Unchecked("the check was interrupted".to_owned()), Vec::new()),
     };
-    let report = Report::new(setting, &layout, record, &durability, cut_short.as_deref());
+    let report = Report::new(setting, layout, record, &durability, cut_short.as_deref());
     say(&format!("\n{report}"));
-    let of_work = async { namespaces::delete(&cluster.client()?, &namespace).await };
+    let of_work = async { namespaces::delete(&cluster.access()?.client, &namespace).await };
     for error in [of_work.await, writes.clean_up(&durability).await]
         .into_iter()
         .filter_map(Result::err)
@@ -306,23 +300,11 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     Ok((Plan::of_seed(&draw, layout)?, flags))
 }
 
-fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
-    let profile = &cluster.profile;
-    let topology = profile.topology.and_then(|topology| topology.to_possible_value());
-    let mut topology = topology.map_or_else(
-        || "one control plane".to_owned(),
-        |value| value.get_name().to_owned(),
-    );
-    if let Some(regions) = &profile.regions {
-        topology += &format!(
-            " in {} regions {} ms apart",
-            regions.names.count(),
-            regions.round_trip_ms
-        );
-    }
+fn setting(cluster: &dyn Cluster, options: &Run, plan: String) -> Setting {
+    let inventory = cluster.inventory();
     Setting {
-        cluster: profile.name.clone(),
-        topology,
+        cluster: inventory.name.clone(),
+        topology: inventory.topology.clone(),
         plan,
         started: format!("{:.0}", jiff::Timestamp::now()),
         rules: options.rules(),
@@ -332,7 +314,7 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
 /// Refuses a plan with a target that matches no pod, which is most likely a mistake.
 async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration) -> anyhow::Result<()> {
     for wanted in BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods)) {
-        let found = api::wait_for(time_limit, || async {
+        let found = requests::wait_for(time_limit, || async {
             let pods = machines.pods(wanted).await?.unwrap_or_default();
             Ok(pods
                 .first()
@@ -357,15 +339,18 @@ async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
 }
 
 async fn ensure_healthy(
-    cluster: &Cluster,
+    cluster: &dyn Cluster,
     machines: &Machines<'_>,
     time_limit: Duration,
 ) -> anyhow::Result<()> {
-    let advice = format!("`trireme fault heal -p {}` ends all faults", cluster.profile.name);
-    if let Some(fault) = fault::list(&cluster.profile)?.first() {
+    let advice = format!(
+        "`trireme fault heal -p {}` ends all faults",
+        cluster.inventory().name
+    );
+    if let Some(fault) = cluster.faults()?.first() {
         bail!("the cluster has a fault already: {fault}; {advice}");
     }
-    api::wait_for(time_limit, || async { Ok(machines.health().await) })
+    requests::wait_for(time_limit, || async { Ok(machines.health().await) })
         .await
         .with_context(|| format!("the cluster isn't healthy; {advice}"))
 }
@@ -386,17 +371,17 @@ struct Application {
 
 impl Application {
     /// Creates the probes and checks, and waits until each has succeeded once.
-    async fn find(cluster: &Cluster, options: &Run, time_limit: Duration) -> anyhow::Result<Self> {
+    async fn find(cluster: &dyn Cluster, options: &Run, time_limit: Duration) -> anyhow::Result<Self> {
         let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
         let mut probes = Vec::new();
         let mut checks = Vec::new();
         for url in &options.probes {
             let probe = Probe::new(cluster, url, options.max_outage).await?;
-            let answered = api::wait_for(time_limit, || async { Ok(probe.attempt().await) });
+            let answered = requests::wait_for(time_limit, || async { Ok(probe.attempt().await) });
             answered.await.with_context(|| failing(&probe))?;
             probes.push(Arc::new(probe));
         }
-        let profile = &cluster.profile;
+        let profile = &cluster.inventory().name;
         let given = options
             .checks
             .iter()

@@ -1,15 +1,16 @@
 //! The list of faulty links between machines.
 
-use crate::cluster::CONTROL_PLANE;
-use crate::profile::Profile;
+use crate::inventory::Inventory;
+use chaos_engine::{Effect, End};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::time::Duration;
 
 /// The name of the host as a link endpoint. All processes in the switch's namespace, including the load
 /// balancer, share the endpoint name [`CONTROL_PLANE`].
 pub const HOST: &str = "host";
+/// The name of the server that runs in the switch's namespace.
+pub const CONTROL_PLANE: &str = "control-plane";
 
 /// One direction of traffic between two machines. An endpoint that is `None` matches all machines.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,14 +52,49 @@ impl fmt::Display for Delay {
 /// All faulty links.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Links {
-    pub(super) cut: BTreeSet<Link>,
-    pub(super) slow: Vec<(Link, Delay)>,
+    pub cut: BTreeSet<Link>,
+    pub slow: Vec<(Link, Delay)>,
     /// The lossy links, each with the percentage of packets that it drops.
     #[serde(default)]
-    pub(super) lossy: Vec<(Link, u8)>,
+    pub lossy: Vec<(Link, u8)>,
 }
 
 impl Links {
+    /// Adds the effects on links. If a link has two delays or two loss rates, the greater one applies.
+    pub fn add(&mut self, inventory: &Inventory, effects: &BTreeSet<Effect>) {
+        let ends = |end: End| match end {
+            End::Machine(machine) => vec![&*inventory.hosts[machine].name],
+            End::Clients => inventory.clients.clone(),
+        };
+        for &effect in effects {
+            let (Effect::Drop(link) | Effect::Delay(link, _) | Effect::Loss(link, _)) = effect else {
+                continue;
+            };
+            for from in ends(link.from) {
+                for to in ends(link.to) {
+                    let link = Link {
+                        from: Some(from.to_owned()),
+                        to: Some(to.to_owned()),
+                    };
+                    match effect {
+                        Effect::Delay(_, delay) => {
+                            let milliseconds = u32::try_from(delay.as_millis()).ok();
+                            self.slow(
+                                link,
+                                Delay {
+                                    rate: None,
+                                    milliseconds,
+                                },
+                            );
+                        }
+                        Effect::Loss(_, percent) => self.lose(link, percent),
+                        _ => self.cut(link),
+                    }
+                }
+            }
+        }
+    }
+
     pub fn cut(&mut self, link: Link) {
         self.cut.insert(link);
     }
@@ -104,59 +140,13 @@ impl Links {
             .map(|(link, percent)| format!("{percent}% of the packets {link} are dropped"));
         cut.chain(slow).chain(lossy).collect()
     }
-
-    /// Returns the delay of each sender and receiver pair that has one.
-    /// Delays from regions and from faults add up.
-    pub(super) fn delays<'a>(&'a self, profile: &'a Profile) -> BTreeMap<(&'a str, &'a str), Duration> {
-        let mut delays = BTreeMap::new();
-        let mut add = |from: &'a str, to: &'a str, delay: Duration| {
-            if from != to && !delay.is_zero() {
-                *delays.entry((from, to)).or_default() += delay;
-            }
-        };
-        if let Some(regions) = &profile.regions {
-            for from in profile.machines() {
-                for to in profile.machines() {
-                    add(&from.name, &to.name, regions.delay(from, to));
-                }
-            }
-        }
-        let all: Vec<&str> = profile
-            .machines()
-            .map(|machine| &*machine.name)
-            .chain([HOST, CONTROL_PLANE])
-            .collect();
-        let ends = |end: &'a Option<String>| end.as_deref().map_or_else(|| all.clone(), |one| vec![one]);
-        for (link, delay) in &self.slow {
-            for from in ends(&link.from) {
-                for to in ends(&link.to) {
-                    add(
-                        from,
-                        to,
-                        Duration::from_millis(delay.milliseconds.unwrap_or(0).into()),
-                    );
-                }
-            }
-        }
-        delays
-    }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::{Delay, Link, Links};
-    use crate::profile::{Profile, Role};
 
-    /// Returns a profile with three nodes; the first and the third are in the same region.
-    pub fn profile() -> Profile {
-        let text = r#"{"version": 3, "name": "blue", "slot": 0, "nodes": [],
-                       "regions": {"names": ["eu", "us"], "round_trip_ms": 80}}"#;
-        let mut profile: Profile = serde_json::from_str(text).expect("a profile");
-        profile.grow(Role::Node, 3).expect("room");
-        profile
-    }
-
-    pub fn link(from: &str, to: &str) -> Link {
+    fn link(from: &str, to: &str) -> Link {
         let end = |name: &str| (name != "*").then(|| name.to_owned());
         Link {
             from: end(from),
@@ -183,20 +173,6 @@ pub(super) mod tests {
             links.describe(),
             ["packets from control-plane to all machines are dropped"]
         );
-    }
-
-    #[test]
-    fn a_fault_adds_to_the_delay_between_regions_which_stays() {
-        let profile = profile();
-        let mut links = Links::default();
-        let delays = |links: &Links| {
-            let delays = links.delays(&profile);
-            ["blue-2", "blue-3", "host"].map(|to| delays.get(&("blue-1", to)).map(|delay| delay.as_millis()))
-        };
-        links.slow(link("blue-1", "*"), LATE);
-        assert_eq!(delays(&links), [Some(140), Some(100), Some(100)]);
-        links.heal(&["blue-1".to_owned()]);
-        assert_eq!(delays(&links), [Some(40), None, None]);
     }
 
     #[test]

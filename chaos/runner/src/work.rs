@@ -12,8 +12,8 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
-use trireme_config::api;
 use trireme_host::output::explain;
+use trireme_host::requests;
 
 const NAME: &str = "canary";
 /// The first pods of a node take longest, because their image may not be unpacked yet.
@@ -31,8 +31,8 @@ pub struct Work {
 impl Work {
     /// # Errors
     /// When the cluster doesn't do the first task.
-    pub async fn prepare(cluster: &Cluster, namespace: &str) -> anyhow::Result<Self> {
-        let client = cluster.client()?;
+    pub async fn prepare(cluster: &dyn Cluster, namespace: &str) -> anyhow::Result<Self> {
+        let client = cluster.access()?.client;
         let mut work = Self {
             sets: Api::namespaced(client.clone(), namespace),
             given: Cell::new(None),
@@ -41,19 +41,20 @@ impl Work {
         let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
             "spec": {"type": "NodePort", "selector": {"app": NAME}, "ports": [{"port": 80}]}});
         let services: Api<Service> = Api::namespaced(client, namespace);
-        api::bounded(services.patch(NAME, &applying(), &Patch::Apply(service))).await?;
-        let done = api::wait_for(FIRST_POD_TIMEOUT, || async {
+        requests::bounded(services.patch(NAME, &applying(), &Patch::Apply(service))).await?;
+        let done = requests::wait_for(FIRST_POD_TIMEOUT, || async {
             Ok(work.check(0).await.map_err(|error| explain(&error)))
         });
         done.await.context("the cluster doesn't work before any fault")?;
         let url = format!("http://{NAME}.{namespace}.svc/").parse::<Url>()?;
         let probe = Probe::new(cluster, &url, Duration::MAX).await?;
-        let everywhere = api::wait_for(SERVICE_TIMEOUT, || async { Ok(probe.attempt_all().await) }).await;
+        let everywhere =
+            requests::wait_for(SERVICE_TIMEOUT, || async { Ok(probe.attempt_all().await) }).await;
         match everywhere {
             Ok(()) => work.probe = Some(probe),
             Err(error) => {
                 let mut is_served = false;
-                for _ in cluster.profile.with_runtime() {
+                for _ in cluster.inventory().nodes() {
                     is_served |= probe.attempt().await.is_ok();
                 }
                 ensure!(
@@ -70,11 +71,11 @@ impl Work {
     pub async fn check(&self, task: usize) -> anyhow::Result<()> {
         if self.given.get() != Some(task) {
             let version = Patch::Apply(daemon_set(task));
-            let applied = api::bounded(self.sets.patch(NAME, &applying(), &version)).await;
+            let applied = requests::bounded(self.sets.patch(NAME, &applying(), &version)).await;
             applied.context("failed to change a DaemonSet")?;
             self.given.set(Some(task));
         }
-        let set = api::bounded(self.sets.get(NAME)).await?;
+        let set = requests::bounded(self.sets.get(NAME)).await?;
         let status = set.status.unwrap_or_default();
         ensure!(
             status.observed_generation == set.metadata.generation,

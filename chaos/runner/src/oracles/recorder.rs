@@ -1,7 +1,7 @@
 //! Reads the store's history from each of its members.
 
 use super::history::{History, INITIAL};
-use crate::cluster::Cluster;
+use crate::cluster::{Channel, Cluster, Connector};
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use chaos_engine::Journal;
@@ -15,9 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use trireme_config::api;
-use trireme_config::members::{CLIENT_PORT, Members};
 use trireme_host::output::explain;
+use trireme_host::requests;
 
 /// The test writes all the time, so a watch that is silent for this long is opened again.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,31 +26,19 @@ const PAGE: i64 = 500;
 const EVERYTHING: Bytes = Bytes::from_static(&[0]);
 
 pub struct Recorder {
-    members: Arc<Members>,
+    members: Connector<Channel>,
     endpoints: Vec<String>,
     history: Arc<Mutex<History>>,
     watches: JoinSet<()>,
 }
 
 impl Recorder {
-    pub async fn start(cluster: &Cluster, history: History, journal: &Journal) -> anyhow::Result<Self> {
-        let profile = &cluster.profile;
-        let machines = Vec::from_iter(
-            profile
-                .all_machines()
-                .filter(|machine| profile.has_member(machine)),
-        );
+    pub async fn start(cluster: &dyn Cluster, history: History, journal: &Journal) -> anyhow::Result<Self> {
+        let hosts = &cluster.inventory().hosts;
+        let machines = Vec::from_iter(hosts.iter().filter(|host| host.store.is_some()));
         let mut recorder = Self {
-            members: Arc::new(
-                cluster
-                    .access()?
-                    .members()?
-                    .context("the cluster has an external store")?,
-            ),
-            endpoints: machines
-                .iter()
-                .map(|machine| format!("{}:{CLIENT_PORT}", profile.address_of(machine)))
-                .collect(),
+            members: cluster.store()?,
+            endpoints: hosts.iter().filter_map(|host| host.store.clone()).collect(),
             history: Arc::new(Mutex::new(history)),
             watches: JoinSet::new(),
         };
@@ -79,7 +66,7 @@ impl Recorder {
 
     /// Waits until the history has all that the store has now, and returns it.
     pub async fn finish(&mut self, time_limit: Duration) -> anyhow::Result<History> {
-        let last = api::wait_for(time_limit, || async {
+        let last = requests::wait_for(time_limit, || async {
             Ok(self.revision().await.map_err(|error| explain(&error)))
         });
         let last = last.await.context("failed to read the store")?;
@@ -88,7 +75,7 @@ impl Recorder {
                 .then_some(())
                 .ok_or_else(|| format!("no member has sent revision {last}"))
         };
-        api::wait_for(time_limit, || async { Ok(has_all()) }).await?;
+        requests::wait_for(time_limit, || async { Ok(has_all()) }).await?;
         self.watches.shutdown().await;
         let history = std::mem::take(&mut *self.history.lock());
         match &history.unreadable {
@@ -131,8 +118,7 @@ impl Recorder {
     async fn range(&self, request: RangeRequest) -> anyhow::Result<RangeResponse> {
         let mut failure = anyhow!("the store has no member");
         for endpoint in &self.endpoints {
-            let mut client =
-                KvClient::new(self.members.channel(endpoint)).max_decoding_message_size(usize::MAX);
+            let mut client = KvClient::new((self.members)(endpoint)).max_decoding_message_size(usize::MAX);
             match timeout(WATCH_IDLE_TIMEOUT, client.range(request.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => failure = anyhow!("{endpoint}: {}", status.message()),
@@ -145,7 +131,7 @@ impl Recorder {
 
 /// Watches one member from the revision `next` on, until that fails.
 async fn follow(
-    members: &Members,
+    members: &Connector<Channel>,
     name: &str,
     endpoint: &str,
     next: &mut i64,
@@ -160,7 +146,7 @@ async fn follow(
             ..WatchCreateRequest::default()
         })),
     };
-    let mut client = WatchClient::new(members.channel(endpoint)).max_decoding_message_size(usize::MAX);
+    let mut client = WatchClient::new(members(endpoint)).max_decoding_message_size(usize::MAX);
     let requests = futures::stream::iter([request]).chain(futures::stream::pending());
     let mut responses = timeout(WATCH_IDLE_TIMEOUT, client.watch(requests))
         .await??

@@ -4,8 +4,8 @@ use super::accounts::{Accounts, LABEL, OPERATOR, STEPS};
 use super::objects;
 use super::process::Process;
 use super::session::Session;
-use crate::chaos::{check, namespaces, say};
-use crate::cli::chaos::Operator;
+use crate::cli::Operator;
+use crate::{check, namespaces, say};
 use anyhow::{Context as _, anyhow, ensure};
 use chaos_engine::operator::{ApiFault, Difference, Entry, Expectation, Failure, State, Trace};
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
@@ -13,7 +13,7 @@ use kube::api::{Api, ListParams};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trireme_config::api;
+use trireme_host::requests;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A command may compile the operator first.
@@ -182,8 +182,8 @@ impl<'a> Bench<'a> {
         let namespace = namespaces::create(self.client, LABEL).await?;
         self.namespace.replace(Some(namespace.clone()));
         let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), &namespace);
-        api::wait_for(START_TIMEOUT, || async {
-            Ok(api::bounded(accounts.get_opt("default"))
+        requests::wait_for(START_TIMEOUT, || async {
+            Ok(requests::bounded(accounts.get_opt("default"))
                 .await?
                 .ok_or_else(|| "the namespace has no ServiceAccount".to_owned()))
         })
@@ -238,7 +238,7 @@ impl<'a> Bench<'a> {
     async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), check::CommandError>> {
         let namespaces = Api::<Namespace>::all(self.client.clone());
         let one = ListParams::default().limit(1);
-        let listed = api::with_retries(|| namespaces.list_metadata(&one)).await?;
+        let listed = requests::with_retries(|| namespaces.list_metadata(&one)).await?;
         let revision = listed
             .metadata
             .resource_version
@@ -283,7 +283,7 @@ impl<'a> Bench<'a> {
         };
         namespaces::delete(self.client, &namespace).await?;
         self.deleted.borrow_mut().push(namespace.clone());
-        let gone = api::wait_for(START_TIMEOUT, || async {
+        let gone = requests::wait_for(START_TIMEOUT, || async {
             let written = objects::written(self.session.director.borrow().trace());
             let found = objects::remove(self.client, &written, &namespace).await?;
             Ok(found
@@ -316,8 +316,8 @@ impl<'a> Bench<'a> {
     async fn await_deletions(&self) -> anyhow::Result<()> {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         for namespace in self.deleted.take() {
-            let gone = api::wait_for(START_TIMEOUT, || async {
-                let left = api::bounded(namespaces.get_opt(&namespace)).await?;
+            let gone = requests::wait_for(START_TIMEOUT, || async {
+                let left = requests::bounded(namespaces.get_opt(&namespace)).await?;
                 Ok(left.map_or(Ok(()), |_| {
                     Err(format!("`trireme why namespace/{namespace}` says what is left"))
                 }))

@@ -1,0 +1,169 @@
+//! The flags of `trireme chaos`.
+
+pub mod url;
+
+use crate::cli::url::Url;
+use chaos_engine::operator::ApiKind;
+use chaos_engine::{DurationError, Kind, Rules, Target, parse_duration};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use kuberules::names::{is_dns1123_label, is_dns1123_subdomain};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The exit code when the run couldn't start or ended early. Invalid flags give the same code.
+pub const NO_VERDICT: u8 = 2;
+
+#[derive(Debug, Args)]
+pub struct Run {
+    /// Length of the run; a scenario is repeated as often as it fits [default: 10m, or a scenario once]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
+    pub duration: Option<Duration>,
+    /// Seed for the random choice of faults [default: a random one, which is printed]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Kinds of faults to inject: kill, restart, pause, cut, partition, one-way, bridge, delay, loss,
+    /// slow-disk, full-disk, hung-disk, power-cut, dns, clock, kill-all, roll [default: all that are
+    /// possible, except the last three]
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    pub faults: Vec<Kind>,
+    /// Inject only faults that hit this target, such as `pod:app=db` or `lease:NAMESPACE/NAME`; repeatable
+    /// [default: the machines]
+    #[arg(long = "target", value_name = "TARGET")]
+    pub targets: Vec<Target>,
+    /// Inject one fault at a time
+    #[arg(long)]
+    pub no_overlap: bool,
+    /// Take the faults from this YAML file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "targets", "no_overlap"])]
+    pub scenario: Option<PathBuf>,
+    /// Request this URL five times a second; the host NAME.NAMESPACE.svc means that Service on
+    /// all nodes; repeatable
+    #[arg(long = "probe", value_name = "URL")]
+    pub probes: Vec<Url>,
+    /// Run this shell command every second; it must exit with 0; repeatable
+    #[arg(long = "check", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    pub checks: Vec<String>,
+    /// Run this shell command twice a second; it must never fail; repeatable
+    #[arg(long = "invariant", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    pub invariants: Vec<String>,
+    /// Minimum success rate of each probe and check during each fault [default: 40%, not counting the longest
+    /// outage]
+    #[arg(long, value_name = "PERCENT", value_parser = percentage)]
+    pub min_success: Option<f64>,
+    /// Maximum time for which a probe or a check may fail without a success in between
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    pub max_outage: Duration,
+    /// Maximum time without an acknowledged write while a majority of the store is connected
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = limit)]
+    pub max_stall: Duration,
+    /// Maximum time from the end of a fault until the whole cluster is healthy and no probe or check fails
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = limit)]
+    pub max_recovery: Duration,
+    /// Directory for report.html, report.json and junit.xml
+    #[arg(long, value_name = "DIRECTORY", default_value = "chaos-report")]
+    pub report: PathBuf,
+    /// Print the faults without injecting them
+    #[arg(long)]
+    pub dry_run: bool,
+    /// After a failure, repeat the run with fewer faults to find those that cause it
+    #[arg(long)]
+    pub shrink: bool,
+    /// Shell command that resets the application to its initial state before each repetition
+    #[arg(long, value_name = "COMMAND", requires = "shrink", value_parser = NonEmptyStringValueParser::new())]
+    pub reset: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("operator").required(true).multiple(true))]
+pub struct Operator {
+    /// Shell command that runs the operator on this machine; it gets its own KUBECONFIG
+    #[arg(long, value_name = "COMMAND", group = "operator", value_parser = NonEmptyStringValueParser::new())]
+    pub command: Option<String>,
+    /// The operator's ServiceAccount; without --command, the operator runs in its pods [default:
+    /// one with all permissions]
+    #[arg(long, value_name = "NAMESPACE/NAME", group = "operator", value_parser = account)]
+    pub service_account: Option<(String, String)>,
+    /// The user of an operator that runs elsewhere, and so can't be killed
+    #[arg(long, value_name = "NAME", group = "operator", conflicts_with_all = ["command", "service_account"])]
+    pub user: Option<String>,
+    /// Shell command that gives the operator work, in a new namespace that its KUBECONFIG selects; repeatable
+    #[arg(long = "step", value_name = "COMMAND", required = true, value_parser = NonEmptyStringValueParser::new())]
+    pub steps: Vec<String>,
+    /// Start no new trial after this time, unless a possible fault hasn't been tried
+    #[arg(long = "for", value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
+    pub duration: Duration,
+    /// Seed for the random choice of faults [default: a random one, which is printed]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Kinds of faults to inject: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle,
+    /// lost-response, kill [default: all]
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    pub faults: Vec<ApiKind>,
+    /// Take the faults of a single trial from this YAML file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "duration"])]
+    pub scenario: Option<PathBuf>,
+    /// Don't compare this field, such as `status.attempts`; repeatable
+    #[arg(long = "ignore", value_name = "PATH")]
+    pub ignored: Vec<String>,
+    /// Time without a change after which the operator has finished a step
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = limit)]
+    pub settle: Duration,
+    /// Maximum time from the end of a fault until the state is the expected one
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = limit)]
+    pub max_recovery: Duration,
+    /// After a failure, repeat the trial with fewer faults to find those that cause it
+    #[arg(long)]
+    pub shrink: bool,
+    /// Directory for report.json, junit.xml and operator.log
+    #[arg(long, value_name = "DIRECTORY", default_value = "chaos-report")]
+    pub report: PathBuf,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected a percentage from 0 to 100")]
+struct InvalidPercentage;
+
+fn percentage(text: &str) -> Result<f64, InvalidPercentage> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number
+        .filter(|number| (0.0..=100.0).contains(number))
+        .ok_or(InvalidPercentage)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected NAMESPACE/NAME")]
+struct InvalidAccount;
+
+fn account(text: &str) -> Result<(String, String), InvalidAccount> {
+    let parts = text.split_once('/');
+    let parts = parts.filter(|(namespace, name)| is_dns1123_label(namespace) && is_dns1123_subdomain(name));
+    let (namespace, name) = parts.ok_or(InvalidAccount)?;
+    Ok((namespace.to_owned(), name.to_owned()))
+}
+
+impl Run {
+    pub fn rules(&self) -> Rules {
+        Rules {
+            max_outage: self.max_outage,
+            max_stall: self.max_stall,
+            max_recovery: self.max_recovery,
+            min_success: self.min_success,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LimitError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("must be at least 1s")]
+    TooShort,
+}
+
+/// Parses a time limit of at least one second. A shorter limit could be exceeded just by the
+/// pauses between attempts.
+fn limit(text: &str) -> Result<Duration, LimitError> {
+    let limit = Some(parse_duration(text)?).filter(|limit| limit.as_secs() > 0);
+    limit.ok_or(LimitError::TooShort)
+}
