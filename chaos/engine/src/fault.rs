@@ -163,7 +163,7 @@ impl Fault {
     ///
     /// # Errors
     /// When the fault would have no effect; the error says why.
-    pub(crate) fn effects(
+    pub fn effects(
         self,
         groups: &[Vec<usize>],
         layout: &Layout,

@@ -57,6 +57,11 @@ impl Kind {
         Self::Dns,
     ];
 
+    /// The name under which an earlier release knows this kind.
+    fn alias(self) -> Option<&'static str> {
+        (self == Self::Delay).then_some("slow")
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -91,7 +96,9 @@ impl FromStr for Kind {
     type Err = UnknownKind;
 
     fn from_str(text: &str) -> Result<Self, UnknownKind> {
-        let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
+        let found = Self::ALL
+            .into_iter()
+            .find(|kind| kind.name() == text || kind.alias() == Some(text));
         found.ok_or_else(|| UnknownKind {
             name: text.to_owned(),
         })

@@ -34,7 +34,9 @@ pub use fault::{Effect, EffectError, End, Fault, Link};
 pub use journal::{Finding, Incident, Journal, Judgement, Problem, Record, SeriesId};
 pub use kind::{Kind, UnknownKind};
 pub use layout::{Duty, Layout, Leaders, Machine};
-pub use plan::{Draw, EntryError, Obstacle, Overlap, Plan, PlanError, Start, Step, StepError, Tempo};
+pub use plan::{
+    Draw, EntryError, Obstacle, Overlap, Plan, PlanError, Start, Step, StepError, Tempo, parse_shift,
+};
 pub use pods::{Choice, ParsePodsError, Pod, PodEffect, Pods};
 pub use quorum::longest_stall;
 pub use report::{Durability, LostWrite, Report, Rules, Setting, Verdict};

@@ -5,6 +5,7 @@ mod scenario;
 mod seed;
 
 pub use error::{EntryError, Obstacle, PlanError, StepError};
+pub use scenario::parse_shift;
 pub use seed::{Draw, Overlap, Tempo};
 
 use crate::fault::{Effect, Fault};

@@ -155,6 +155,11 @@ impl<'a> Workloads<'a> {
         )
     }
 
+    /// Says why an effect couldn't begin, if so.
+    pub fn why_missed(&self, pod: usize, effect: PodEffect) -> Option<&'static str> {
+        self.missed.borrow().get(&(pod, effect)).copied()
+    }
+
     pub fn idleness(&self, pod: usize, effect: PodEffect) -> Option<String> {
         let sandbox = &self.sandboxes.borrow()[pod];
         let untouched = match effect {
@@ -163,7 +168,7 @@ impl<'a> Workloads<'a> {
             PodEffect::Partition => Some("talked to no pod or Service"),
             PodEffect::Cut | PodEffect::Delay(_) | PodEffect::Loss(_) => Some("had no packet that was hit"),
         };
-        let missed = self.missed.borrow().get(&(pod, effect)).copied();
+        let missed = self.why_missed(pod, effect);
         let reason = missed.or_else(|| untouched.filter(|_| pod_faults::has_met_nothing(sandbox, effect)))?;
         Some(format!("pod {} {reason}", sandbox.name))
     }

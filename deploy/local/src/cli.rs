@@ -1,6 +1,7 @@
 //! The commands for clusters on this machine.
 
 pub mod chaos;
+pub mod fault;
 pub mod minikube;
 
 use crate::profile::{self, regions};
@@ -49,7 +50,7 @@ pub enum Command {
     Snapshot(Snapshot),
     /// Inject faults into a local cluster, to see how it copes
     #[command(subcommand)]
-    Fault(Fault),
+    Fault(fault::Command),
     /// Run chaos tests against a local cluster and your application or operator
     #[command(subcommand)]
     Chaos(chaos::Command),
@@ -337,90 +338,6 @@ pub struct OneSnapshot {
     pub selected: Selected,
     /// Name of the snapshot
     pub name: String,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum Fault {
-    /// Kill all processes of one or two machines at once
-    Kill(Machines),
-    /// Make all processes of one or two machines hang
-    Pause(Machines),
-    /// Partition the network: disconnect a machine from all others, or two machines from each other
-    Cut(Links),
-    /// Add latency and limit the bandwidth of a machine, or between two machines
-    Slow(Slow),
-    /// Cause packet loss on a machine, or between two machines
-    Loss(Loss),
-    /// Slow down the disk of a store member; needs `up --store-disk`
-    SlowDisk(SlowDisk),
-    /// Fill the disks of a machine; needs `up --store-disk` or `--volume-disk`
-    FullDisk(Machines),
-    /// Block writes to the disks of a machine; needs `up --store-disk` or `--volume-disk`
-    HungDisk(Machines),
-    /// Kill a machine, and discard what it hasn't synced; needs `up --store-disk` or `--volume-disk`
-    PowerCut(Machines),
-    /// End the faults of the given machines, or all faults, and start what was killed
-    Heal(Healed),
-}
-
-#[derive(Debug, Args)]
-pub struct Machines {
-    #[command(flatten)]
-    pub selected: Selected,
-    /// Names as in `trireme status`; the cluster name prefix is optional
-    #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
-    pub machines: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct Links {
-    #[command(flatten)]
-    pub selected: Selected,
-    /// Names as in `trireme status`; the cluster name prefix is optional
-    #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
-    pub machines: Vec<String>,
-    /// Affect only what the first machine sends, not what it receives
-    #[arg(long)]
-    pub one_way: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Slow {
-    #[command(flatten)]
-    pub links: Links,
-    /// Bandwidth, in the notation of tc(8)
-    #[arg(long, default_value = "1mbit")]
-    pub rate: String,
-    /// Delay of each packet, in each direction
-    #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
-    pub delay_ms: u32,
-}
-
-#[derive(Debug, Args)]
-pub struct Loss {
-    #[command(flatten)]
-    pub links: Links,
-    /// Percentage of the packets that are dropped, in each direction
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..100))]
-    pub percent: u8,
-}
-
-#[derive(Debug, Args)]
-pub struct SlowDisk {
-    #[command(flatten)]
-    pub machines: Machines,
-    /// Write operations per second
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
-    pub iops: u32,
-}
-
-#[derive(Debug, Args)]
-pub struct Healed {
-    #[command(flatten)]
-    pub selected: Selected,
-    /// Machines to heal [default: all]
-    #[arg(value_name = "MACHINE")]
-    pub machines: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

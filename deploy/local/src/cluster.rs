@@ -95,6 +95,12 @@ impl Cluster {
         Ok(Self::new(profile))
     }
 
+    /// Locks and opens a cluster, for a command that changes it.
+    pub fn lock(name: &str) -> anyhow::Result<(profile::Guard, Self)> {
+        require_root(name)?;
+        Ok((profile::lock(name)?, Self::open(name)?))
+    }
+
     /// Sets the binary from which the cluster's processes are started.
     pub fn with_program(self, program: PathBuf) -> Self {
         Self { program, ..self }
@@ -377,6 +383,12 @@ impl Cluster {
         leftovers::remove_cgroups(&disk::control_group(machine));
         Ok(())
     }
+}
+
+/// Asks for root, unless that wouldn't help because the cluster has no machines.
+pub fn require_root(name: &str) -> anyhow::Result<()> {
+    simulated::refuse(name)?;
+    sudo::require_root()
 }
 
 /// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that

@@ -1,7 +1,7 @@
 //! Runs the commands for local clusters.
 
 use crate::cli::minikube::Driver;
-use crate::cli::{Command, Fault, Image, Node, Profile, Snapshot, Up};
+use crate::cli::{Command, Image, Node, Profile, Snapshot, Up};
 use crate::cluster;
 use crate::cluster::fault::command;
 use crate::load::{self, load_archive};
@@ -81,18 +81,6 @@ fn needing_machines(command: &Command) -> Option<String> {
         Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
         Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
         Command::Service(service) => return local(&service.target),
-        Command::Fault(
-            Fault::Kill(on)
-            | Fault::Pause(on)
-            | Fault::FullDisk(on)
-            | Fault::HungDisk(on)
-            | Fault::PowerCut(on),
-        ) => &on.selected,
-        Command::Fault(Fault::SlowDisk(slow)) => &slow.machines.selected,
-        Command::Fault(Fault::Cut(links)) => &links.selected,
-        Command::Fault(Fault::Slow(slow)) => &slow.links.selected,
-        Command::Fault(Fault::Loss(loss)) => &loss.links.selected,
-        Command::Fault(Fault::Heal(healed)) => &healed.selected,
         _ => return None,
     };
     Some(selected.profile.clone())

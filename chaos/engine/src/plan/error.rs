@@ -56,10 +56,8 @@ pub enum EntryError {
     Percent,
     #[error("`iops` must be between 2 and 1000000")]
     Iops,
-    #[error("in a scenario, write `kill` with the target `control-plane`")]
-    KillAll,
-    #[error("in a scenario, write `restart` once for each machine")]
-    Roll,
+    #[error("`{0}` hits the control plane, and takes no `target`")]
+    OwnTargets(Kind),
     #[error("each group needs a target")]
     EmptyGroup,
     #[error("give either `target` or `groups`")]

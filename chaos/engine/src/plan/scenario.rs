@@ -51,10 +51,13 @@ fn percentage(text: &str) -> Option<u8> {
     yaml::from_slice(text.strip_suffix('%').unwrap_or(text).as_bytes()).ok()
 }
 
-fn seconds(text: &str) -> Option<i32> {
+/// Parses the shift of a clock, such as `10m` or `-90s`, into seconds.
+pub fn parse_shift(text: &str) -> Result<i32, EntryError> {
     let (sign, amount) = text.strip_prefix('-').map_or((1, text), |amount| (-1, amount));
-    let seconds = i32::try_from(parse_duration(amount).ok()?.as_secs()).ok()?;
-    (seconds > 0).then_some(sign * seconds)
+    match parse_duration(amount).map(|amount| i32::try_from(amount.as_secs())) {
+        Ok(Ok(seconds @ 1..)) => Ok(sign * seconds),
+        _ => Err(EntryError::Shift),
+    }
 }
 
 impl Plan {
@@ -70,16 +73,18 @@ impl Plan {
         let scenario: Scenario = yaml::from_slice_strict(text)?;
         let rest = optional(scenario.rest.as_deref()).map_err(PlanError::Rest)?;
         let rest = rest.unwrap_or(REST_PERIOD);
-        let mut round = Vec::<Step>::new();
+        let mut round = Vec::new();
         let mut pace = Pace::default();
         for (number, entry) in (1..).zip(&scenario.faults) {
-            let step = entry.step(rest).and_then(|step| match step.start {
-                Start::Overlap(_) if number == 1 => Err(EntryError::FirstOverlaps),
-                _ => step.check(layout).map(|()| step).map_err(EntryError::Step),
-            });
-            let step = step.map_err(|reason| PlanError::Step { number, reason })?;
-            pace.add(&step);
-            round.push(step);
+            let invalid = |reason| PlanError::Step { number, reason };
+            for step in entry.steps(rest, layout).map_err(invalid)? {
+                if round.is_empty() && matches!(step.start, Start::Overlap(_)) {
+                    return Err(invalid(EntryError::FirstOverlaps));
+                }
+                step.check(layout).map_err(EntryError::Step).map_err(invalid)?;
+                pace.add(&step);
+                round.push((step, entry.turn));
+            }
         }
         if round.is_empty() {
             return Err(PlanError::Empty);
@@ -93,8 +98,7 @@ impl Plan {
             return Err(PlanError::TooShort(once));
         }
         let rounds = (duration - rest).as_nanos() / pace.last_end.as_nanos();
-        let turns = scenario.faults.iter().map(|entry| entry.turn);
-        let steps = (0..rounds).flat_map(|_| round.iter().cloned().zip(turns.clone()));
+        let steps = (0..rounds).flat_map(|_| round.iter().cloned());
         Ok(Self {
             steps: in_turns(steps),
             duration,
@@ -156,8 +160,9 @@ fn in_turns(steps: impl Iterator<Item = (Step, Option<u16>)>) -> Vec<Step> {
 }
 
 impl Entry {
-    fn step(&self, usual_rest: Duration) -> Result<Step, EntryError> {
-        let start = match (
+    /// Only `roll` has several steps.
+    fn steps(&self, usual_rest: Duration, layout: &Layout) -> Result<Vec<Step>, EntryError> {
+        let mut start = match (
             optional(self.rest.as_deref())?,
             optional(self.overlap.as_deref())?,
         ) {
@@ -169,18 +174,31 @@ impl Entry {
         if lasts < MIN_FAULT_DURATION {
             return Err(EntryError::TooShort);
         }
-        let fault = self.fault()?;
-        Ok(Step {
-            start,
+        let kind = self.fault.parse()?;
+        let fault = self.fault(kind)?;
+        let targets = match kind {
+            Kind::KillAll | Kind::Roll if self.target.is_some() => return Err(EntryError::OwnTargets(kind)),
+            Kind::KillAll => vec![vec![vec![Target::ControlPlane]]],
+            Kind::Roll => {
+                let machines = layout
+                    .machines
+                    .iter()
+                    .filter(|machine| machine.api || machine.store);
+                Vec::from_iter(machines.map(|machine| vec![vec![Target::Machine(machine.name.clone())]]))
+            }
+            _ => vec![self.groups(fault)?],
+        };
+        let step = |groups| Step {
+            start: std::mem::replace(&mut start, Start::Rest(usual_rest)),
             fault,
-            groups: self.groups(fault)?,
+            groups,
             turn: 0,
             lasts,
-        })
+        };
+        Ok(targets.into_iter().map(step).collect())
     }
 
-    fn fault(&self) -> Result<Fault, EntryError> {
-        let kind: Kind = self.fault.parse()?;
+    fn fault(&self, kind: Kind) -> Result<Fault, EntryError> {
         for (key, is_given, owner) in [
             ("delay", self.delay.is_some(), Kind::Delay),
             ("percent", self.percent.is_some(), Kind::Loss),
@@ -193,8 +211,8 @@ impl Entry {
             }
         }
         match kind {
-            Kind::Kill => Ok(Fault::Kill),
-            Kind::Restart => Ok(Fault::Restart),
+            Kind::Kill | Kind::KillAll => Ok(Fault::Kill),
+            Kind::Restart | Kind::Roll => Ok(Fault::Restart),
             Kind::Pause => Ok(Fault::Pause),
             Kind::Wipe => Ok(Fault::Wipe),
             Kind::Cut => Ok(Fault::Cut),
@@ -205,10 +223,11 @@ impl Entry {
             Kind::PowerCut => Ok(Fault::PowerCut),
             Kind::HungDisk => Ok(Fault::HungDisk),
             Kind::Dns => Ok(Fault::Dns),
-            Kind::Clock => match self.shift.as_deref().map_or(Some(SHIFT_SECONDS), seconds) {
-                Some(seconds) => Ok(Fault::Clock(seconds)),
-                None => Err(EntryError::Shift),
-            },
+            Kind::Clock => self
+                .shift
+                .as_deref()
+                .map_or(Ok(SHIFT_SECONDS), parse_shift)
+                .map(Fault::Clock),
             Kind::Delay => match optional(self.delay.as_deref())?.unwrap_or(DELAY) {
                 delay if delay.as_millis() > 0 && delay <= LONGEST_DELAY => Ok(Fault::Delay(delay)),
                 _ => Err(EntryError::Delay),
@@ -222,8 +241,6 @@ impl Entry {
                 iops @ 2..=1_000_000 => Ok(Fault::SlowDisk(iops)),
                 _ => Err(EntryError::Iops),
             },
-            Kind::KillAll => Err(EntryError::KillAll),
-            Kind::Roll => Err(EntryError::Roll),
         }
     }
 
@@ -313,6 +330,26 @@ faults:
     }
 
     #[test]
+    fn a_scenario_takes_patterns_and_released_names() {
+        let text = "
+faults:
+- {fault: slow, target: node, for: 5s}
+- {fault: roll, overlap: 1s, for: 4s}
+- {fault: kill-all, for: 1s}
+";
+        assert_eq!(
+            read(text, None).unwrap().lines(),
+            [
+                "00:10.0 delay 100 ms of node for 5.0 s",
+                "00:11.0 restart of machine:blue-server-1 for 4.0 s",
+                "00:25.0 restart of machine:blue-server-2 for 4.0 s",
+                "00:39.0 restart of machine:blue-server-3 for 4.0 s",
+                "00:53.0 kill of control-plane for 1.0 s"
+            ]
+        );
+    }
+
+    #[test]
     fn a_percentage_may_have_its_sign() {
         let lines = |percent: &str| {
             let text = format!("faults: [{{fault: loss, target: node, for: 1s, percent: {percent}}}]");
@@ -349,6 +386,7 @@ faults:
                 "fault: loss, target: node, for: 1s, percent: 100",
                 "between 1 and 99",
             ),
+            ("fault: roll, target: node, for: 1s", "takes no `target`"),
             ("fault: dns, target: node, for: 1s", "`dns` hits pods"),
             ("fault: clock, target: 'pod:a=b', for: 1s", "node-of:"),
             (

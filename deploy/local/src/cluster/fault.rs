@@ -176,11 +176,18 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
     let mut healed = set_links_and_rates(cluster, &Links::default()).await;
     healed = healed.and(pod_faults::end_all(&cluster.profile.run_directory()));
     for machine in names(&cluster.profile) {
-        healed = healed.and(restore_power(&cluster.profile, &machine).await);
-        healed = healed.and(heal_disk(&cluster.profile, &machine));
-        healed = healed.and(shift_clock(&cluster.profile, &machine, 0));
-        resume(&cluster.profile, &machine);
+        healed = healed.and(heal_machine(&cluster.profile, &machine).await);
     }
+    healed
+}
+
+/// Ends the faults of a machine's disks, clock and running processes.
+async fn heal_machine(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    let healed = restore_power(profile, machine)
+        .await
+        .and(heal_disk(profile, machine))
+        .and(shift_clock(profile, machine, 0));
+    resume(profile, machine);
     healed
 }
 

@@ -1,124 +1,184 @@
 //! `trireme fault`: injects a single fault, which lasts until the user heals it.
 
-use super::{load, names, set_links_and_rates};
-use crate::cli::{self, Fault};
-use crate::cluster::disk::Disk;
+use super::{Adapter, load, names, set_links_and_rates};
+use crate::cli::fault::{self as cli, Command};
+use crate::cluster::START_TIMEOUT;
 use crate::cluster::{Cluster, fault};
-use crate::profile;
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use chaos_engine::{Choice, Effect, EffectError, Fault, PodEffect, Target};
+use chaos_runner::cluster::Cluster as _;
 use chaos_runner::links::{Delay, Link, Links};
-use trireme_host::sudo;
+use chaos_runner::workloads::Workloads;
+use std::collections::BTreeSet;
+use trireme_config::api;
+use trireme_host::output::explain;
 
 /// Runs a `trireme fault` subcommand.
 ///
 /// # Errors
 /// When there is no such machine, or the fault can't be injected or healed.
-pub async fn run(command: Fault) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let selected = match &command {
-        Fault::Kill(which)
-        | Fault::PowerCut(which)
-        | Fault::HungDisk(which)
-        | Fault::Pause(which)
-        | Fault::FullDisk(which) => &which.selected,
-        Fault::SlowDisk(slow) => &slow.machines.selected,
-        Fault::Cut(which) => &which.selected,
-        Fault::Slow(slow) => &slow.links.selected,
-        Fault::Loss(loss) => &loss.links.selected,
-        Fault::Heal(which) => &which.selected,
-    };
-    let _guard = profile::lock(&selected.profile)?;
-    let cluster = Cluster::open(&selected.profile)?;
-    let profile = &cluster.profile;
-    match &command {
-        Fault::Kill(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                fault::kill(profile, &machine).await?;
-                println!("{machine} is killed");
-            }
+pub async fn run(command: Command) -> anyhow::Result<()> {
+    let (guard, cluster) = Cluster::lock(&command.selected().profile)?;
+    let adapter = &Adapter::new(cluster, Some(guard));
+    let cluster = &adapter.cluster;
+    let (fault, machines) = match command {
+        Command::Kill(which) => (Fault::Kill, which.machines),
+        Command::KillAll(_) => (Fault::Kill, control_plane(cluster)),
+        Command::Restart(which) => (Fault::Restart, which.machines),
+        Command::Pause(which) => (Fault::Pause, which.machines),
+        Command::Partition(which) => (Fault::Partition, which.machines),
+        Command::OneWay(which) => (Fault::OneWay, which.machines),
+        Command::Bridge(which) => (Fault::Bridge, which.machines),
+        Command::SlowDisk(slow) => (Fault::SlowDisk(slow.iops), slow.machines.machines),
+        Command::FullDisk(which) => (Fault::FullDisk, which.machines),
+        Command::HungDisk(which) => (Fault::HungDisk, which.machines),
+        Command::PowerCut(which) => (Fault::PowerCut, which.machines),
+        Command::Clock(clock) => (Fault::Clock(clock.shift), clock.machines.machines),
+        Command::Cut(which) => return add(cluster, &which, Links::cut).await,
+        Command::Loss(loss) => {
+            return add(cluster, &loss.links, |links, link| links.lose(link, loss.percent)).await;
         }
-        Fault::PowerCut(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                fault::cut_power(profile, &machine).await?;
-                println!("{machine} has lost its power");
-            }
-        }
-        Fault::HungDisk(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                fault::disks(profile, &machine)?
-                    .iter()
-                    .try_for_each(Disk::freeze)?;
-                println!("the disk of {machine} hangs");
-            }
-        }
-        Fault::Pause(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                fault::pause(profile, &machine);
-                println!("{machine} hangs");
-            }
-        }
-        Fault::FullDisk(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                fault::disks(profile, &machine)?.iter().try_for_each(Disk::fill)?;
-                println!("the disk of {machine} is full");
-            }
-        }
-        Fault::SlowDisk(slow) => {
-            for machine in resolve(&cluster, &slow.machines.machines)? {
-                fault::store_disk(profile, &machine)?.slow(&cluster, slow.iops)?;
-                println!("the disk of {machine} takes {} writes a second", slow.iops);
-            }
-        }
-        Fault::Cut(which) => add(&cluster, which, Links::cut).await?,
-        Fault::Loss(loss) => {
-            add(&cluster, &loss.links, |links, link| {
-                links.lose(link, loss.percent)
-            })
-            .await?
-        }
-        Fault::Slow(slow) => {
+        Command::Delay(slow) | Command::Slow(slow) => {
             let delay = Delay {
-                rate: Some(slow.rate.clone()),
+                rate: slow.rate,
                 milliseconds: Some(slow.delay_ms),
             };
-            add(&cluster, &slow.links, |links, link| {
+            return add(cluster, &slow.links, |links, link| {
                 links.slow(link, delay.clone())
             })
-            .await?;
+            .await;
         }
-        Fault::Heal(which) if which.machines.is_empty() => {
-            fault::end_all(&cluster).await?;
-            println!("all faults have ended");
-            cluster.recover().await?;
-        }
-        Fault::Heal(which) => {
-            let machines = resolve(&cluster, &which.machines)?;
-            let mut links = load(profile)?;
-            links.heal(&machines);
-            set_links_and_rates(&cluster, &links).await?;
-            for machine in machines {
-                fault::restore_power(profile, &machine).await?;
-                fault::heal_disk(profile, &machine)?;
-                fault::shift_clock(profile, &machine, 0)?;
-                fault::revive(&cluster, &machine)?;
-                println!("{machine} works again");
-            }
+        Command::Dns(dns) => return drop_dns(adapter, &dns.pods).await,
+        Command::Roll(_) => return roll(adapter).await,
+        Command::Heal(which) => return heal(cluster, &which.machines).await,
+    };
+    inject(adapter, fault, &resolve(cluster, &machines)?).await
+}
+
+async fn inject(adapter: &Adapter, fault: Fault, machines: &[String]) -> anyhow::Result<()> {
+    let inventory = adapter.inventory();
+    let layout = &inventory.layout;
+    if let Some(reason) = layout.impossible.get(&fault.kind()) {
+        bail!("{reason}");
+    }
+    let index = |name: &String| layout.machines.iter().position(|machine| machine.name == *name);
+    let victims = Vec::from_iter(machines.iter().filter_map(index));
+    if let Fault::Partition | Fault::OneWay | Fault::Bridge = fault {
+        let effects = fault.effects(&[victims], layout, 0)?;
+        return change_links(&adapter.cluster, |links| links.add(inventory, &effects)).await;
+    }
+    if let Fault::Restart | Fault::Clock(_) = fault {
+        adapter.cluster.ensure_serving()?;
+    }
+    // Each machine must be able to have the fault before any gets it.
+    let mut effects = BTreeSet::new();
+    for victim in victims {
+        let own = fault.effects(&[vec![victim]], layout, 0);
+        effects.extend(own.with_context(|| adapter.name(victim).to_owned())?);
+    }
+    for effect in effects {
+        adapter.begin(effect).await?;
+        announce(adapter, effect);
+        if let Some(reason) = adapter.idleness(effect) {
+            eprintln!("warning: {reason}");
         }
     }
     Ok(())
 }
 
-/// Adds a fault to the selected links, and keeps the existing faults.
-async fn add(cluster: &Cluster, which: &cli::Links, spoil: impl Fn(&mut Links, Link)) -> anyhow::Result<()> {
-    let mut all = load(&cluster.profile)?;
-    let mut new = Links::default();
-    for link in between(cluster, which)? {
-        spoil(&mut all, link.clone());
-        spoil(&mut new, link);
+fn announce(adapter: &Adapter, effect: Effect) {
+    let name = |machine| adapter.name(machine);
+    match effect {
+        Effect::Kill(machine) => println!("{} is killed", name(machine)),
+        Effect::Stop(machine) => println!("{} is stopped", name(machine)),
+        Effect::Pause(machine) => println!("{} hangs", name(machine)),
+        Effect::PowerCut(machine) => println!("{} has lost its power", name(machine)),
+        Effect::FullDisk(machine) => println!("the disk of {} is full", name(machine)),
+        Effect::HungDisk(machine) => println!("the disk of {} hangs", name(machine)),
+        Effect::SlowDisk(machine, iops) => {
+            println!("the disk of {} takes {iops} writes a second", name(machine))
+        }
+        Effect::Clock(machine, seconds) => println!("the clock of {} is off by {seconds:+} s", name(machine)),
+        _ => {}
     }
+}
+
+async fn drop_dns(adapter: &Adapter, target: &Target) -> anyhow::Result<()> {
+    let Target::Pods(wanted) = target else {
+        bail!(EffectError::HitsPods)
+    };
+    let workloads = Workloads::new(adapter.inventory(), adapter.cluster.client()?);
+    let mut pods = workloads.find(wanted).await?;
+    ensure!(!pods.is_empty(), "no running pod matches {wanted}");
+    if let Choice::One(_) = wanted.choice {
+        pods.truncate(1);
+    }
+    for pod in pods {
+        workloads.end(pod.id, PodEffect::Dns)?;
+        workloads.begin(pod.id, PodEffect::Dns).await?;
+        match workloads.why_missed(pod.id, PodEffect::Dns) {
+            Some(reason) => eprintln!("warning: pod {} {reason}, and is left out", pod.name),
+            None => println!("pod {} gets no DNS responses", pod.name),
+        }
+    }
+    Ok(())
+}
+
+async fn roll(adapter: &Adapter) -> anyhow::Result<()> {
+    let health = adapter.check_health().await;
+    health.context("`roll` needs a healthy cluster")?;
+    for machine in control_plane(&adapter.cluster) {
+        adapter.cluster.restart(&machine).await?;
+        let health = || async { Ok(adapter.check_health().await.map_err(|error| explain(&error))) };
+        api::wait_for(START_TIMEOUT, health).await?;
+        println!("{machine} has restarted");
+    }
+    Ok(())
+}
+
+fn control_plane(cluster: &Cluster) -> Vec<String> {
+    let machines = cluster
+        .profile
+        .all_machines()
+        .filter(|machine| machine.role.is_control_plane());
+    machines.map(|machine| machine.name.clone()).collect()
+}
+
+async fn heal(cluster: &Cluster, machines: &[String]) -> anyhow::Result<()> {
+    if machines.is_empty() {
+        fault::end_all(cluster).await?;
+        println!("all faults have ended");
+        return cluster.recover().await;
+    }
+    let machines = resolve(cluster, machines)?;
+    change_links(cluster, |links| links.heal(&machines)).await?;
+    for machine in machines {
+        fault::heal_machine(&cluster.profile, &machine).await?;
+        cluster.start_again(&machine)?;
+        println!("{machine} works again");
+    }
+    Ok(())
+}
+
+/// Changes the list of faulty links, and prints what the change adds.
+async fn change_links(cluster: &Cluster, change: impl Fn(&mut Links)) -> anyhow::Result<()> {
+    let mut all = load(&cluster.profile)?;
+    all.keep_only(&names(&cluster.profile));
+    change(&mut all);
     set_links_and_rates(cluster, &all).await?;
+    let mut new = Links::default();
+    change(&mut new);
     new.describe().iter().for_each(|line| println!("{line}"));
     Ok(())
+}
+
+/// Adds a fault to the selected links, and keeps the existing faults.
+async fn add(cluster: &Cluster, which: &cli::Links, spoil: impl Fn(&mut Links, Link)) -> anyhow::Result<()> {
+    let selected = between(cluster, which)?;
+    change_links(cluster, |links| {
+        selected.iter().for_each(|link| spoil(links, link.clone()))
+    })
+    .await
 }
 
 fn between(cluster: &Cluster, which: &cli::Links) -> anyhow::Result<Vec<Link>> {
