@@ -25,6 +25,14 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
         .transpose()?;
     let access = access::open(&options.target)?;
     let which = options.target.cluster();
+    if let Which::Local(name) = &which
+        && access.own_server()?.is_none()
+    {
+        crate::cluster::require_root(name)?;
+        anyhow::bail!(
+            "an earlier release has started cluster `{name}`; run `trireme upgrade -p {name}` first"
+        );
+    }
     // Going back is a repair, and often has the risks of the change that it undoes.
     let least = if file.is_some() {
         Severity::Risky

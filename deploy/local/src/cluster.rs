@@ -15,6 +15,7 @@ mod images;
 mod launch;
 mod outage;
 pub mod pause;
+mod plain;
 mod removal;
 mod simulators;
 mod single_node;

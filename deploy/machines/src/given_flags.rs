@@ -191,12 +191,14 @@ fn setting(flag: &Arg) -> Option<&'static Setting> {
     Setting::named(flag.get_long()?).filter(|_| !is_role)
 }
 
-pub(crate) fn role(part: Part) -> Command {
+/// Returns the command that runs this part.
+pub fn role(part: Part) -> Command {
     let role = Cli::command().find_subcommand(part.role()).cloned();
     role.expect("each part is a command")
 }
 
-pub(crate) fn is_switch(role: &Command, key: &str) -> bool {
+/// Whether this key is a flag without a value.
+pub fn is_switch(role: &Command, key: &str) -> bool {
     let mut arguments = role.get_arguments();
     arguments.any(|argument| {
         argument.get_long() == Some(key) && matches!(argument.get_action(), ArgAction::SetTrue)

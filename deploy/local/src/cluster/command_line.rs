@@ -57,7 +57,7 @@ pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec
         _ if !profile.is_supervised(machine) => args
             .word("agent")
             .flag("--server", profile.api_address())
-            .flag("--ca", profile.pki().join("ca.crt").display())
+            .flag("--ca", profile.config_directory(machine).join("ca.crt").display())
             .flag("--token-file", profile.token_file(machine).display())
             .flag("--data", profile.agent_data(machine).display())
             .flag("--run", profile.run_directory_of(machine).display())
@@ -146,7 +146,7 @@ mod tests {
                  --name control-plane --address 10.200.7.1"
             );
             let agent = format!(
-                "agent --server 10.200.7.1:6443 --ca /var/lib/trireme/b/pki/ca.crt \
+                "agent --server 10.200.7.1:6443 --ca /var/lib/trireme/b/nodes/b-1/root/etc/trireme/ca.crt \
                  --token-file /var/lib/trireme/b/nodes/b-1/join-token --data /var/lib/trireme/b/nodes/b-1 \
                  --run /run/trireme/b/nodes/b-1{range} --name b-1 --address 10.200.7.11 --registry-mirror r=m"
             );

@@ -13,7 +13,6 @@ use super::{Cluster, START_TIMEOUT};
 use crate::machine;
 use crate::profile::{Machine, Role};
 use anyhow::{Context as _, bail, ensure};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use std::process::Command;
@@ -173,25 +172,6 @@ impl Cluster {
             .context("the cluster has no server")
     }
 
-    /// Creates or renews the keys of a server that `trireme init` doesn't set up.
-    /// Replaces nothing that was lost.
-    fn ensure_keys(&self) -> anyhow::Result<()> {
-        let profile = &self.profile;
-        let store = profile.store();
-        // A node gets its token from a running control plane.
-        let has_run = profile.nodes.iter().any(|node| profile.token_file(node).exists());
-        ensure!(
-            !has_run || integrity::holds_store(&store),
-            "{} holds no store, but cluster `{}` has run before. Restore that directory; {}",
-            store.display(),
-            profile.name,
-            profile.ways_out()
-        );
-        integrity::check_before_bootstrap(&profile.pki(), &store)?;
-        let addresses = [profile.control_address().into()];
-        Pki::new(&profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
-    }
-
     /// Renews the outdated certificates of a stopped server, so that the kubeconfig gets the new ones.
     fn prepare_server(&self, machine: &Machine) -> anyhow::Result<()> {
         let root = self.profile.directory_of(machine).join("root");
@@ -283,17 +263,16 @@ impl Cluster {
             None => Start::Resume,
         };
         let mut args = command_line::of_machine(profile, machine, start);
-        // The profile doesn't keep the list, because the store does.
-        let creates_cluster = machine.is_beside_switch() || matches!(start, Start::Bootstrap(None));
-        if creates_cluster && !self.disabled.is_empty() {
-            args.push(format!("--disable={}", self.disabled));
-        }
-        // Without a topology, no `trireme join` writes this file, but the user may.
-        if machine.has_runtime() && !profile.is_supervised(machine) {
-            let file = profile.directory_of(machine).join("root/etc/trireme/agent.yaml");
-            if file.exists() {
-                args.push(format!("--config={}", file.display()));
+        if profile.is_supervised(machine) {
+            // The profile doesn't keep the list, because the store does.
+            if matches!(start, Start::Bootstrap(None)) && !self.disabled.is_empty() {
+                args.push(format!("--disable={}", self.disabled));
             }
+        } else if self.processes.find(&machine.name).is_none() {
+            args = match machine.role {
+                Role::Server => self.configure_server(&args)?,
+                _ => self.configure_node(machine, args)?,
+            };
         }
         self.processes.start(&Launch {
             name: &machine.name,
@@ -394,7 +373,7 @@ impl Cluster {
             Role::Node | Role::Simulator => "agent.yaml",
             Role::Server | Role::Store => "server.yaml",
         };
-        let directory = self.profile.directory_of(machine).join("root/etc/trireme");
+        let directory = self.profile.config_directory(machine);
         directory.join(file).exists()
     }
 

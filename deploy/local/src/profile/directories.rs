@@ -21,13 +21,15 @@ impl Profile {
     /// The directory with the administrator's keys and the CA certificate.
     pub fn pki(&self) -> PathBuf {
         let beside_switch = self.directory().join("pki");
-        let mut of_servers = self
-            .servers
-            .iter()
-            .map(|server| self.directory_of(server).join("root/etc/trireme"));
+        let mut of_servers = self.servers.iter().map(|server| self.config_directory(server));
         of_servers
             .find(|directory| directory.join("admin.key").exists())
             .unwrap_or(beside_switch)
+    }
+
+    /// The directory that a machine sees as `/etc/trireme`.
+    pub fn config_directory(&self, machine: &Machine) -> PathBuf {
+        self.directory_of(machine).join("root/etc/trireme")
     }
 
     pub fn logs(&self) -> PathBuf {

@@ -85,7 +85,7 @@ pub async fn is_own(access: &Access, file: &ClusterFile) -> anyhow::Result<bool>
 impl Cluster {
     pub async fn open(access: &Access) -> anyhow::Result<Self> {
         let (server, record) = rollout::open(access)?
-            .context("run the command on a server, or on the host of a local cluster with a topology")?;
+            .context("run the command on a server, or on the host of a local cluster")?;
         let stored = record.read().await?;
         Ok(Self {
             stored: stored
