@@ -1,11 +1,7 @@
 //! Connects to the cluster that a command's flags select.
 
-use crate::cluster::Cluster;
-use crate::visitor::UserAccess;
-use crate::{enclosure, simulated};
-use kubeclient::Credentials;
+use crate::driver;
 use trireme_config::kubeconfig::{self, Selection};
-use trireme_config::pki::{Holder, Pki};
 use trireme_machines::access::{Access, is_of_machine};
 use trireme_machines::cli::{Cluster as Which, Target};
 
@@ -13,13 +9,7 @@ use trireme_machines::cli::{Cluster as Which, Target};
 /// When there is no such cluster, or its keys can't be read.
 pub fn open(target: &Target) -> anyhow::Result<Access> {
     match target.cluster() {
-        Which::Local(profile) if simulated::exists(&profile) => {
-            Access::remote(&simulated::Cluster::open(&profile)?.entry()?)
-        }
-        Which::Local(profile) => match UserAccess::of(&profile)? {
-            Some(visitor) => visitor.access(),
-            None => Cluster::open(&profile)?.access(),
-        },
+        Which::Local(profile) => driver::find(&profile).access(),
         Which::Any(source) => Access::of(&source),
     }
 }
@@ -33,21 +23,7 @@ pub fn as_user(target: &Target) -> anyhow::Result<Selection> {
         Which::Any(source) => return source.select(),
         Which::Local(profile) => profile,
     };
-    let access = if let Some(cluster) = simulated::Cluster::find(&profile)? {
-        cluster.entry()?
-    } else if let Some(visitor) = UserAccess::of(&profile)? {
-        visitor.ensure_started()?;
-        visitor.entry
-    } else {
-        let cluster = Cluster::open(&profile)?;
-        cluster.ensure_serving()?;
-        let pki = Pki::new(&cluster.profile.pki());
-        kubeconfig::Access {
-            server: enclosure::api_address(&cluster.profile),
-            ca_pem: pki.ca()?,
-            credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-        }
-    };
+    let access = driver::find(&profile).entry()?;
     Ok(Selection {
         context: crate::profile::context(&profile),
         namespace: None,
@@ -68,17 +44,8 @@ pub fn with_keys(selection: &Selection, target: &Target) -> anyhow::Result<Acces
     {
         return Access::by_kubeconfig(&own);
     }
-    if let Some(name) = crate::profile::of_context(&selection.context)
-        && let Ok(cluster) = Cluster::open(name)
-        && enclosure::api_address(&cluster.profile) == entry.server
-    {
-        return cluster.access();
+    match crate::profile::of_context(&selection.context).map(driver::find) {
+        Some(local) if local.has_keys() && local.is_at(&selection.destination()) => local.access(),
+        _ => Access::remote(entry),
     }
-    if let Some(name) = crate::profile::of_context(&selection.context)
-        && let Some(cluster) = simulated::Cluster::find(name)?
-        && cluster.api_address().to_string() == entry.server
-    {
-        return Access::remote(&cluster.entry()?);
-    }
-    Access::remote(entry)
 }

@@ -1,7 +1,7 @@
 //! `trireme chaos`: gives the chaos runner the selected cluster.
 
 use crate::cli::chaos::{Command, OperatorArgs, RunArgs};
-use crate::cluster::{Cluster, fault};
+use crate::cluster::{self, Cluster, fault};
 use crate::{access, profile};
 use anyhow::Context as _;
 use chaos_runner::cluster::KubeContext;
@@ -9,7 +9,6 @@ use chaos_runner::{block_on, operator, run};
 use futures::TryFutureExt as _;
 use std::process::ExitCode;
 use trireme_config::api;
-use trireme_host::sudo;
 use trireme_machines::access::Access;
 use trireme_machines::cli::Target;
 
@@ -18,8 +17,7 @@ pub fn run(command: Command) -> ExitCode {
     match command {
         Command::Run(RunArgs { selected, options }) => block_on(run::test(&options, &|| {
             let name = &selected.profile;
-            crate::simulated::refuse(name)?;
-            sudo::require_root()?;
+            cluster::require_root(name)?;
             let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
             Ok(Box::new(fault::Adapter::new(Cluster::open(name)?, guard)))
         })),

@@ -7,13 +7,14 @@ mod rule;
 mod tests;
 mod usage;
 
+pub use crate::context::names;
+
 use crate::enclosure::{self, Invocation};
-use crate::profile;
 use rule::{Flags, Refusal, Usage};
 use std::ffi::OsString;
 use trireme_config::kubeconfig::Source;
 use trireme_host::output::printable;
-use trireme_machines::advice::{self, Names};
+use trireme_machines::advice::{self};
 use trireme_machines::chosen::{self, Cluster};
 
 /// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.
@@ -61,18 +62,6 @@ pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow:
         Refusal::Local(name.to_owned())
     );
     Ok(())
-}
-
-/// Returns the flags with which this program and kubectl reach a cluster.
-pub fn names(cluster: &Cluster) -> Names {
-    Names {
-        trireme: cluster.flags(),
-        kubectl: match cluster {
-            Cluster::Local(name) => Source::of_context(&profile::context(name)).flags(),
-            Cluster::Any(source) => source.flags(),
-        },
-        is_local: matches!(cluster, Cluster::Local(_)),
-    }
 }
 
 fn flags(invocation: &Invocation) -> Flags {

@@ -633,9 +633,8 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
 
 /// Adds one node to the cluster and waits until it is ready.
 pub async fn add_node(name: &str) -> anyhow::Result<()> {
+    let (_guard, mut cluster) = Cluster::lock(name)?;
     preflight::check()?;
-    let _guard = profile::lock(name)?;
-    let mut cluster = Cluster::open(name)?;
     cluster.profile.add(Role::Node)?;
     cluster.profile.save()?;
     cluster.launch().await

@@ -1,35 +1,33 @@
 //! Runs the commands for local clusters.
 
-use crate::cli::minikube::Driver;
-use crate::cli::{Command, Image, Node, Profile, Snapshot, Up};
+use crate::cli::minikube::Build;
+use crate::cli::{Command, Image, Node, Profile, Service, Snapshot, Up};
 use crate::cluster;
 use crate::cluster::fault::command;
 use crate::load::{self, load_archive};
 use crate::twin;
-use crate::{chaos, choice, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
-use anyhow::{Context as _, bail, ensure};
+use crate::{chaos, driver, health, listings, logs, minikube, service, simulated, zstd};
+use anyhow::{Context as _, ensure};
 use chaos_runner::forwarder;
 use std::path::Path;
 use std::process::ExitCode;
-use trireme_client::addons;
 use trireme_config::config_file::cluster::ClusterFile;
-use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
-use trireme_machines::cli::{Cluster as Which, DEFAULT_PROFILE, Target};
+use trireme_machines::cli::Cluster as Which;
 
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
-    needing_machines(&command).map_or(Ok(()), |name| simulated::refuse(&name))?;
+    // These commands would do some of their work before they open the cluster.
+    if let Command::Image(Image::Load { target, .. } | Image::Build(Build { target, .. }))
+    | Command::Service(Service { target, .. }) = &command
+        && let Which::Local(name) = target.cluster()
+    {
+        simulated::refuse(&name)?;
+    }
     let done = match command {
         Command::Up(options) | Command::Start(options) => single_threaded()?.block_on(up(options)),
-        Command::Stop(selected) if simulated::exists(&selected.profile) => {
-            single_threaded()?.block_on(simulated::stop(&selected.profile))
-        }
-        Command::Delete(selected) if simulated::exists(&selected.profile) => {
-            single_threaded()?.block_on(simulated::delete(&selected.profile))
-        }
-        Command::Stop(selected) => single_threaded()?.block_on(cluster::stop(&selected.profile)),
-        Command::Delete(selected) => single_threaded()?.block_on(cluster::delete(&selected.profile)),
+        Command::Stop(selected) => single_threaded()?.block_on(driver::find(&selected.profile).stop()),
+        Command::Delete(selected) => single_threaded()?.block_on(driver::find(&selected.profile).delete()),
         Command::Status(options) => {
             return single_threaded()?.block_on(health::status(&options));
         }
@@ -66,57 +64,13 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Returns the local cluster of a command that needs machines or containers.
-/// Most would ask for root before they open it.
-fn needing_machines(command: &Command) -> Option<String> {
-    let local = |target: &Target| match target.cluster() {
-        Which::Local(name) => Some(name),
-        Which::Any(_) => None,
-    };
-    let selected = match command {
-        Command::Image(
-            Image::Load { target, .. } | Image::List { target, .. } | Image::Rm { target, .. },
-        ) => return local(target),
-        Command::Image(Image::Build(build)) => return local(&build.target),
-        Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
-        Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
-        Command::Service(service) => return local(&service.target),
-        _ => return None,
-    };
-    Some(selected.profile.clone())
-}
-
 async fn up(mut options: Up) -> anyhow::Result<()> {
     options.expand_ha()?;
     let file = options.config.as_deref().map_or(Ok(None), ClusterFile::read)?;
     if let Some(file) = &file {
         twin::shape(&mut options, file)?;
     }
-    if options.driver == Some(Driver::Simulated) || simulated::exists(&options.selected.profile) {
-        return simulated::up(&options).await;
-    }
-    // A wrong name is reported before anything is created.
-    let wanted = addons::Wanted::by_names(&options.addons)?;
-    if let Some(part) = wanted.parts.iter().find(|part| options.disable.contains(part)) {
-        bail!("`{part}` is in both --addons and --disable");
-    }
-    match &file {
-        Some(file) => twin::up(&options, file).await?,
-        None => cluster::up(&options).await?,
-    }
-    let connect = || cluster::Cluster::open(&options.selected.profile)?.client();
-    let names = choice::names(&Which::Local(options.selected.profile.clone()));
-    addons::after_up(connect, &names, &wanted, &options.disable).await?;
-    if is_for_person() {
-        let flag = match &*options.selected.profile {
-            DEFAULT_PROFILE => String::new(),
-            name => format!(" -p {name}"),
-        };
-        println!(
-            "next: `kubectl get nodes`; `trireme dashboard{flag}` opens the console; `trireme addons list{flag}` shows add-ons"
-        );
-    }
-    Ok(())
+    driver::choose(&options).up(&options, file.as_ref()).await
 }
 
 async fn snapshots(command: &Snapshot) -> anyhow::Result<()> {
@@ -124,13 +78,7 @@ async fn snapshots(command: &Snapshot) -> anyhow::Result<()> {
         Snapshot::Save(one) | Snapshot::Restore(one) | Snapshot::Delete(one) => &one.selected.profile,
         Snapshot::List(shown) => &shown.selected.profile,
     };
-    if simulated::exists(name) {
-        let _guard = simulated::lock(name)?;
-        return snapshot::run(&simulated::Cluster::open(name)?, command).await;
-    }
-    preflight::check()?;
-    let _guard = crate::profile::lock(name)?;
-    snapshot::run(&cluster::Cluster::open(name)?, command).await
+    driver::find(name).snapshot(command).await
 }
 
 /// The whole content of `path`, or of standard input for `-`.

@@ -1,10 +1,13 @@
 //! Writes and removes the kubeconfig context of a local cluster.
 
 use crate::profile;
+use kubeclient::Credentials;
 use std::path::Path;
-use trireme_config::kubeconfig;
+use trireme_client::advice::Names;
+use trireme_config::kubeconfig::{self, Destination, Source};
 use trireme_config::machine::{self, Part};
 use trireme_config::pki::{Holder, Pki};
+use trireme_machines::cli::Cluster;
 
 /// Makes a cluster of any driver the current context of the user's kubeconfig.
 pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
@@ -74,6 +77,20 @@ pub fn ensure_own(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the administrator's entry for the cluster with these keys.
+pub fn entry(server: String, pki: &Pki) -> anyhow::Result<kubeconfig::Access> {
+    Ok(kubeconfig::Access {
+        server,
+        ca_pem: pki.ca()?,
+        credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
+    })
+}
+
+/// Whether a context leads to the cluster with this address and these keys.
+pub fn leads_to(destination: &Destination, server: &str, pki: &Pki) -> bool {
+    destination.server == server && destination.trusts(&pki.ca().unwrap_or_default())
+}
+
 /// Whether an address is in the network of root's local clusters.
 pub fn is_local(server: &str) -> bool {
     server.starts_with("10.200.")
@@ -99,6 +116,18 @@ pub fn taken(name: &str) -> String {
 
 fn is_of_another(path: &Path, name: &str, server: &str, pki: &Pki) -> bool {
     kubeconfig::is_of_another(path, &profile::context(name), server, pki.ca().ok().as_deref())
+}
+
+/// Returns the flags with which this program and kubectl reach a cluster.
+pub fn names(cluster: &Cluster) -> Names {
+    Names {
+        trireme: cluster.flags(),
+        kubectl: match cluster {
+            Cluster::Local(name) => Source::of_context(&profile::context(name)).flags(),
+            Cluster::Any(source) => source.flags(),
+        },
+        is_local: matches!(cluster, Cluster::Local(_)),
+    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,12 @@
 //! `trireme logs`: prints the logs of a local cluster's processes.
 
 use crate::cli::Logs;
-use crate::cluster::{CONTROL_PLANE, Cluster};
-use crate::simulated;
-use anyhow::{Context as _, bail, ensure};
+use crate::driver;
+use anyhow::Context as _;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
-use trireme_host::process::Processes;
 
 /// How many bytes at the end of a log are searched for its last lines.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -19,40 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 /// When there is no such component or a log can't be read.
 pub async fn show(options: &Logs) -> anyhow::Result<()> {
-    if let Some(cluster) = simulated::Cluster::find(&options.selected.profile)? {
-        ensure!(
-            options
-                .component
-                .as_deref()
-                .is_none_or(|name| name == simulated::PROCESS),
-            "a simulated cluster has only the component `{}`, which runs the nodes too",
-            simulated::PROCESS
-        );
-        return print(&cluster.processes(), vec![simulated::PROCESS.to_owned()], options).await;
-    }
-    let cluster = Cluster::open(&options.selected.profile)?;
-    let mut names: Vec<String> = cluster.components().into_iter().map(|(name, _)| name).collect();
-    if let Some(wanted) = &options.component {
-        let profile = &cluster.profile;
-        names = match profile.machine(wanted) {
-            _ if names.contains(wanted) => vec![wanted.clone()],
-            Some(machine) => vec![machine.name.clone()],
-            None if wanted == CONTROL_PLANE => {
-                let machines = profile
-                    .machines()
-                    .filter(|machine| machine.role.is_control_plane());
-                machines.map(|machine| machine.name.clone()).collect()
-            }
-            None => bail!(
-                "the cluster has no component `{wanted}`; components: {}",
-                names.join(", ")
-            ),
-        };
-    }
-    print(&cluster.processes, names, options).await
-}
-
-async fn print(processes: &Processes, names: Vec<String>, options: &Logs) -> anyhow::Result<()> {
+    let (processes, names) = driver::find(&options.selected.profile).logs(options.component.as_deref())?;
     let prefixed = names.len() > 1;
     let mut tails = Vec::new();
     for name in names {

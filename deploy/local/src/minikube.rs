@@ -11,7 +11,7 @@ pub use engine::{build as build_image, saved as saved_image};
 
 use crate::cli::{Format, Selected, Shown};
 use crate::cluster::{Cluster, pause};
-use crate::{profile, simulated};
+use crate::{driver, profile};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
@@ -155,14 +155,6 @@ fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
 
 /// Runs one of the minikube-compatible commands.
 pub fn run(command: Command) -> anyhow::Result<()> {
-    if let Command::Ssh(Ssh { selected, .. })
-    | Command::Cp(CopyFile { selected, .. })
-    | Command::Mount(Mount { selected, .. })
-    | Command::Pause(selected)
-    | Command::Unpause(selected) = &command
-    {
-        simulated::refuse(&selected.profile)?;
-    }
     match command {
         Command::Ssh(options) => ssh::enter(&options),
         Command::Cp(options) => copy::copy(&options),
@@ -173,12 +165,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Pause(selected) => pause::pause(&selected.profile),
         Command::Unpause(selected) => single_threaded()?.block_on(pause::unpause(&selected.profile)),
         Command::UpdateContext(selected) => {
-            if let Some(cluster) = simulated::Cluster::find(&selected.profile)? {
-                cluster.write_kubeconfig()?;
-            } else {
-                let _guard = profile::lock(&selected.profile)?;
-                Cluster::open(&selected.profile)?.write_kubeconfig()?;
-            }
+            driver::find(&selected.profile).write_kubeconfig()?;
             println!("kubectl uses context `{}`", profile::context(&selected.profile));
             Ok(())
         }

@@ -1,9 +1,9 @@
 //! The URLs at which this machine reaches a Service. For an enclosed cluster, they are ports of 127.0.0.1.
 
 use crate::enclosure::Enclosure;
-use crate::{access, cli, visitor};
+use crate::{access, cli};
 use anyhow::bail;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
@@ -14,8 +14,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use trireme_config::api;
+use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::{print_json, table};
 use trireme_machines::cli::{Cluster, Output};
+use trireme_machines::setup::CONTROL_PLANE;
 
 /// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,7 +56,7 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
         })
     })
     .await?;
-    let nodes = visitor::node_addresses(&client).await?;
+    let nodes = node_addresses(&client).await?;
     let Some(first) = nodes.first() else {
         bail!("the cluster has no node")
     };
@@ -147,7 +149,7 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
         None => Api::all(client.clone()),
     };
     let services = api::bounded(services.list(&ListParams::default())).await?;
-    let node = visitor::node_addresses(client).await?.first().copied();
+    let node = node_addresses(client).await?.first().copied();
     let mut listed = Vec::new();
     for service in &services {
         let urls = match node {
@@ -200,16 +202,16 @@ fn open(url: &str) {
     let _started = browser.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 }
 
-pub struct NodePort {
+struct NodePort {
     /// The port's name, or its Service port number if it has no name.
     name: String,
-    pub number: u16,
+    number: u16,
     /// The Service port that this node port maps to.
-    pub of_service: u16,
-    pub is_tcp: bool,
+    of_service: u16,
+    is_tcp: bool,
 }
 
-pub fn node_ports(service: &Service) -> Vec<NodePort> {
+fn node_ports(service: &Service) -> Vec<NodePort> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports
         .filter_map(|port| {
@@ -221,4 +223,15 @@ pub fn node_ports(service: &Service) -> Vec<NodePort> {
             })
         })
         .collect()
+}
+
+/// The addresses of the real nodes, workers first.
+async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
+    let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&real_nodes())).await?;
+    let mut nodes = nodes.items;
+    nodes.sort_by_key(|node| node.labels().contains_key(CONTROL_PLANE));
+    let addresses = nodes
+        .iter()
+        .filter_map(|node| api::internal_address(node)?.parse().ok());
+    Ok(addresses.collect())
 }

@@ -11,12 +11,11 @@ pub use lifecycle::{delete, serve, stop, up};
 use crate::profile::{self, Guard};
 use crate::shelf::Shelf;
 use anyhow::ensure;
-use kubeclient::Credentials;
 use settings::Settings;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use trireme_config::kubeconfig;
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::Pki;
 use trireme_host::files;
 use trireme_host::process::{Identity, Processes};
 
@@ -86,12 +85,7 @@ impl Cluster {
             "cluster `{0}` is stopped; `trireme start -p {0}` starts it",
             self.name
         );
-        let pki = self.pki();
-        Ok(kubeconfig::Access {
-            server: self.api_address().to_string(),
-            ca_pem: pki.ca()?,
-            credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-        })
+        crate::context::entry(self.api_address().to_string(), &self.pki())
     }
 
     /// Makes the cluster the current context of the user's kubeconfig.

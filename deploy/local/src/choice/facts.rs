@@ -1,13 +1,10 @@
 //! Finds the clusters among which a command chooses. It only reads files, and runs no credential plugin.
 
 use super::rule::{Context, DefaultCluster, Facts, Flags, Machine, Place};
-use crate::enclosure::{self, Enclosure};
-use crate::profile::{self, Profile};
-use crate::{context, simulated};
+use crate::{context, driver, enclosure, profile, simulated};
 use std::path::Path;
 use trireme_config::kubeconfig::{self, Destination, Source};
 use trireme_config::machine::{Part, admin_conf, config};
-use trireme_config::pki::Pki;
 use trireme_machines::access;
 use trireme_machines::cli::DEFAULT_PROFILE;
 
@@ -72,27 +69,10 @@ fn place(destination: &Destination, flags: &Flags) -> Place {
     match names
         .into_iter()
         .flatten()
-        .find(|name| is_local(destination, name))
+        .find(|name| driver::find(name).is_at(destination))
     {
         Some(name) => Place::Local(name.to_owned()),
         None if access::is_of_machine(destination, flags.directory()) => Place::Machine,
         None => Place::Elsewhere,
-    }
-}
-
-fn is_local(destination: &Destination, name: &str) -> bool {
-    let is = |server: String, pki: Pki| {
-        destination.server == server && destination.trusts(&pki.ca().unwrap_or_default())
-    };
-    if let Ok(Some(enclosure)) = Enclosure::find(name) {
-        destination.server == format!("127.0.0.1:{}", enclosure.record.api_port)
-    } else if let Ok(Some(cluster)) = simulated::Cluster::find(name) {
-        is(cluster.api_address().to_string(), cluster.pki())
-    } else if let Ok(Some(profile)) = Profile::load(name) {
-        is(enclosure::api_address(&profile), Pki::new(&profile.pki()))
-    } else {
-        profile::is_hidden(name)
-            && destination.context == profile::context(name)
-            && context::is_local(&destination.server)
     }
 }

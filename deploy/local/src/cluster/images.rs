@@ -4,7 +4,7 @@
 
 use super::Cluster;
 use crate::image;
-use crate::profile::{self, Machine};
+use crate::profile::Machine;
 use anyhow::Context as _;
 use bytes::Bytes;
 use nodeagent_containerd::Archive;
@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use trireme_host::{files, process, sudo};
+use trireme_host::{files, process};
 
 /// Opens the started cluster whose images are listed or removed.
 /// Unlike loading, that needs the runtimes' sockets.
@@ -31,9 +31,8 @@ pub fn remove_images(
     profile: &str,
     choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
 ) -> anyhow::Result<BTreeSet<String>> {
-    sudo::require_root()?;
-    let _guard = profile::lock(profile)?;
-    let cluster = open_for_images(profile)?;
+    let (_guard, cluster) = Cluster::lock(profile)?;
+    cluster.ensure_started()?;
     let runtimes = cluster.runtimes(&cluster.running_nodes("keeps its images"))?;
     let listed = runtimes.iter().flat_map(|(_, listed)| listed);
     let names = choose(&listed.map(|image| image.name.as_str()).collect())?;

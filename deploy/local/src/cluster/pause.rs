@@ -5,18 +5,16 @@
 
 use crate::cluster::Cluster;
 use crate::network;
-use crate::profile::{self, Profile};
+use crate::profile::Profile;
 use anyhow::ensure;
 use rustix::process::Signal;
 use std::path::PathBuf;
-use trireme_host::{files, sudo};
+use trireme_host::files;
 
 /// # Errors
 /// When there is no such cluster, or it is stopped.
 pub fn pause(name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(name)?;
-    let cluster = Cluster::open(name)?;
+    let (_guard, cluster) = Cluster::lock(name)?;
     ensure!(
         network::exists(&cluster.profile),
         "cluster `{name}` is stopped already"
@@ -32,10 +30,9 @@ pub fn pause(name: &str) -> anyhow::Result<()> {
 /// # Errors
 /// When there is no such cluster, or it doesn't become ready.
 pub async fn unpause(name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(name)?;
+    let (_guard, cluster) = Cluster::lock(name)?;
     // `recover` resumes the processes first.
-    Cluster::open(name)?.recover().await
+    cluster.recover().await
 }
 
 pub fn is_paused(profile: &Profile) -> bool {

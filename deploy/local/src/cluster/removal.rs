@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::machine;
-use crate::profile::{self, Machine, Role};
+use crate::profile::{Machine, Role};
 use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
@@ -10,8 +10,8 @@ use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use serde_json::json;
 use std::time::Duration;
 use trireme_config::api;
+use trireme_host::command;
 use trireme_host::output::explain;
-use trireme_host::{command, sudo};
 use trireme_machines::overview::Overview;
 
 /// How long the node's pods get to end. It covers the default grace period of 30 seconds.
@@ -20,9 +20,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 /// # Errors
 /// When there is no such node, the cluster needs it, or the API server rejects a request.
 pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(profile_name)?;
-    let mut cluster = Cluster::open(profile_name)?;
+    let (_guard, mut cluster) = Cluster::lock(profile_name)?;
     let node = cluster.profile.node(name)?.clone();
     let client = cluster.client()?;
     if node.role == Role::Server {

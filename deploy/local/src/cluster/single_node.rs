@@ -5,18 +5,15 @@
 
 use super::outage::Outage;
 use super::{Cluster, fault};
-use crate::profile::{self, Role};
+use crate::profile::Role;
 use trireme_host::steps::Steps;
-use trireme_host::sudo;
 
 /// Shuts one node or server down.
 ///
 /// # Errors
 /// When there is no such node, the cluster is stopped or paused, or a process can't be stopped.
 pub async fn stop_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(profile_name)?;
-    let cluster = Cluster::open(profile_name)?;
+    let (_guard, cluster) = Cluster::lock(profile_name)?;
     let node = cluster.profile.node(name)?;
     cluster.ensure_serving()?;
     let steps = Steps::begin_quietly(&format!("stopping node {}", node.name));
@@ -33,9 +30,7 @@ pub async fn stop_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
 /// # Errors
 /// When there is no such node, the cluster is stopped or paused, or the node doesn't become ready.
 pub async fn start_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(profile_name)?;
-    let cluster = Cluster::open(profile_name)?;
+    let (_guard, cluster) = Cluster::lock(profile_name)?;
     let node = cluster.profile.node(name)?;
     let client = cluster.client()?;
     let steps = Steps::begin_quietly(&format!("starting node {}", node.name));

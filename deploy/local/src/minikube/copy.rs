@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use trireme_host::{files, sudo};
+use trireme_host::files;
 
 /// Writes standard input to the file `$0`. A new file gets the mode `$1`.
 /// It and new directories get the owner `$2`, unless that is empty.
@@ -66,7 +66,7 @@ pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
         "the target on the node must be an absolute path, such as /data/{}",
         target.path
     );
-    sudo::require_root()?;
+    crate::cluster::require_root(&options.selected.profile)?;
     let cluster = Cluster::open(&options.selected.profile)?;
     cluster.ensure_started()?;
     let profile = &cluster.profile;

@@ -20,7 +20,6 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use trireme_host::output::explain;
-use trireme_host::sudo;
 
 /// How often the command looks for new nodes, and for the end of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +42,7 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
             source.display()
         )
     })?;
-    sudo::require_root()?;
+    crate::cluster::require_root(&options.selected.profile)?;
     let cluster = Cluster::open(&options.selected.profile)?;
     cluster.ensure_started()?;
     let profile = &cluster.profile;

@@ -6,14 +6,13 @@ use crate::machine;
 use anyhow::{Context as _, anyhow};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use trireme_host::sudo;
 
 /// Replaces this process with the shell or command; returns only if that fails.
 ///
 /// # Errors
 /// When there is no such machine, the cluster is stopped, or `nsenter` can't be started.
 pub fn enter(options: &Ssh) -> anyhow::Result<()> {
-    sudo::require_root()?;
+    crate::cluster::require_root(&options.selected.profile)?;
     let cluster = Cluster::open(&options.selected.profile)?;
     let profile = &cluster.profile;
     let machine = match &options.machine {

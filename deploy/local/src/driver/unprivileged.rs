@@ -1,0 +1,115 @@
+//! The driver of clusters whose files this process can't read. It uses the context in the user's
+//! kubeconfig, and sees no processes or faults.
+//!
+//! Commands that need more are sent into an enclosure before they get here, or else ask for root.
+
+use super::namespaces::Namespaces;
+use super::report::Report;
+use super::{Driver, Operation};
+use crate::cli::{Snapshot, Up};
+use crate::enclosure::{self, Enclosure};
+use crate::{context, network, profile};
+use anyhow::{Context as _, ensure};
+use trireme_config::config_file::cluster::ClusterFile;
+use trireme_config::kubeconfig::{self, Destination};
+use trireme_host::process::Processes;
+use trireme_machines::overview::Overview;
+
+pub struct Unprivileged<'a>(pub Namespaces<'a>);
+
+impl Unprivileged<'_> {
+    fn name(&self) -> &str {
+        self.0.0
+    }
+
+    fn read_context(&self) -> anyhow::Result<kubeconfig::Access> {
+        let name = self.name();
+        let enclosure = Enclosure::find(name)?;
+        let context = profile::context(name);
+        let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).with_context(|| {
+            let remedy = match enclosure {
+                Some(_) => format!("`trireme update-context -p {name}` adds it"),
+                None => format!(
+                    "`trireme up -p {name}` creates one of your own. For root's, use sudo, or add it with \
+                     `sudo trireme update-context -p {name}`"
+                ),
+            };
+            format!("your kubeconfig has no cluster `{name}`; {remedy}")
+        })?;
+        // An enclosure is reached only through its relay.
+        anyhow::ensure!(
+            enclosure.is_none() || entry.server.starts_with("127.0.0.1:"),
+            context::taken(name)
+        );
+        Ok(entry)
+    }
+
+    fn is_started(&self) -> anyhow::Result<bool> {
+        Ok(match Enclosure::find(self.name())? {
+            Some(enclosure) => enclosure.is_open(),
+            None => network::namespace_exists(&profile::lan_namespace(self.name())),
+        })
+    }
+}
+
+impl Driver for Unprivileged<'_> {
+    fn up<'a>(&'a self, options: &'a Up, file: Option<&'a ClusterFile>) -> Operation<'a> {
+        self.0.up(options, file)
+    }
+
+    fn stop(&self) -> Operation<'_> {
+        self.0.stop()
+    }
+
+    fn delete(&self) -> Operation<'_> {
+        self.0.delete()
+    }
+
+    fn snapshot<'a>(&'a self, command: &'a Snapshot) -> Operation<'a> {
+        self.0.snapshot(command)
+    }
+
+    fn report(&self) -> Operation<'_, Report> {
+        Box::pin(async move {
+            let server = self.read_context()?.server;
+            let overview = if self.is_started()? {
+                Some(Overview::for_status(&self.access()?, &[]).await)
+            } else {
+                None
+            };
+            Ok(Report::new(self.name(), &server, overview))
+        })
+    }
+
+    fn logs(&self, component: Option<&str>) -> anyhow::Result<(Processes, Vec<String>)> {
+        self.0.logs(component)
+    }
+
+    fn write_kubeconfig(&self) -> anyhow::Result<()> {
+        self.0.write_kubeconfig()
+    }
+
+    fn is_at(&self, destination: &Destination) -> bool {
+        match Enclosure::find(self.name()) {
+            Ok(Some(enclosure)) => destination.server == format!("127.0.0.1:{}", enclosure.record.api_port),
+            _ => {
+                destination.context == profile::context(self.name()) && context::is_local(&destination.server)
+            }
+        }
+    }
+
+    fn has_keys(&self) -> bool {
+        false
+    }
+
+    fn entry(&self) -> anyhow::Result<kubeconfig::Access> {
+        let name = self.name();
+        let entry = self.read_context()?;
+        let sudo = if enclosure::exists(name) { "" } else { "sudo " };
+        ensure!(
+            self.is_started()?,
+            "cluster `{name}` is stopped; `{sudo}trireme start -p {name}` starts it"
+        );
+        Ok(entry)
+    }
+}
