@@ -69,6 +69,28 @@ fn the_pods_of_a_lost_node_are_replaced_elsewhere_and_its_return_does_no_harm() 
         let same = now.get(&pod.name).is_some_and(|new| new.uid == pod.uid);
         assert!(!same, "{} was given up and came back", pod.name);
     }
+    faults_show_until_they_are_healed(&world);
+}
+
+fn faults_show_until_they_are_healed(world: &World) {
+    let status = || {
+        let output = world.trireme_command(&["status"]).output();
+        text(&output.expect("trireme").stdout)
+    };
+    let faults: [(&[&str], &str); 4] = [
+        (&["fault", "dns", "pod:app=hw"], "has the fault `dns`"),
+        (&["fault", "clock", "1", "--shift", "2s"], "-1 is wrong"),
+        (&["fault", "delay", "1", "2"], "-2: 100 ms later"),
+        (&["fault", "partition", "3"], "-3 to control-plane are dropped"),
+    ];
+    for (command, _) in faults {
+        world.trireme(command);
+    }
+    let said = status();
+    assert!(faults.iter().all(|(_, line)| said.contains(line)), "{said}");
+    world.trireme(&["fault", "heal"]);
+    let said = status();
+    assert!(!said.contains(" fault: "), "{said}");
 }
 
 #[test]

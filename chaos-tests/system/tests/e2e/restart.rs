@@ -109,8 +109,9 @@ fn the_flags_of_the_first_start_still_hold(world: &World) {
         limit("memory", "memory.limit_in_bytes", "memory.max"),
         Some((2048 - 100) << 20)
     );
-    let arguments = std::fs::read(format!("/proc/{}/cmdline", world.pid("control-plane")));
-    assert!(text(&arguments.expect("it runs")).contains("\0--api-faults"));
+    let settings = format!("/var/lib/trireme/{}/pki/server.yaml", world.profile);
+    let settings = std::fs::read_to_string(settings).expect("a file");
+    assert!(settings.contains("api-faults: true"), "{settings}");
 }
 
 fn a_start_waits_for_the_agent_with_its_new_settings(world: &World) {
