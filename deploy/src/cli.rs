@@ -20,7 +20,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use trireme_config::{config_file, flags, simulated_nodes};
-use trireme_local::{enclosure, minikube};
+use trireme_local::{minikube, sandbox};
 use trireme_machines::doctor;
 use trireme_machines::given_flags::GivenFlags;
 
@@ -46,7 +46,7 @@ pub struct Cli {
     #[arg(skip)]
     pub arguments: clap::ArgMatches,
     #[arg(skip)]
-    pub invocation: enclosure::Invocation,
+    pub invocation: sandbox::Invocation,
 }
 
 #[derive(Debug, Subcommand)]
@@ -73,7 +73,8 @@ pub enum Command {
     SimulatedNodes(simulated_nodes::SimulatedNodes),
     /// The processes around a cluster without root or in a container; `up` starts them
     #[command(subcommand, hide = true)]
-    Enclosure(enclosure::Command),
+    #[command(name = "enclosure")]
+    Sandbox(sandbox::Command),
 }
 
 impl Cli {
@@ -137,7 +138,7 @@ impl Cli {
             machine.given.retain(|flag| config_file::is_given(&typed, flag));
         }
         cli.listing = Listing::of(&matches);
-        cli.invocation = enclosure::Invocation::of(&program, &matches);
+        cli.invocation = sandbox::Invocation::of(&program, &matches);
         cli.arguments = matches;
         while let Some((_, inner)) = cli.arguments.remove_subcommand() {
             cli.arguments = inner;

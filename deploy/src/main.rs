@@ -19,7 +19,7 @@ use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
-use trireme_local::{choice, commands, enclosure, minikube};
+use trireme_local::{choice, commands, minikube, sandbox};
 use trireme_machines::cli::Target;
 use trireme_machines::commands::doctor;
 use trireme_machines::{advice, bootstrap, daemon, foreground};
@@ -75,11 +75,11 @@ fn run(
         output::end_with_reader();
     }
     let local = choice::make(&invocation)?;
-    if let Some(code) = enclosure::divert(&invocation, local.as_deref())? {
+    if let Some(code) = sandbox::divert(&invocation, local.as_deref())? {
         return Ok(code);
     }
     match command {
-        Command::Enclosure(command) => enclosure::run(&command).map(|()| ExitCode::SUCCESS),
+        Command::Sandbox(command) => sandbox::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Local(command) => commands::run(command),
         Command::Client(command) => {
             let cluster = ChosenCluster::new(Target::from_arg_matches(&arguments)?);

@@ -56,7 +56,7 @@ impl Trouble {
                 overlap: Overlap::Always,
             },
         };
-        Ok(Plan::of_seed(&draw, layout)?)
+        Ok(Plan::from_seed(&draw, layout)?)
     }
 }
 

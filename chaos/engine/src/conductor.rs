@@ -158,7 +158,7 @@ struct Active {
 
 /// Why a fault is left out.
 #[derive(Debug, thiserror::Error)]
-enum AimError<T> {
+enum SkipReason<T> {
     #[error("these machines run no pods")]
     NoPods,
     #[error("{0}")]
@@ -185,7 +185,7 @@ impl<M: Machines> Conductor<'_, M> {
             self.end_faults_until(begin).await?;
             self.sleep_until(begin).await;
             self.last_begin = self.journal.now();
-            match self.aim(step, time_limit).await {
+            match self.choose_victims(step, time_limit).await {
                 Ok((hit, leaders)) => self.begin(number, plan.steps.len(), step, hit, &leaders).await?,
                 Err(reason) => {
                     self.journal
@@ -203,7 +203,11 @@ impl<M: Machines> Conductor<'_, M> {
     }
 
     /// Resolves the step's targets to machines or pods. What already has such a fault doesn't get another.
-    async fn aim(&self, step: &Step, time_limit: Duration) -> Result<(Hit, Leaders), AimError<M::Trouble>> {
+    async fn choose_victims(
+        &self,
+        step: &Step,
+        time_limit: Duration,
+    ) -> Result<(Hit, Leaders), SkipReason<M::Trouble>> {
         let deadline = self.journal.now() + time_limit;
         let (mut hit, leaders) = loop {
             let leaders = self.machines.leaders();
@@ -217,21 +221,22 @@ impl<M: Machines> Conductor<'_, M> {
         hit.effects
             .retain(|effect| !active.iter().any(|active| effect.is_preempted_by(*active)));
         if hit.effects.is_empty() {
-            return Err(AimError::AlreadyDown);
+            return Err(SkipReason::AlreadyDown);
         }
         Ok((hit, leaders))
     }
 
-    async fn resolve(&self, step: &Step, leaders: &Leaders) -> Result<Hit, AimError<M::Trouble>> {
+    async fn resolve(&self, step: &Step, leaders: &Leaders) -> Result<Hit, SkipReason<M::Trouble>> {
         let pods = match step.pods() {
             Some(wanted) => match self.machines.pods(wanted).await {
                 Ok(Some(pods)) => pods,
-                Ok(None) => return Err(AimError::NoPods),
-                Err(trouble) => return Err(AimError::Lookup(trouble)),
+                Ok(None) => return Err(SkipReason::NoPods),
+                Err(trouble) => return Err(SkipReason::Lookup(trouble)),
             },
             None => Vec::new(),
         };
-        step.resolve(self.layout, leaders, &pods).map_err(AimError::Step)
+        step.resolve(self.layout, leaders, &pods)
+            .map_err(SkipReason::Step)
     }
 
     async fn begin(
@@ -348,7 +353,7 @@ impl<M: Machines> Conductor<'_, M> {
         }
         let has_failed = |record: &mut Record| {
             record
-                .of_source(Source::Invariant)
+                .series_from(Source::Invariant)
                 .any(|series| series.failed().next().is_some())
         };
         Ok(self.journal.with(has_failed).then_some(Ending::Broken))
@@ -382,7 +387,7 @@ impl<M: Machines> Conductor<'_, M> {
     async fn await_application(&self, healthy_at: Duration) -> bool {
         let outcome = |record: &mut Record| {
             let failures = record
-                .of_source(Source::Application)
+                .series_from(Source::Application)
                 .filter_map(|series| series.failed().next_back());
             let failed_at = failures.map(|sample| sample.period.to).max().unwrap_or_default();
             if failed_at > self.last_end + self.time_limit {

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A run records at most so many problems.
-const MOST_PROBLEMS: usize = 1000;
-const MOST_OBSERVATIONS: usize = 100_000;
+const MAX_PROBLEMS: usize = 1000;
+const MAX_OBSERVATIONS: usize = 100_000;
 
 /// A fault that was injected.
 #[derive(Debug, Clone)]
@@ -162,7 +162,7 @@ impl Journal {
     /// Records something that may explain a failure of the application.
     pub fn observe(&self, what: String) {
         self.with(|record| {
-            if record.observations.len() < MOST_OBSERVATIONS {
+            if record.observations.len() < MAX_OBSERVATIONS {
                 record.observations.push((self.now(), what));
             }
         });
@@ -218,10 +218,10 @@ impl Record {
                 numbers.push(incident.number);
             }
         }
-        (Plan::of_steps(steps), numbers)
+        (Plan::from_steps(steps), numbers)
     }
 
-    pub(crate) fn of_source(&self, source: Source) -> impl Iterator<Item = &Series> {
+    pub(crate) fn series_from(&self, source: Source) -> impl Iterator<Item = &Series> {
         self.series.iter().filter(move |series| series.source == source)
     }
 
@@ -235,7 +235,7 @@ impl Record {
             };
             if let Some(known) = self.problems.iter_mut().find(continues) {
                 known.period.to = now;
-            } else if self.problems.len() < MOST_PROBLEMS {
+            } else if self.problems.len() < MAX_PROBLEMS {
                 let period = Period { from: now, to: now };
                 self.problems.push(Problem { period, ..problem });
             }

@@ -13,7 +13,7 @@ mod state;
 
 pub use director::{Director, Entry, Key, Reaction, Trace};
 pub use fault::{
-    Aim, ApiFault, ApiFaultError, ApiKind, ScenarioError, UnknownApiKind, read_scenario, write_scenario,
+    ApiFault, ApiFaultError, ApiKind, ApiTarget, ScenarioError, UnknownApiKind, read_scenario, write_scenario,
 };
 pub use plan::Trials;
 pub use report::{Failure, OperatorReport};

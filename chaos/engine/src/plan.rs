@@ -76,11 +76,11 @@ impl Plan {
                 .is_some_and(|previous| indexes.contains(&previous));
             self.steps[*index].clone().following(follows)
         };
-        Self::of_steps(indexes.iter().map(kept).collect())
+        Self::from_steps(indexes.iter().map(kept).collect())
     }
 
     /// Returns a plan that lasts as long as a scenario with these steps.
-    pub(crate) fn of_steps(steps: Vec<Step>) -> Self {
+    pub(crate) fn from_steps(steps: Vec<Step>) -> Self {
         let mut pace = Pace::default();
         for step in &steps {
             pace.add(step);

@@ -141,7 +141,7 @@ struct Observer {
 }
 
 impl Verdict {
-    pub(crate) fn of(promises: &[Promise]) -> Self {
+    pub(crate) fn new(promises: &[Promise]) -> Self {
         let any = |outcome| promises.iter().any(|promise| promise.outcome == outcome);
         match (any(Outcome::Broken), any(Outcome::Unchecked)) {
             (true, _) => Self::Failed,
@@ -161,7 +161,7 @@ impl Report {
         cut_short: Option<&str>,
     ) -> Self {
         let promises = promises::evaluate(&setting.rules, layout, &record, durability, cut_short);
-        let verdict = Verdict::of(&promises);
+        let verdict = Verdict::new(&promises);
         let observers: Vec<Observer> = record
             .series
             .iter()
@@ -232,7 +232,7 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
         .iter()
         .find(|series| series.source == Source::Writes);
     let gaps = writes.map(|series| series.gaps(record.end)).unwrap_or_default();
-    let of_application = || record.of_source(Source::Application);
+    let of_application = || record.series_from(Source::Application);
     let outages = of_application().flat_map(|series| {
         let causes = |outage| promises::causes(series.onset(outage), &record.incidents).1;
         series
@@ -277,7 +277,7 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
                 .recovered
                 .map(|recovered| recovered.saturating_sub(until)),
             successes: of_application()
-                .filter_map(|series| application::Share::of(series, incident, record, false).percent())
+                .filter_map(|series| application::Share::new(series, incident, record, false).percent())
                 .min_by(f64::total_cmp),
             without_effect: incident.without_effect.clone(),
             blamed: violations.any(|violation| violation.faults.contains(&incident.number)),

@@ -26,7 +26,7 @@ use trireme_host::files;
 pub const PORT: &str = "delay";
 /// The maximum number of queued frames: 75 MB at 1500 bytes each.
 /// Further frames are dropped, as by a router with a full queue.
-const MOST_FRAMES: usize = 50_000;
+const MAX_FRAMES: usize = 50_000;
 /// How often the delay file is checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -75,7 +75,7 @@ fn forward(
     mut device: File,
     mut delay_of: impl FnMut(&[u8], Instant) -> anyhow::Result<Option<Duration>>,
 ) -> anyhow::Result<Infallible> {
-    let (held, receiver) = mpsc::sync_channel(MOST_FRAMES);
+    let (held, receiver) = mpsc::sync_channel(MAX_FRAMES);
     let output = device.try_clone()?;
     std::thread::spawn(move || release(&receiver, output));
     let mut buffer = vec![0; 1 << 16];
@@ -109,7 +109,7 @@ fn release(held: &Receiver<Held>, mut device: File) {
             None => held.recv().map_err(RecvTimeoutError::from),
         };
         match next {
-            Ok((due, frame)) if waiting.len() < MOST_FRAMES => drop(waiting.insert((due, number), frame)),
+            Ok((due, frame)) if waiting.len() < MAX_FRAMES => drop(waiting.insert((due, number), frame)),
             Ok(_) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }

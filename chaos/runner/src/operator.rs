@@ -153,7 +153,7 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
     let (second, trace) = bench.reference(2).await?;
     let mut expectations = Vec::new();
     for (step, (first, second)) in (1..).zip(first.iter().zip(&second)) {
-        let expectation = Expectation::of(first, second).map_err(|differences| {
+        let expectation = Expectation::new(first, second).map_err(|differences| {
             anyhow!("two trials without faults differ after step {step}: {}; a slow operator needs a longer --settle", differences[0])
         })?;
         report.not_compared.extend(expectation.blind_spots());

@@ -193,7 +193,7 @@ impl Oracles {
 /// Runs until it is dropped.
 async fn count_pods(inventory: Inventory, journal: Journal, census: Arc<Mutex<Census>>) {
     let count = || {
-        let nodes = inventory.nodes().map(|node| (node, Sandbox::all_of(node)));
+        let nodes = inventory.nodes().map(|node| (node, Sandbox::list(node)));
         let pods = Vec::from_iter(
             nodes.flat_map(|(node, sandboxes)| sandboxes.into_iter().map(|sandbox| (&*node.name, sandbox))),
         );

@@ -35,13 +35,13 @@ pub fn begin(
         PodEffect::Kill => sandbox.signal(Signal::KILL),
         PodEffect::Delete => {}
         PodEffect::Pause => {
-            change(directory, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            change(directory, |hits| hits.push(Hit::new(sandbox, effect)))?;
             sandbox.signal(Signal::STOP);
         }
         // These rules would cut the whole node off.
         _ if !sandbox.has_own_network() => return Ok(Some("uses the network of its node")),
         _ => {
-            change(directory, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            change(directory, |hits| hits.push(Hit::new(sandbox, effect)))?;
             match network::begin(sandbox, effect, ranges) {
                 Err(_) if !sandbox.exists() => return Ok(Some("has ended")),
                 begun => begun?,
@@ -57,7 +57,7 @@ pub fn has_met_nothing(sandbox: &Sandbox, effect: PodEffect) -> bool {
 }
 
 pub fn end(directory: &Path, sandbox: &Sandbox, effect: PodEffect) -> anyhow::Result<()> {
-    let hit = Hit::of(sandbox, effect);
+    let hit = Hit::new(sandbox, effect);
     if load(directory)?.contains(&hit) {
         hit.end()?;
         change(directory, |hits| hits.retain(|other| *other != hit))?;
@@ -83,7 +83,7 @@ pub fn describe(directory: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 impl Hit {
-    fn of(sandbox: &Sandbox, effect: PodEffect) -> Self {
+    fn new(sandbox: &Sandbox, effect: PodEffect) -> Self {
         Self {
             sandbox: sandbox.clone(),
             fault: name(effect).to_owned(),

@@ -248,7 +248,7 @@ async fn execute(
 /// Returns the plan and a short description of its source: the scenario file or the seed.
 fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     if let Some(file) = &options.scenario {
-        let plan = Plan::of_scenario(files::read(file)?.as_bytes(), options.duration, layout);
+        let plan = Plan::from_scenario(files::read(file)?.as_bytes(), options.duration, layout);
         let plan = plan.with_context(|| format!("in {}", file.display()))?;
         return Ok((plan, format!("scenario {}", file.display())));
     }
@@ -297,7 +297,7 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     let mut flags = format!("--seed {} --faults {}", draw.seed, names.join(","));
     flags.extend(targets.iter().map(|target| format!(" --target '{target}'")));
     flags.extend(options.no_overlap.then_some(" --no-overlap"));
-    Ok((Plan::of_seed(&draw, layout)?, flags))
+    Ok((Plan::from_seed(&draw, layout)?, flags))
 }
 
 fn setting(cluster: &dyn Cluster, options: &Run, plan: String) -> Setting {

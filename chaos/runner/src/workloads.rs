@@ -183,7 +183,7 @@ pub fn sandbox_of(inventory: &Inventory, pod: &Pod) -> Option<(usize, Sandbox)> 
         .annotations()
         .get("kubernetes.io/config.mirror")
         .or(pod.metadata.uid.as_ref())?;
-    let sandbox = Sandbox::all_of(&inventory.hosts[node])
+    let sandbox = Sandbox::list(&inventory.hosts[node])
         .into_iter()
         .find(|sandbox| sandbox.uid == *uid)?;
     Some((node, sandbox))

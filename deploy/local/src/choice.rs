@@ -9,7 +9,7 @@ mod usage;
 
 pub use crate::context::names;
 
-use crate::enclosure::{self, Invocation};
+use crate::sandbox::{self, Invocation};
 use rule::{Flags, Refusal, Usage};
 use std::ffi::OsString;
 use trireme_config::kubeconfig::Source;
@@ -32,8 +32,8 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     if !usage::needs_cluster(invocation) {
         return Ok(None);
     }
-    // The command that entered the enclosure has warned already.
-    if let Some(warning) = choice.warning.filter(|_| !enclosure::is_inside()) {
+    // The command that entered the sandbox has warned already.
+    if let Some(warning) = choice.warning.filter(|_| !sandbox::is_inside()) {
         eprintln!("warning: {}", printable(&warning.to_string()));
     }
     let has_name = match &choice.cluster {

@@ -265,7 +265,7 @@ impl Cluster {
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
         let profile = &self.profile;
-        let address = crate::enclosure::api_address(profile);
+        let address = crate::sandbox::api_address(profile);
         context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
@@ -622,7 +622,7 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for machine in cluster.profile.machines() {
         cluster.forget_machine(machine)?;
     }
-    let address = crate::enclosure::api_address(&cluster.profile);
+    let address = crate::sandbox::api_address(&cluster.profile);
     context::remove(name, &address, &Pki::new(&cluster.profile.pki()))?;
     for path in cluster.profile.remove()? {
         println!("  kept {}", path.display());

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `namespaces` | machines in network namespaces, with or without a topology |
 //! | `simulated` | one process with simulated nodes |
-//! | `unprivileged` | root's cluster for another user, or an enclosed cluster from outside |
+//! | `unprivileged` | root's cluster for another user, or a sandboxed cluster from outside |
 
 mod namespaces;
 pub mod report;
@@ -12,7 +12,7 @@ mod simulated;
 mod unprivileged;
 
 use crate::cli::{Snapshot, Up, minikube};
-use crate::{enclosure, profile};
+use crate::{profile, sandbox};
 use futures::future::LocalBoxFuture;
 use report::Report;
 use trireme_config::config_file::cluster::ClusterFile;
@@ -59,7 +59,7 @@ pub trait Driver {
 pub fn find(name: &str) -> Box<dyn Driver + '_> {
     if crate::simulated::exists(name) {
         Box::new(simulated::Simulated(name))
-    } else if enclosure::exists(name) || profile::is_hidden(name) {
+    } else if sandbox::exists(name) || profile::is_hidden(name) {
         Box::new(unprivileged::Unprivileged(namespaces::Namespaces(name)))
     } else {
         Box::new(namespaces::Namespaces(name))

@@ -5,7 +5,7 @@
 use crate::cli::Shown;
 use crate::cluster::Cluster;
 use crate::profile::{self, Profile, Role};
-use crate::{enclosure, health, simulated};
+use crate::{health, sandbox, simulated};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use trireme_host::output::{is_for_person, print_json, table};
@@ -94,9 +94,9 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         nodes: usize,
         server: String,
     }
-    let mut listed: Vec<Listed> = enclosure::profiles().await?;
-    // An enclosure lists only the cluster in it.
-    let is_outside = !enclosure::is_inside();
+    let mut listed: Vec<Listed> = sandbox::profiles().await?;
+    // A sandbox lists only the cluster in it.
+    let is_outside = !sandbox::is_inside();
     for cluster in if is_outside {
         simulated::Cluster::all()?
     } else {
@@ -122,7 +122,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         listed.push(Listed {
             state: health::word(&profile.name).await?.to_owned(),
             nodes: profile.with_runtime().count(),
-            server: format!("https://{}", enclosure::api_address(&profile)),
+            server: format!("https://{}", sandbox::api_address(&profile)),
             name: profile.name,
         });
     }

@@ -2,8 +2,8 @@
 
 use crate::access;
 use crate::cluster::{self, Cluster};
-use crate::enclosure;
 use crate::image::{self, full_name};
+use crate::sandbox;
 use anyhow::{Context as _, ensure};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +21,8 @@ type Holders = BTreeMap<(String, String), Vec<String>>;
 /// Loads an image archive into all nodes and prints the names of its images.
 pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
     let names = match target.cluster() {
-        Which::Local(profile) if enclosure::exists(&profile) => {
-            return enclosure::load_image(&profile, &archive);
+        Which::Local(profile) if sandbox::exists(&profile) => {
+            return sandbox::load_image(&profile, &archive);
         }
         Which::Local(profile) => {
             let cluster = Cluster::open(&profile)?;

@@ -1,6 +1,6 @@
-//! The URLs at which this machine reaches a Service. For an enclosed cluster, they are ports of 127.0.0.1.
+//! The URLs at which this machine reaches a Service. For a sandboxed cluster, they are ports of 127.0.0.1.
 
-use crate::enclosure::Enclosure;
+use crate::sandbox::Sandbox;
 use crate::{access, cli};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let client = access::open(&options.target)?.client;
     let way = Way(match options.target.cluster() {
-        Cluster::Local(name) => Enclosure::find(&name)?,
+        Cluster::Local(name) => Sandbox::find(&name)?,
         Cluster::Any(_) => None,
     });
     // With `--url`, the word is the name of a Service.
@@ -86,25 +86,25 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The way to the nodes: through an enclosure, or directly.
-struct Way(Option<Enclosure>);
+/// The way to the nodes: through a sandbox, or directly.
+struct Way(Option<Sandbox>);
 
 impl Way {
     async fn connects(&self, target: SocketAddrV4) -> bool {
         match &self.0 {
-            Some(enclosure) => enclosure.dial(target).await.is_ok(),
+            Some(sandbox) => sandbox.dial(target).await.is_ok(),
             None => TcpStream::connect(target).await.is_ok(),
         }
     }
 
-    /// Returns the URL of each port. Only TCP is relayed into an enclosure, so other ports keep
+    /// Returns the URL of each port. Only TCP is relayed into a sandbox, so other ports keep
     /// the node's address.
     async fn urls(&self, ports: &[NodePort], node: Ipv4Addr) -> anyhow::Result<Vec<String>> {
         let mut urls = Vec::new();
         for port in ports {
             let mut address = SocketAddrV4::new(node, port.number);
-            if let Some(enclosure) = self.0.as_ref().filter(|_| port.is_tcp) {
-                address = enclosure.expose(address).await?;
+            if let Some(sandbox) = self.0.as_ref().filter(|_| port.is_tcp) {
+                address = sandbox.expose(address).await?;
             }
             urls.push(format!("http://{address}"));
         }

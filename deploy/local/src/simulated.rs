@@ -9,7 +9,7 @@ mod settings;
 pub use lifecycle::{delete, serve, stop, up};
 
 use crate::profile::{self, Guard};
-use crate::shelf::Shelf;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::ensure;
 use settings::Settings;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -119,12 +119,12 @@ pub fn lock(name: &str) -> anyhow::Result<Guard> {
     let directory = directory(name)?;
     files::private_directory(&root)?;
     let guard = profile::lock_in(&root, name)?;
-    shelf(&directory).finish_restore()?;
+    snapshot_store(&directory).finish_restore()?;
     Ok(guard)
 }
 
-fn shelf(directory: &Path) -> Shelf {
-    Shelf {
+fn snapshot_store(directory: &Path) -> SnapshotStore {
+    SnapshotStore {
         cluster: directory.to_owned(),
         description: settings::FILE,
         entries: &[STORE, PKI],

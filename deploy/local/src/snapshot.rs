@@ -1,7 +1,7 @@
 //! `trireme snapshot`: copies of the files of a stopped cluster.
 
 use crate::cli::{OneSnapshot, Snapshot};
-use crate::shelf::Shelf;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::Context as _;
 use std::path::Path;
 use trireme_host::output::{explain, is_for_person, print_json, table};
@@ -10,7 +10,7 @@ use trireme_machines::cli::Output;
 
 /// A cluster that can have snapshots.
 pub trait Subject {
-    fn shelf(&self) -> Shelf;
+    fn snapshot_store(&self) -> SnapshotStore;
     fn is_running(&self) -> bool;
     /// Fails if a copy of the cluster's directory would lack some of its data.
     fn check(&self) -> anyhow::Result<()> {
@@ -32,21 +32,21 @@ pub async fn run(cluster: &impl Subject, command: &Snapshot) -> anyhow::Result<(
         Snapshot::Save(OneSnapshot { name, .. }) => save(cluster, name).await,
         Snapshot::Restore(OneSnapshot { name, .. }) => restore(cluster, name).await,
         Snapshot::Delete(OneSnapshot { name, .. }) => {
-            cluster.shelf().remove(name)?;
+            cluster.snapshot_store().remove(name)?;
             println!("snapshot `{name}` is deleted");
             Ok(())
         }
-        Snapshot::List(shown) => list(&cluster.shelf(), shown.format.output),
+        Snapshot::List(shown) => list(&cluster.snapshot_store(), shown.format.output),
     }
 }
 
 async fn save(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
-    let shelf = cluster.shelf();
+    let snapshot_store = cluster.snapshot_store();
     let was_running = cluster.is_running();
-    shelf.ensure_free(name)?;
-    shelf.check().and_then(|()| cluster.check())?;
+    snapshot_store.ensure_free(name)?;
+    snapshot_store.check().and_then(|()| cluster.check())?;
     let steps = Steps::begin_quietly(&format!("saving snapshot `{name}`"));
-    let saved = cluster.rest().await.and_then(|()| shelf.save(name));
+    let saved = cluster.rest().await.and_then(|()| snapshot_store.save(name));
     let resumed = if was_running {
         cluster.resume().await
     } else {
@@ -62,23 +62,23 @@ async fn save(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
 }
 
 async fn restore(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
-    let shelf = cluster.shelf();
-    let description = shelf.find(name)?.join(shelf.description);
+    let snapshot_store = cluster.snapshot_store();
+    let description = snapshot_store.find(name)?.join(snapshot_store.description);
     let failure = || format!("failed to restore snapshot `{name}`");
     cluster.accept(&description).with_context(failure)?;
-    shelf.check().and_then(|()| cluster.check())?;
+    snapshot_store.check().and_then(|()| cluster.check())?;
     let steps = Steps::begin_quietly(&format!("restoring snapshot `{name}`"));
     // The cluster runs on until the copy is complete.
-    let copy = shelf.take_out(name).with_context(failure)?;
+    let copy = snapshot_store.take_out(name).with_context(failure)?;
     cluster.abandon().await.with_context(failure)?;
-    shelf.put_in_place(&copy).with_context(failure)?;
+    snapshot_store.put_in_place(&copy).with_context(failure)?;
     cluster.resume().await?;
     steps.finish(&format!("snapshot `{name}` is restored"));
     Ok(())
 }
 
-fn list(shelf: &Shelf, output: Output) -> anyhow::Result<()> {
-    let all = shelf.list()?;
+fn list(snapshot_store: &SnapshotStore, output: Output) -> anyhow::Result<()> {
+    let all = snapshot_store.list()?;
     match output {
         Output::Json => print_json(&all)?,
         Output::Text if is_for_person() => {

@@ -43,7 +43,7 @@ impl Fake {
 
     async fn run(&self, interrupt_after: u64) -> Result<Ending, &'static str> {
         let layout = Layout::stacked(3);
-        let plan = Plan::of_scenario(SCENARIO.as_bytes(), None, &layout).unwrap();
+        let plan = Plan::from_scenario(SCENARIO.as_bytes(), None, &layout).unwrap();
         let interrupt = sleep(Duration::from_secs(interrupt_after));
         conduct(
             &plan,

@@ -1,6 +1,6 @@
 //! Decides what happens to each request of the operator, and records the requests of a trial.
 
-use super::{Aim, ApiFault, ApiKind, is_about_state, resource_of};
+use super::{ApiFault, ApiKind, ApiTarget, is_about_state, resource_of};
 use api_faults::{Action, Created, Event, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -276,11 +276,11 @@ impl Director {
         }
         let accepts_any = request.resource_version == "0";
         let resumes = request.is_watch() && !accepts_any && !request.resource_version.is_empty();
-        let aim = Aim::Watches(resource_of(&request));
+        let target = ApiTarget::Watches(resource_of(&request));
         let owed = self
             .expired
             .iter()
-            .position(|index| resumes && self.faults[*index].0.aim == aim);
+            .position(|index| resumes && self.faults[*index].0.target == target);
         let (action, remark) = match (owed, active) {
             (Some(position), _) => {
                 self.expired.remove(position);
@@ -307,7 +307,7 @@ impl Director {
 
     fn decide_write(&mut self, key: Key, request: Request, now: Duration) -> Reaction {
         let is_due = |(fault, phase): &(ApiFault, Phase)| {
-            let is_reached = matches!(fault.aim, Aim::Write(number) if number <= self.stored + 1);
+            let is_reached = matches!(fault.target, ApiTarget::Write(number) if number <= self.stored + 1);
             let is_possible = fault.kind != ApiKind::Conflict || request.is_conditional;
             *phase == Phase::Waiting && fault.step == self.trace.steps && is_reached && is_possible
         };
@@ -389,10 +389,10 @@ impl Director {
 
     /// The active fault of the watches of this request's resource.
     fn active_on(&self, request: &Request) -> Option<usize> {
-        let aim = Aim::Watches(resource_of(request));
+        let target = ApiTarget::Watches(resource_of(request));
         self.faults
             .iter()
-            .position(|(fault, phase)| fault.aim == aim && matches!(phase, Phase::Active(_)))
+            .position(|(fault, phase)| fault.target == target && matches!(phase, Phase::Active(_)))
     }
 
     /// The operator's watches that are being served, each with its resource.
@@ -404,9 +404,9 @@ impl Director {
     }
 
     fn watches_of(&self, fault: &ApiFault) -> Vec<Key> {
-        let hit = self
-            .watches()
-            .filter(|(_, resource)| matches!(&fault.aim, Aim::Watches(aim) if aim == resource));
+        let hit = self.watches().filter(
+            |(_, resource)| matches!(&fault.target, ApiTarget::Watches(target) if target == resource),
+        );
         hit.map(|(key, _)| key).collect()
     }
 

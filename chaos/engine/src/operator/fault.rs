@@ -33,7 +33,7 @@ pub enum ApiKind {
 
 /// What a fault hits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Aim {
+pub enum ApiTarget {
     /// The operator's write that would be stored as this one of the step, from 1.
     /// If that write can't have the fault, the next one gets it.
     Write(usize),
@@ -46,7 +46,7 @@ pub struct ApiFault {
     pub kind: ApiKind,
     /// The number of the user's step, from 1.
     pub step: usize,
-    pub aim: Aim,
+    pub target: ApiTarget,
     pub lasts: Duration,
 }
 
@@ -131,9 +131,9 @@ impl FromStr for ApiKind {
 
 impl fmt::Display for ApiFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.aim {
-            Aim::Write(number) => write!(f, "{} at write {number} of step {}", self.kind, self.step)?,
-            Aim::Watches(resource) => write!(f, "{} of {resource} in step {}", self.kind, self.step)?,
+        match &self.target {
+            ApiTarget::Write(number) => write!(f, "{} at write {number} of step {}", self.kind, self.step)?,
+            ApiTarget::Watches(resource) => write!(f, "{} of {resource} in step {}", self.kind, self.step)?,
         }
         if self.kind.takes_time() {
             write!(f, " for {}", shown(self.lasts))?;
@@ -185,16 +185,16 @@ pub fn write_scenario(faults: &[ApiFault]) -> String {
     let line = |ApiFault {
                     kind,
                     step,
-                    aim,
+                    target,
                     lasts,
                 }: &ApiFault| {
-        let aim = match aim {
-            Aim::Write(number) => format!("write: {number}"),
-            Aim::Watches(resource) => format!("resource: {}", json!(resource)),
+        let target = match target {
+            ApiTarget::Write(number) => format!("write: {number}"),
+            ApiTarget::Watches(resource) => format!("resource: {}", json!(resource)),
         };
         let lasts = kind.takes_time().then(|| format!(", for: {}", written(*lasts)));
         format!(
-            "- {{fault: {kind}, step: {step}, {aim}{}}}\n",
+            "- {{fault: {kind}, step: {step}, {target}{}}}\n",
             lasts.unwrap_or_default()
         )
     };
@@ -207,10 +207,10 @@ impl Line {
         if !(1..=steps).contains(&self.step) {
             return Err(ApiFaultError::Step { steps });
         }
-        let aim = match (kind.hits_watches(), self.resource, self.write) {
-            (true, Some(resource), None) => Aim::Watches(resource),
+        let target = match (kind.hits_watches(), self.resource, self.write) {
+            (true, Some(resource), None) => ApiTarget::Watches(resource),
             (true, ..) => return Err(ApiFaultError::NeedsResource(kind)),
-            (false, None, Some(number @ 1..)) => Aim::Write(number),
+            (false, None, Some(number @ 1..)) => ApiTarget::Write(number),
             (false, ..) => return Err(ApiFaultError::NeedsWrite(kind)),
         };
         let lasts = match self.lasts.as_deref().map(parse_duration) {
@@ -222,7 +222,7 @@ impl Line {
         Ok(ApiFault {
             kind,
             step: self.step,
-            aim,
+            target,
             lasts,
         })
     }

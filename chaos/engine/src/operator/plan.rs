@@ -5,14 +5,14 @@
 //! Later trials mix kinds, places and lengths.
 
 use super::fault::DEFAULT_DURATION;
-use super::{Aim, ApiFault, ApiKind, Trace, resource_of};
+use super::{ApiFault, ApiKind, ApiTarget, Trace, resource_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use support::Random;
 
 /// Each fault makes the operator back off, so a trial has at most so many in each step.
-const MOST_WRITES: usize = 6;
+const MAX_WRITES: usize = 6;
 const MIXED_TENTHS: std::ops::Range<u64> = 2..31;
 const MIXED_PER_STEP: std::ops::Range<u64> = 1..4;
 
@@ -33,10 +33,12 @@ impl Trials {
         let mut places = BTreeMap::<_, Vec<ApiFault>>::new();
         for fault in all {
             // If all caches lag alike, they still agree with each other.
-            let part = match (&fault.aim, fault.kind) {
-                (Aim::Watches(resource), ApiKind::LateWatch | ApiKind::StaleWatch) => (resource.clone(), 0),
-                (Aim::Watches(_), _) => (String::new(), 0),
-                (Aim::Write(number), _) => (String::new(), (number - 1) / MOST_WRITES),
+            let part = match (&fault.target, fault.kind) {
+                (ApiTarget::Watches(resource), ApiKind::LateWatch | ApiKind::StaleWatch) => {
+                    (resource.clone(), 0)
+                }
+                (ApiTarget::Watches(_), _) => (String::new(), 0),
+                (ApiTarget::Write(number), _) => (String::new(), (number - 1) / MAX_WRITES),
             };
             groups.entry((fault.kind, part)).or_default().push(fault.clone());
             places.entry(fault.step).or_default().push(fault);
@@ -73,7 +75,7 @@ impl Iterator for Trials {
                 }
                 if !trial
                     .iter()
-                    .any(|other| (other.step, &other.aim) == (fault.step, &fault.aim))
+                    .any(|other| (other.step, &other.target) == (fault.step, &fault.target))
                 {
                     trial.push(fault);
                 }
@@ -97,11 +99,11 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
     let changed = BTreeSet::from_iter(stored().map(|entry| (resource_of(&entry.request), entry.step)));
     let mut places = Vec::new();
     for step in 1..=reference.steps {
-        let mut add = |kinds: &[ApiKind], aim: Aim| {
+        let mut add = |kinds: &[ApiKind], target: ApiTarget| {
             places.extend(kinds.iter().map(|&kind| ApiFault {
                 kind,
                 step,
-                aim: aim.clone(),
+                target: target.clone(),
                 lasts: DEFAULT_DURATION,
             }));
         };
@@ -109,10 +111,10 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
         for (number, write) in (1..).zip(writes) {
             add(
                 &[ApiKind::Throttle, ApiKind::LostResponse, ApiKind::Kill],
-                Aim::Write(number),
+                ApiTarget::Write(number),
             );
             if write.request.is_conditional {
-                add(&[ApiKind::Conflict], Aim::Write(number));
+                add(&[ApiKind::Conflict], ApiTarget::Write(number));
             }
         }
         for resource in &reference.watched {
@@ -125,7 +127,7 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
                     ApiKind::EndedWatch,
                     ApiKind::ExpiredWatch,
                 ];
-                add(&kinds, Aim::Watches(resource.clone()));
+                add(&kinds, ApiTarget::Watches(resource.clone()));
             }
         }
     }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-const MOST_DIFFERENCES: usize = 20;
-const MOST_REQUESTS: usize = 60;
+const MAX_DIFFERENCES: usize = 20;
+const MAX_REQUESTS: usize = 60;
 
 /// A trial that didn't reach the expected state.
 #[derive(Debug, Clone, Serialize)]
@@ -63,17 +63,17 @@ impl Failure {
         let mut evidence = Vec::from_iter(
             self.differences
                 .iter()
-                .take(MOST_DIFFERENCES)
+                .take(MAX_DIFFERENCES)
                 .map(ToString::to_string),
         );
         evidence.push("the requests that led to it:".to_owned());
         evidence.extend(
             self.requests
                 .iter()
-                .take(MOST_REQUESTS)
+                .take(MAX_REQUESTS)
                 .map(|line| format!("  {line}")),
         );
-        let more = self.requests.len().checked_sub(MOST_REQUESTS + 1);
+        let more = self.requests.len().checked_sub(MAX_REQUESTS + 1);
         evidence.extend(more.map(|more| format!("  and {} more, in report.json", more + 1)));
         Violation {
             message: format!("step {}: {what}, {cause}", self.step),
@@ -171,7 +171,7 @@ impl OperatorReport {
     }
 
     pub fn verdict(&self) -> Verdict {
-        Verdict::of(&self.promises())
+        Verdict::new(&self.promises())
     }
 
     pub fn json(&self) -> String {

@@ -68,7 +68,7 @@ pub struct Difference {
 
 impl State {
     /// Takes each object with its resource. Fields at or below the paths in `ignored` are left out.
-    pub fn of(objects: &[(String, Value)], namespace: &str, ignored: &[String]) -> Self {
+    pub fn new(objects: &[(String, Value)], namespace: &str, ignored: &[String]) -> Self {
         let text =
             |object: &Value, pointer| object.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
         let generated = objects.iter().filter_map(|(_, object)| {
@@ -192,7 +192,7 @@ impl Expectation {
     ///
     /// # Errors
     /// Returns what differs if the two have different numbers of objects, so that nothing can be expected.
-    pub fn of(first: &State, second: &State) -> Result<Self, Vec<Difference>> {
+    pub fn new(first: &State, second: &State) -> Result<Self, Vec<Difference>> {
         let mut expectation = Self::exactly(second);
         for Difference { resource, path, .. } in expectation.differences(first) {
             if path.is_empty() {
@@ -308,7 +308,7 @@ mod tests {
 
     fn state(resource: &str, namespace: &str, objects: &[Value]) -> State {
         let objects = Vec::from_iter(objects.iter().map(|object| (resource.to_owned(), object.clone())));
-        State::of(&objects, namespace, &["status.attempts".to_owned()])
+        State::new(&objects, namespace, &["status.attempts".to_owned()])
     }
 
     fn differences(expectation: &Expectation, state: &State) -> Vec<String> {
@@ -337,7 +337,7 @@ mod tests {
                 &Vec::from_iter(sizes.iter().map(|size| crew(number, *size))),
             )
         };
-        let expectation = Expectation::of(&trial(1, &[3]), &trial(2, &[3])).unwrap();
+        let expectation = Expectation::new(&trial(1, &[3]), &trial(2, &[3])).unwrap();
         assert_eq!(expectation.blind_spots().count(), 0);
         assert_eq!(differences(&expectation, &trial(3, &[3])), [""; 0]);
         assert_eq!(
@@ -348,7 +348,7 @@ mod tests {
             differences(&expectation, &trial(3, &[3, 3])),
             ["crews crew-* (2): expected absent, found present"]
         );
-        assert!(Expectation::of(&trial(1, &[3]), &trial(2, &[3, 3])).is_err());
+        assert!(Expectation::new(&trial(1, &[3]), &trial(2, &[3, 3])).is_err());
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
                 &[json!({"metadata": {"name": "db"}, "data": {"password": random, "user": user}})],
             )
         };
-        let expectation = Expectation::of(&secret("a", "x"), &secret("b", "x")).unwrap();
+        let expectation = Expectation::new(&secret("a", "x"), &secret("b", "x")).unwrap();
         assert_eq!(
             Vec::from_iter(expectation.blind_spots()),
             ["data.password of secrets"]

@@ -65,7 +65,7 @@ impl Plan {
     ///
     /// # Errors
     /// When the text isn't a scenario, or a fault isn't possible in this cluster.
-    pub fn of_scenario(
+    pub fn from_scenario(
         text: &[u8],
         repeat_for: Option<Duration>,
         layout: &Layout,
@@ -278,7 +278,7 @@ mod tests {
         let mut layout = Layout::stacked(3);
         layout.impossible.insert(Kind::FullDisk, "no disks".to_owned());
         let repeat_for = repeat_for.map(Duration::from_secs);
-        Plan::of_scenario(text.as_bytes(), repeat_for, &layout).map_err(|error| error.to_string())
+        Plan::from_scenario(text.as_bytes(), repeat_for, &layout).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -129,7 +129,7 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if a kind of fault isn't possible in this cluster, or the run is too short for even one fault.
-    pub fn of_seed(draw: &Draw, layout: &Layout) -> Result<Self, PlanError> {
+    pub fn from_seed(draw: &Draw, layout: &Layout) -> Result<Self, PlanError> {
         draw.kinds
             .iter()
             .try_for_each(|kind| kind.check(layout, &draw.targets))?;
@@ -194,7 +194,7 @@ struct Deck<T> {
 }
 
 impl<T: Clone> Deck<T> {
-    fn of(cards: impl IntoIterator<Item = T>) -> Self {
+    fn new(cards: impl IntoIterator<Item = T>) -> Self {
         Self {
             all: cards.into_iter().collect(),
             left: Vec::new(),
@@ -234,7 +234,7 @@ impl<'a> Dealer<'a> {
             .targets
             .iter()
             .flat_map(|target| kinds.iter().map(|kind| (*kind, target.clone())));
-        let given = Deck::of(pairs.filter(|(kind, target)| kind.check_target(layout, target).is_ok()));
+        let given = Deck::new(pairs.filter(|(kind, target)| kind.check_target(layout, target).is_ok()));
         let members = layout.stores().len();
         let mut with_disks = vec![Target::Leader(Duty::Store)];
         with_disks.extend((members > 1).then_some(Target::Follower));
@@ -253,10 +253,10 @@ impl<'a> Dealer<'a> {
             random: Random::seeded(draw.seed),
             tempo: &draw.tempo,
             layout,
-            kinds_for_nodes: Deck::of(for_nodes),
-            kinds: Deck::of(kinds),
-            targets: Deck::of(targets),
-            targets_with_disks: Deck::of(with_disks),
+            kinds_for_nodes: Deck::new(for_nodes),
+            kinds: Deck::new(kinds),
+            targets: Deck::new(targets),
+            targets_with_disks: Deck::new(with_disks),
             given,
             turns: BTreeMap::new(),
         }
@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_plan_in_both_topologies() {
-        let plan = |seed, minutes, layout| Plan::of_seed(&draw(seed, minutes), &layout).unwrap();
+        let plan = |seed, minutes, layout| Plan::from_seed(&draw(seed, minutes), &layout).unwrap();
         let stacked = plan(7, 20, Layout::stacked(3));
         assert_eq!(stacked, plan(7, 20, Layout::external(3)));
         assert_ne!(stacked, plan(8, 20, Layout::stacked(3)));
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn twenty_minutes_have_every_kind_and_take_every_node_away() {
         for (seed, layout) in (0..100).zip([Layout::stacked(3), Layout::external(5)].iter().cycle()) {
-            let steps = Plan::of_seed(&draw(seed, 20), layout).unwrap().steps;
+            let steps = Plan::from_seed(&draw(seed, 20), layout).unwrap().steps;
             assert!(steps.iter().all(|step| step.check(layout).is_ok()), "seed {seed}");
             let kinds: BTreeSet<Kind> = steps.iter().map(|step| step.fault.kind()).collect();
             assert_eq!(kinds.len(), 15, "seed {seed}");
@@ -386,10 +386,10 @@ mod tests {
     fn overlaps_change_only_when_faults_begin_and_never_take_two_nodes_away() {
         let layout = Layout::stacked(3);
         for seed in 0..50 {
-            let paired = Plan::of_seed(&draw(seed, 20), &layout).unwrap().steps;
+            let paired = Plan::from_seed(&draw(seed, 20), &layout).unwrap().steps;
             let mut single = draw(seed, 20);
             single.tempo.overlap = Overlap::Never;
-            let single = Plan::of_seed(&single, &layout).unwrap().steps;
+            let single = Plan::from_seed(&single, &layout).unwrap().steps;
             assert!(
                 paired
                     .iter()
@@ -418,7 +418,7 @@ mod tests {
             .map(|target| target.parse().unwrap())
             .into();
         draw.kinds = vec![Kind::Dns, Kind::Clock, Kind::Kill];
-        let steps = Plan::of_seed(&draw, &Layout::stacked(3)).unwrap().steps;
+        let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
         let pairs = steps
             .iter()
             .map(|step| format!("{} {}", step.fault.kind(), &step.target()[..3]));
@@ -430,14 +430,14 @@ mod tests {
     fn a_disk_is_wiped_once_and_alone() {
         let mut draw = draw(1, 60);
         draw.tempo.overlap = Overlap::Always;
-        let mut steps = Plan::of_seed(&draw, &Layout::stacked(3)).unwrap().steps;
+        let mut steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
         steps.retain(|step| step.fault == Fault::Wipe);
         assert!(matches!(&steps[..], [step] if matches!(step.start, Start::Rest(_))));
     }
 
     #[test]
     fn what_cannot_be_drawn_is_refused() {
-        let error = |draw, layout| Plan::of_seed(&draw, &layout).unwrap_err().to_string();
+        let error = |draw, layout| Plan::from_seed(&draw, &layout).unwrap_err().to_string();
         assert!(error(draw(1, 20), Layout::stacked(1)).contains("three or more members"));
         assert!(error(draw(1, 0), Layout::stacked(3)).contains("too short"));
     }

@@ -15,9 +15,9 @@ const DEFAULT_PERCENT: f64 = 40.0;
 const FEWEST_ATTEMPTS: usize = 12;
 /// What the cluster noticed this long before a failure or after it may explain it.
 const CAUSE_WINDOW: Duration = Duration::from_secs(3);
-const MOST_ERRORS: usize = 3;
-const MOST_OBSERVATIONS: usize = 8;
-const MOST_PROBLEMS: usize = 4;
+const MAX_ERRORS: usize = 3;
+const MAX_OBSERVATIONS: usize = 8;
+const MAX_PROBLEMS: usize = 4;
 
 /// The attempts of a probe or check during one fault.
 pub(super) struct Share {
@@ -28,7 +28,7 @@ pub(super) struct Share {
 
 impl Share {
     /// Counts from the start of the fault to its end, or to the last failure before the recovery.
-    pub(super) fn of(series: &Series, incident: &Incident, record: &Record, spares_outage: bool) -> Self {
+    pub(super) fn new(series: &Series, incident: &Incident, record: &Record, spares_outage: bool) -> Self {
         let settled = incident.settled.unwrap_or(record.end);
         let failures = series.failed().map(|sample| sample.period.from);
         let last_failure = failures.filter(|from| *from < settled).max();
@@ -72,7 +72,7 @@ pub(super) fn mostly_succeeds(rules: &Rules, record: &Record, series: &Series) -
     let mut lowest = 100.0_f64;
     let mut violations = Vec::new();
     for incident in &record.incidents {
-        let share = Share::of(series, incident, record, is_default);
+        let share = Share::new(series, incident, record, is_default);
         let Some(percent) = share
             .percent()
             .filter(|_| !is_default || share.attempts >= FEWEST_ATTEMPTS)
@@ -219,7 +219,7 @@ pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<
     errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let errors = errors
         .iter()
-        .take(MOST_ERRORS)
+        .take(MAX_ERRORS)
         .map(|(error, count)| format!("{count} times: {error}"));
     errors.chain(circumstances(record, period)).collect()
 }
@@ -238,7 +238,7 @@ fn circumstances(record: &Record, period: Period) -> Vec<String> {
     });
     let problems = problems.map(|problem| format!("{}: {}", problem.about, problem.cause));
     observed
-        .take(MOST_OBSERVATIONS)
-        .chain(problems.take(MOST_PROBLEMS))
+        .take(MAX_OBSERVATIONS)
+        .chain(problems.take(MAX_PROBLEMS))
         .collect()
 }

@@ -55,12 +55,12 @@ pub fn evaluate(
             Source::Invariant => promises.push(application::never_fails(record, series)),
         }
     }
-    promises.extend(record.findings.iter().map(of_finding));
+    promises.extend(record.findings.iter().map(from_finding));
     promises.extend([recovers(rules, record), is_complete(record, cut_short)]);
     promises
 }
 
-fn of_finding(Finding { promise, result }: &Finding) -> Promise {
+fn from_finding(Finding { promise, result }: &Finding) -> Promise {
     match result {
         Judgement::Kept(detail) => Promise::checked(promise, detail.clone(), Vec::new()),
         Judgement::Unchecked(reason) => Promise::unchecked(promise, reason),

@@ -268,7 +268,7 @@ impl<'a> Bench<'a> {
 
     async fn state(&self, namespace: &str) -> anyhow::Result<State> {
         let written = objects::written(self.session.director.borrow().trace());
-        Ok(State::of(
+        Ok(State::new(
             &objects::read(self.client, &written).await?,
             namespace,
             &self.options.ignored,

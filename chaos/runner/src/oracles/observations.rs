@@ -27,7 +27,7 @@ impl Observations {
         let name = text(object, "/metadata/name");
         let now = match key {
             _ if namespace.starts_with(OWN) => return None,
-            _ if key.starts_with(PODS) => (format!("pod {namespace}/{name}"), of_pod(object)?),
+            _ if key.starts_with(PODS) => (format!("pod {namespace}/{name}"), describe_pod(object)?),
             _ if key.starts_with(NODES) => (
                 format!("node {name}"),
                 readiness(has_condition(object, "Ready")).to_owned(),
@@ -54,7 +54,7 @@ fn readiness(is_ready: bool) -> &'static str {
 }
 
 /// Returns `None` while a new pod is on its usual way.
-fn of_pod(pod: &Value) -> Option<String> {
+fn describe_pod(pod: &Value) -> Option<String> {
     let node = text(pod, "/spec/nodeName");
     if is_terminating(pod) {
         return Some(format!("on {node} is being deleted"));

@@ -22,7 +22,7 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Returns the sandboxes that run on a node.
-    pub fn all_of(node: &Host) -> Vec<Self> {
+    pub fn list(node: &Host) -> Vec<Self> {
         let bundles = node
             .runtime
             .as_ref()
@@ -30,11 +30,11 @@ impl Sandbox {
         bundles
             .into_iter()
             .flatten()
-            .filter_map(|bundle| Self::of_bundle(&bundle.ok()?.path()))
+            .filter_map(|bundle| Self::from_bundle(&bundle.ok()?.path()))
             .collect()
     }
 
-    fn of_bundle(bundle: &Path) -> Option<Self> {
+    fn from_bundle(bundle: &Path) -> Option<Self> {
         #[derive(Deserialize)]
         struct Specification {
             annotations: BTreeMap<String, String>,

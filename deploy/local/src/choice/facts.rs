@@ -1,7 +1,7 @@
 //! Finds the clusters among which a command chooses. It only reads files, and runs no credential plugin.
 
 use super::rule::{Context, DefaultCluster, Facts, Flags, Machine, Place};
-use crate::{context, driver, enclosure, profile, simulated};
+use crate::{context, driver, profile, sandbox, simulated};
 use std::path::Path;
 use trireme_config::kubeconfig::{self, Destination, Source};
 use trireme_config::machine::{Part, admin_conf, config};
@@ -48,8 +48,8 @@ fn machine(pki: &Path) -> Machine {
 
 fn default_cluster() -> DefaultCluster {
     let name = DEFAULT_PROFILE;
-    if enclosure::exists(name) {
-        DefaultCluster::Enclosed
+    if sandbox::exists(name) {
+        DefaultCluster::Sandboxed
     } else if simulated::exists(name) {
         DefaultCluster::Simulated
     } else if context::is_of_root(name) {

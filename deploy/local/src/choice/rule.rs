@@ -69,7 +69,7 @@ pub enum Machine {
 pub enum DefaultCluster {
     Absent,
     OfRoot,
-    Enclosed,
+    Sandboxed,
     Simulated,
 }
 
@@ -209,7 +209,7 @@ fn default(usage: Usage, facts: &Facts) -> Place {
     let local = || Place::Local(DEFAULT_PROFILE.to_owned());
     let machine_from = |least| {
         // Only a server that the user can read comes before the user's own cluster.
-        let least = if facts.default == DefaultCluster::Enclosed {
+        let least = if facts.default == DefaultCluster::Sandboxed {
             Machine::Server
         } else {
             least

@@ -33,7 +33,7 @@ fn facts(line: &str) -> Facts {
             "keys" => facts.machine = Machine::HasKeys,
             "unreadable" => facts.machine = Machine::Unreadable,
             "local" => facts.default = DefaultCluster::OfRoot,
-            "enclosed" => facts.default = DefaultCluster::Enclosed,
+            "enclosed" => facts.default = DefaultCluster::Sandboxed,
             context => {
                 let (name, place) = context.split_once('>').unwrap();
                 facts.context = Some(Context {

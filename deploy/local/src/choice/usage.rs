@@ -1,7 +1,7 @@
 //! What each command needs of a cluster. Most commands have no entry, because their flags tell it.
 
 use super::rule::Usage;
-use crate::enclosure::Invocation;
+use crate::sandbox::Invocation;
 
 /// The first entry that a command begins with applies.
 #[rustfmt::skip]

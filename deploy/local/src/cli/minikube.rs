@@ -10,7 +10,7 @@ pub const KUBERNETES: &str = "1.36";
 
 /// The least memory of a node. A server keeps half of it for the control plane.
 const LEAST_MEBIBYTES: u32 = 512;
-const MOST_CPUS: u32 = 1_000_000;
+const MAX_CPUS: u32 = 1_000_000;
 
 /// minikube's limits for a node. Earlier releases have ignored any value, so none is an error.
 #[derive(Debug, Args)]
@@ -76,7 +76,7 @@ fn limit(
 }
 
 fn cpus(text: &str) -> Result<u32, LimitError> {
-    let count = text.parse().ok().filter(|count| (1..=MOST_CPUS).contains(count));
+    let count = text.parse().ok().filter(|count| (1..=MAX_CPUS).contains(count));
     count.ok_or(LimitError::Cpus)
 }
 

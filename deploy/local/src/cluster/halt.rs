@@ -19,12 +19,12 @@ const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine.
-    /// `most_seconds` limits the pods' grace periods.
-    pub(super) async fn shut_down(&self, most_seconds: Option<u32>) -> anyhow::Result<()> {
+    /// `max_seconds` limits the pods' grace periods.
+    pub(super) async fn shut_down(&self, max_seconds: Option<u32>) -> anyhow::Result<()> {
         let notices = self
             .profile
             .with_runtime()
-            .map(|node| self.announce_shutdown(node, most_seconds));
+            .map(|node| self.announce_shutdown(node, max_seconds));
         let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;
         self.halt().await
     }
@@ -33,11 +33,10 @@ impl Cluster {
     pub(super) fn announce_shutdown(
         &self,
         node: &Machine,
-        most_seconds: Option<u32>,
+        max_seconds: Option<u32>,
     ) -> anyhow::Result<Option<ShutdownNotice>> {
         let running = self.processes.find(&node.name);
-        let notice =
-            running.map(|_| ShutdownNotice::give(&self.profile.run_directory_of(node), most_seconds));
+        let notice = running.map(|_| ShutdownNotice::give(&self.profile.run_directory_of(node), max_seconds));
         notice
             .transpose()
             .with_context(|| format!("failed to announce the shutdown to node {}", node.name))

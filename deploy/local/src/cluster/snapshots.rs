@@ -3,8 +3,8 @@
 use super::{Cluster, fault};
 use crate::network;
 use crate::profile::{self, Profile};
-use crate::shelf::Shelf;
 use crate::snapshot::Subject;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::{Context as _, ensure};
 use std::fs::File;
 use std::path::Path;
@@ -14,7 +14,7 @@ use std::path::Path;
 const GRACE_SECONDS: u32 = 2;
 
 impl Subject for Cluster {
-    fn shelf(&self) -> Shelf {
+    fn snapshot_store(&self) -> SnapshotStore {
         profile::snapshots(&self.profile.name)
     }
 
@@ -27,7 +27,7 @@ impl Subject for Cluster {
             .profile
             .machines()
             .map(|machine| self.profile.directory_of(machine));
-        directories.try_for_each(|directory| Shelf::ensure_plain(&directory))
+        directories.try_for_each(|directory| SnapshotStore::ensure_plain(&directory))
     }
 
     fn accept(&self, description: &Path) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use super::{Driver, Operation};
 use crate::cli::{Snapshot, Up};
 use crate::cluster::{self, CONTROL_PLANE, Cluster};
 use crate::profile::{self, Profile};
-use crate::{context, enclosure, preflight, snapshot, twin};
+use crate::{context, preflight, sandbox, snapshot, twin};
 use anyhow::bail;
 use trireme_client::addons;
 use trireme_config::config_file::cluster::ClusterFile;
@@ -82,7 +82,7 @@ impl Driver for Namespaces<'_> {
         Profile::load(self.0).ok().flatten().is_some_and(|profile| {
             context::leads_to(
                 destination,
-                &enclosure::api_address(&profile),
+                &sandbox::api_address(&profile),
                 &Pki::new(&profile.pki()),
             )
         })
@@ -92,7 +92,7 @@ impl Driver for Namespaces<'_> {
         let cluster = Cluster::open(self.0)?;
         cluster.ensure_serving()?;
         let profile = &cluster.profile;
-        context::entry(enclosure::api_address(profile), &Pki::new(&profile.pki()))
+        context::entry(sandbox::api_address(profile), &Pki::new(&profile.pki()))
     }
 
     fn access(&self) -> anyhow::Result<Access> {

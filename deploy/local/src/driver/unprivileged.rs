@@ -1,13 +1,13 @@
 //! The driver of clusters whose files this process can't read. It uses the context in the user's
 //! kubeconfig, and sees no processes or faults.
 //!
-//! Commands that need more are sent into an enclosure before they get here, or else ask for root.
+//! Commands that need more are sent into a sandbox before they get here, or else ask for root.
 
 use super::namespaces::Namespaces;
 use super::report::Report;
 use super::{Driver, Operation};
 use crate::cli::{Snapshot, Up};
-use crate::enclosure::{self, Enclosure};
+use crate::sandbox::{self, Sandbox};
 use crate::{context, network, profile};
 use anyhow::{Context as _, ensure};
 use trireme_config::config_file::cluster::ClusterFile;
@@ -24,10 +24,10 @@ impl Unprivileged<'_> {
 
     fn read_context(&self) -> anyhow::Result<kubeconfig::Access> {
         let name = self.name();
-        let enclosure = Enclosure::find(name)?;
+        let sandbox = Sandbox::find(name)?;
         let context = profile::context(name);
         let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).with_context(|| {
-            let remedy = match enclosure {
+            let remedy = match sandbox {
                 Some(_) => format!("`trireme update-context -p {name}` adds it"),
                 None => format!(
                     "`trireme up -p {name}` creates one of your own. For root's, use sudo, or add it with \
@@ -36,17 +36,17 @@ impl Unprivileged<'_> {
             };
             format!("your kubeconfig has no cluster `{name}`; {remedy}")
         })?;
-        // An enclosure is reached only through its relay.
+        // A sandbox is reached only through its relay.
         anyhow::ensure!(
-            enclosure.is_none() || entry.server.starts_with("127.0.0.1:"),
+            sandbox.is_none() || entry.server.starts_with("127.0.0.1:"),
             context::taken(name)
         );
         Ok(entry)
     }
 
     fn is_started(&self) -> anyhow::Result<bool> {
-        Ok(match Enclosure::find(self.name())? {
-            Some(enclosure) => enclosure.is_open(),
+        Ok(match Sandbox::find(self.name())? {
+            Some(sandbox) => sandbox.is_open(),
             None => network::namespace_exists(&profile::lan_namespace(self.name())),
         })
     }
@@ -90,8 +90,8 @@ impl Driver for Unprivileged<'_> {
     }
 
     fn is_at(&self, destination: &Destination) -> bool {
-        match Enclosure::find(self.name()) {
-            Ok(Some(enclosure)) => destination.server == format!("127.0.0.1:{}", enclosure.record.api_port),
+        match Sandbox::find(self.name()) {
+            Ok(Some(sandbox)) => destination.server == format!("127.0.0.1:{}", sandbox.record.api_port),
             _ => {
                 destination.context == profile::context(self.name()) && context::is_local(&destination.server)
             }
@@ -105,7 +105,7 @@ impl Driver for Unprivileged<'_> {
     fn entry(&self) -> anyhow::Result<kubeconfig::Access> {
         let name = self.name();
         let entry = self.read_context()?;
-        let sudo = if enclosure::exists(name) { "" } else { "sudo " };
+        let sudo = if sandbox::exists(name) { "" } else { "sudo " };
         ensure!(
             self.is_started()?,
             "cluster `{name}` is stopped; `{sudo}trireme start -p {name}` starts it"

@@ -5,7 +5,7 @@
 use super::Config;
 use crate::cli::Cli;
 use crate::profile::{self, Profile};
-use crate::{enclosure, simulated};
+use crate::{sandbox, simulated};
 use anyhow::{Context as _, bail};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
@@ -88,7 +88,7 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
 }
 
 fn is_new(name: &str) -> bool {
-    let is_of_user = simulated::exists(name) || enclosure::exists(name);
+    let is_of_user = simulated::exists(name) || sandbox::exists(name);
     !is_of_user && (profile::is_hidden(name) || matches!(Profile::load(name), Ok(None)))
 }
 

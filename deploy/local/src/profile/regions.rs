@@ -8,7 +8,7 @@ use trireme_config::flags::location::{InvalidLabelValue, label_value};
 /// The default round-trip time, about that between the coasts of North America.
 pub const DEFAULT_RTT: Duration = Duration::from_millis(80);
 const MAX_RTT: Duration = Duration::from_secs(2);
-const MOST: usize = 9;
+const MAX_REGIONS: usize = 9;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regions {
@@ -24,7 +24,7 @@ pub struct Names(Vec<String>);
 pub enum NamesError {
     #[error(transparent)]
     Invalid(#[from] InvalidLabelValue),
-    #[error("expected 2 to {MOST} regions")]
+    #[error("expected 2 to {MAX_REGIONS} regions")]
     Count,
     #[error("`{name}` is given twice")]
     Repeated { name: String },
@@ -54,12 +54,12 @@ impl Names {
     /// When there are too few or too many, or a name is invalid or repeated.
     pub fn parse(text: &str) -> Result<Self, NamesError> {
         let names: Vec<String> = match text.parse::<usize>() {
-            Ok(count) => (1..=count.min(MOST + 1))
+            Ok(count) => (1..=count.min(MAX_REGIONS + 1))
                 .map(|number| format!("region-{number}"))
                 .collect(),
             Err(_) => text.split(',').map(label_value).collect::<Result<_, _>>()?,
         };
-        if !(2..=MOST).contains(&names.len()) {
+        if !(2..=MAX_REGIONS).contains(&names.len()) {
             return Err(NamesError::Count);
         }
         match (1..names.len()).find(|index| names[..*index].contains(&names[*index])) {

@@ -2,7 +2,7 @@
 
 use super::Profile;
 use super::directories::directory;
-use crate::shelf::Shelf;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::ensure;
 use disk::Checkpoint;
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ pub(super) fn file<T>(name: &str) -> Checkpoint<T> {
 }
 
 /// Returns a cluster's snapshots. They leave out its logs and its previous binary.
-pub(crate) fn snapshots(name: &str) -> Shelf {
-    Shelf {
+pub(crate) fn snapshots(name: &str) -> SnapshotStore {
+    SnapshotStore {
         cluster: directory(name),
         description: "profile.json",
         entries: &["nodes", "store", "pki", "images", "servers"],

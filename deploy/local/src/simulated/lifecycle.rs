@@ -1,11 +1,11 @@
 //! Creates, starts, stops and deletes simulated clusters.
 
 use super::settings::{self, Settings};
-use super::{Cluster, LOGS, PKI, PROCESS, RUN, STORE, directory, lock, shelf};
+use super::{Cluster, LOGS, PKI, PROCESS, RUN, STORE, directory, lock, snapshot_store};
 use crate::cli::Up;
 use crate::profile::{self, Profile};
-use crate::shelf::Shelf;
 use crate::snapshot::Subject;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ServiceAccount};
@@ -64,7 +64,7 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     let cluster = Cluster::open(name)?;
     cluster.rest().await?;
     crate::context::remove(name, &cluster.api_address().to_string(), &cluster.pki())?;
-    cluster.shelf().remove_all()?;
+    cluster.snapshot_store().remove_all()?;
     for entry in ENTRIES {
         files::remove_tree(&cluster.directory.join(entry))?;
     }
@@ -235,8 +235,8 @@ impl Cluster {
 }
 
 impl Subject for Cluster {
-    fn shelf(&self) -> Shelf {
-        shelf(&self.directory)
+    fn snapshot_store(&self) -> SnapshotStore {
+        snapshot_store(&self.directory)
     }
 
     fn is_running(&self) -> bool {

@@ -21,7 +21,7 @@ fn shown(reactions: Vec<Reaction>) -> String {
 }
 
 impl Trial {
-    fn of(fault: &str) -> Self {
+    fn new(fault: &str) -> Self {
         let mut trial = Self {
             director: Director::new("operator"),
             requests: 0,
@@ -75,7 +75,7 @@ impl Trial {
 
 #[test]
 fn only_a_stored_write_of_the_operator_loses_its_response() {
-    let mut trial = Trial::of("fault: lost-response, write: 2");
+    let mut trial = Trial::new("fault: lost-response, write: 2");
     for request in [
         "operator create pods",
         "steps create pods",
@@ -100,7 +100,7 @@ fn only_a_stored_write_of_the_operator_loses_its_response() {
 
 #[test]
 fn no_request_passes_between_the_write_and_the_kill() {
-    let mut trial = Trial::of("fault: kill, write: 1");
+    let mut trial = Trial::new("fault: kill, write: 1");
     assert_eq!(
         [trial.ask("operator create pods"), trial.handle(201)],
         ["1 Execute", "Kill"]
@@ -115,7 +115,7 @@ fn no_request_passes_between_the_write_and_the_kill() {
 
 #[test]
 fn a_conflict_is_real_and_needs_a_conditional_write() {
-    let mut trial = Trial::of("fault: conflict, write: 1");
+    let mut trial = Trial::new("fault: conflict, write: 1");
     assert_eq!(
         [
             trial.ask("operator patch boats"),
@@ -128,7 +128,7 @@ fn a_conflict_is_real_and_needs_a_conditional_write() {
 
 #[test]
 fn throttling_ends_in_its_time() {
-    let mut trial = Trial::of("fault: throttle, write: 1");
+    let mut trial = Trial::new("fault: throttle, write: 1");
     assert_eq!(trial.ask("operator create pods"), "1 Refuse(TooManyRequests)");
     assert_eq!(
         [trial.ask("operator get pods"), trial.ask("steps get pods")],
@@ -140,7 +140,7 @@ fn throttling_ends_in_its_time() {
 
 #[test]
 fn an_expired_watch_resumes_after_the_steps_write_and_gets_410_once() {
-    let mut trial = Trial::of("fault: expired-watch, resource: boats");
+    let mut trial = Trial::new("fault: expired-watch, resource: boats");
     assert_eq!(trial.began_with, "0 End");
     assert_eq!([trial.ask("operator watch boats 5"), trial.wait(5000)], ["", ""]);
     trial.ask("steps delete boats");
@@ -151,7 +151,7 @@ fn an_expired_watch_resumes_after_the_steps_write_and_gets_410_once() {
 
 #[test]
 fn a_stale_watch_counts_only_if_it_hides_something() {
-    let mut trial = Trial::of("fault: stale-watch, resource: boats");
+    let mut trial = Trial::new("fault: stale-watch, resource: boats");
     assert_eq!(trial.began_with, "0 Stall");
     assert!(trial.ask("operator list boats") == "1 Proceed" && !trial.had_effect());
     assert!(trial.ask("operator list boats 0") == "2 ListAt(9)" && trial.had_effect());

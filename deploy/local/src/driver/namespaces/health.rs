@@ -95,6 +95,6 @@ pub async fn examine(cluster: &Cluster) -> Report {
         state,
         components,
         faults: fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]),
-        ..Report::new(&profile.name, &crate::enclosure::api_address(profile), overview)
+        ..Report::new(&profile.name, &crate::sandbox::api_address(profile), overview)
     }
 }

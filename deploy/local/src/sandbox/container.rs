@@ -1,9 +1,9 @@
-//! An enclosure that is a container of Docker or Podman.
+//! A sandbox that is a container of Docker or Podman.
 //! Each start has a new container; the state is in a volume.
 
 use super::holder;
 use super::invocation::Invocation;
-use super::record::{Enclosure, Engine, Kind, SOCKETS, SOCKETS_INSIDE, STATE_INSIDE};
+use super::record::{Engine, Kind, SOCKETS, SOCKETS_INSIDE, STATE_INSIDE, Sandbox};
 use anyhow::{Context as _, ensure};
 use std::ffi::OsString;
 use std::fs::File;
@@ -32,8 +32,8 @@ const OF_THIS_MACHINE: [&str; 6] = [
 ];
 
 /// Records the image and the directories for the next start.
-pub fn plan(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
-    let record = &mut enclosure.record;
+pub fn plan(sandbox: &mut Sandbox, invocation: &Invocation) -> anyhow::Result<()> {
+    let record = &mut sandbox.record;
     let chosen = std::env::var(IMAGE).ok().filter(|image| !image.is_empty());
     record.image = chosen.or(record.image.take());
     let usual = [
@@ -48,22 +48,22 @@ pub fn plan(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Resul
     });
     let wanted = usual.into_iter().flatten().filter(|directory| directory.is_dir());
     record.shared = shareable(wanted.chain(around).collect());
-    enclosure.save()
+    sandbox.save()
 }
 
 /// Checks that the container sees the files of a command.
-pub fn admit(enclosure: &Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
+pub fn admit(sandbox: &Sandbox, invocation: &Invocation) -> anyhow::Result<()> {
     ensure!(
         !invocation.is(&["upgrade"]),
         "cluster `{}` runs the release of its image; load the new image, then run `trireme stop` and `trireme start`",
-        enclosure.name
+        sandbox.name
     );
-    let shared = &enclosure.record.shared;
+    let shared = &sandbox.record.shared;
     for file in used_files(invocation)? {
         ensure!(
             shared.iter().any(|directory| file.starts_with(directory)),
             "the container of cluster `{}` doesn't see {}; use a path in {}",
-            enclosure.name,
+            sandbox.name,
             file.display(),
             Vec::from_iter(shared.iter().map(|path| path.to_string_lossy())).join(" or ")
         );
@@ -95,9 +95,9 @@ fn shareable(mut directories: Vec<PathBuf>) -> Vec<PathBuf> {
 }
 
 /// Starts the container, and returns the engine's process that is attached to it.
-pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
-    let record = &enclosure.record;
-    let name = name(enclosure);
+pub fn start(sandbox: &Sandbox) -> anyhow::Result<Child> {
+    let record = &sandbox.record;
+    let name = name(sandbox);
     let engine = record.kind.driver();
     ensure!(doctor::is_installed(engine), "{engine} isn't installed");
     let image = record.image.clone().unwrap_or_else(|| own_image(version::get()));
@@ -111,7 +111,7 @@ pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
              or name another one in {IMAGE}"
         )
     })?;
-    remove_leftover(enclosure);
+    remove_leftover(sandbox);
     let mut command = Command::new(engine);
     command.args([
         "run",
@@ -132,7 +132,7 @@ pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
         ));
     };
     share(Path::new(&name), Path::new(STATE_INSIDE), "");
-    share(&enclosure.directory.join(SOCKETS), Path::new(SOCKETS_INSIDE), "");
+    share(&sandbox.directory.join(SOCKETS), Path::new(SOCKETS_INSIDE), "");
     for directory in &record.shared {
         share(directory, directory, "");
     }
@@ -145,18 +145,15 @@ pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
 }
 
 /// Removes the container that a failed start or a crash of the engine has left behind.
-fn remove_leftover(enclosure: &Enclosure) {
-    let _none_is_left = run(
-        enclosure.record.kind.driver(),
-        &["rm", "--force", &name(enclosure)],
-    );
+fn remove_leftover(sandbox: &Sandbox) {
+    let _none_is_left = run(sandbox.record.kind.driver(), &["rm", "--force", &name(sandbox)]);
 }
 
-pub fn remove_volume(enclosure: &Enclosure) -> anyhow::Result<()> {
-    remove_leftover(enclosure);
+pub fn remove_volume(sandbox: &Sandbox) -> anyhow::Result<()> {
+    remove_leftover(sandbox);
     run(
-        enclosure.record.kind.driver(),
-        &["volume", "rm", "--force", &name(enclosure)],
+        sandbox.record.kind.driver(),
+        &["volume", "rm", "--force", &name(sandbox)],
     )
     .map(drop)
 }
@@ -175,8 +172,8 @@ pub fn environment() -> Vec<(OsString, OsString)> {
 }
 
 /// The name of the container and of its volume.
-fn name(enclosure: &Enclosure) -> String {
-    format!("trireme-{}-{:08x}", enclosure.name, enclosure.record.id)
+fn name(sandbox: &Sandbox) -> String {
+    format!("trireme-{}-{:08x}", sandbox.name, sandbox.record.id)
 }
 
 /// The name that `cargo xtask image` gives the image of this version. A tag can't have a plus sign.

@@ -1,8 +1,8 @@
-//! The messages of the keeper and the holder. A connection has one request and one reply.
+//! The messages of the supervisor and the holder. A connection has one request and one reply.
 //!
 //! A message is one byte that carries file descriptors, a length of four bytes, and JSON.
 
-use super::record::Enclosure;
+use super::record::Sandbox;
 use anyhow::{Context as _, anyhow, ensure};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
@@ -19,9 +19,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 
 /// More than the arguments and the environment of a process need.
-const MOST_BYTES: u32 = 32 << 20;
+const MAX_BYTES: u32 = 32 << 20;
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(3));
-/// The line with which the keeper and the holder say that they listen.
+/// The line with which the supervisor and the holder say that they listen.
 pub const READY: &str = "ready";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,19 +30,19 @@ pub enum ToHolder {
     Run(Job),
     /// The reply carries a connected socket.
     Dial(SocketAddrV4),
-    /// The reply carries a socket that listens on this port of the enclosure's 127.0.0.1.
+    /// The reply carries a socket that listens on this port of the sandbox's 127.0.0.1.
     Listen(u16),
     /// The reply is [`Contents`].
     Describe,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum ToKeeper {
+pub enum ToSupervisor {
     /// The reply is a [`Greeting`].
     Greet,
     /// The reply is the port of 127.0.0.1 that leads to this address.
     Expose(SocketAddrV4),
-    /// The reply comes when the enclosure has ended.
+    /// The reply comes when the sandbox has ended.
     Close,
 }
 
@@ -68,22 +68,22 @@ pub struct Greeting {
     pub warnings: Vec<String>,
 }
 
-pub fn connect(enclosure: &Enclosure, socket: &str) -> anyhow::Result<UnixStream> {
+pub fn connect(sandbox: &Sandbox, socket: &str) -> anyhow::Result<UnixStream> {
     let attempt = || {
-        let stream = enclosure.with_socket(socket, std::os::unix::net::UnixStream::connect)?;
+        let stream = sandbox.with_socket(socket, std::os::unix::net::UnixStream::connect)?;
         stream.set_nonblocking(true)?;
         UnixStream::from_std(stream)
     };
-    attempt().with_context(|| format!("failed to reach the {socket} of cluster `{}`", enclosure.name))
+    attempt().with_context(|| format!("failed to reach the {socket} of cluster `{}`", sandbox.name))
 }
 
 /// Sends a request on a new connection, and returns the reply with its file descriptors.
 pub async fn call<T: DeserializeOwned>(
-    enclosure: &Enclosure,
+    sandbox: &Sandbox,
     socket: &str,
     request: &(impl Serialize + Sync),
 ) -> anyhow::Result<(T, Vec<OwnedFd>)> {
-    let mut stream = connect(enclosure, socket)?;
+    let mut stream = connect(sandbox, socket)?;
     send(&mut stream, request, &[]).await?;
     receive_reply(&mut stream).await
 }
@@ -144,7 +144,7 @@ pub async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Re
     };
     let files = stream.async_io(Interest::READABLE, first).await?;
     let length = stream.read_u32().await.context("the connection has ended")?;
-    ensure!(length <= MOST_BYTES, "the message is too long");
+    ensure!(length <= MAX_BYTES, "the message is too long");
     let mut body = vec![0; usize::try_from(length)?];
     stream.read_exact(&mut body).await?;
     let message = serde_json::from_slice(&body)

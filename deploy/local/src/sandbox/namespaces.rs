@@ -1,8 +1,8 @@
-//! An enclosure that consists of a user's own namespaces.
+//! A sandbox that consists of a user's own namespaces.
 
-use super::record::{Enclosure, STATE};
+use super::record::{STATE, Sandbox};
 use super::subordinate_ids::SubordinateIds;
-use super::{holder, keeper, mounts};
+use super::{holder, mounts, supervisor};
 use anyhow::{Context as _, anyhow, ensure};
 use std::ffi::OsString;
 use std::fs::File;
@@ -31,9 +31,9 @@ const REFUSED: &str = "this system may forbid user namespaces: see the sysctls u
 
 /// Starts the namespaces. Returns their first process, and the one that connects them to this
 /// machine's network.
-pub fn start(enclosure: &Enclosure, warnings: &mut Vec<String>) -> anyhow::Result<(Child, Option<Child>)> {
+pub fn start(sandbox: &Sandbox, warnings: &mut Vec<String>) -> anyhow::Result<(Child, Option<Child>)> {
     let ids = SubordinateIds::find()?;
-    files::private_directory(&enclosure.directory.join(STATE))?;
+    files::private_directory(&sandbox.directory.join(STATE))?;
     let is_delegated = Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
         && run("systemd-run", &[&SCOPE[..], &["true"]].concat()).is_ok();
     let mut command = Command::new(if is_delegated { "systemd-run" } else { "unshare" });
@@ -51,13 +51,13 @@ pub fn start(enclosure: &Enclosure, warnings: &mut Vec<String>) -> anyhow::Resul
     command
         .args(["sh", "-c", AWAIT_MAPS, "sh"])
         .arg(std::env::current_exe()?);
-    command.args(["enclosure", "furnish"]).arg(&enclosure.directory);
+    command.args(["enclosure", "furnish"]).arg(&sandbox.directory);
     command
         .args(is_delegated.then_some("--delegated"))
         .env("PATH", search_path());
     let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut first = started.context("failed to start unshare")?;
-    ensure!(!keeper::read_line(&mut first)?.is_empty(), REFUSED);
+    ensure!(!supervisor::read_line(&mut first)?.is_empty(), REFUSED);
     ids.map(first.id())?;
     let way_out = connect(first.id()).inspect_err(|error| {
         warnings.push(format!(

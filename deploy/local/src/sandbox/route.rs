@@ -1,12 +1,13 @@
-//! Decides whether a command runs in an enclosure.
+//! Decides whether a command runs in a sandbox.
 
 use super::invocation::Invocation;
-use super::record::{Enclosure, Engine, Kind};
+use super::record::{Engine, Kind, Sandbox};
 use crate::cli::minikube::Driver;
 use crate::{context, profile, simulated};
 use anyhow::{bail, ensure};
 
-/// The commands that need the user's desktop or container engine. They reach the cluster through the keeper.
+/// The commands that need the user's desktop or container engine. They reach the cluster
+/// through the supervisor.
 const OUTSIDE: [&[&str]; 5] = [
     &["service"],
     &["dashboard"],
@@ -22,7 +23,7 @@ pub enum Route {
     Absent(String),
     Inside {
         name: String,
-        /// The enclosure to create.
+        /// The sandbox to create.
         new: Option<Kind>,
     },
 }
@@ -33,7 +34,7 @@ enum Existing {
     Nothing,
     /// The user has no such cluster, and can't tell whether root has.
     Unknown,
-    Enclosed(Kind),
+    Sandboxed(Kind),
     /// A cluster of the machine's root, or of another driver.
     Other,
 }
@@ -43,8 +44,8 @@ pub fn of(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Rout
     let Some(name) = cluster.filter(|_| !stays_outside(invocation)) else {
         return Ok(Route::Here);
     };
-    let existing = match Enclosure::find(name)? {
-        Some(enclosure) => Existing::Enclosed(enclosure.record.kind),
+    let existing = match Sandbox::find(name)? {
+        Some(sandbox) => Existing::Sandboxed(sandbox.record.kind),
         None if (invocation.starts() || invocation.deletes()) && is_taken(name) => Existing::Other,
         None if profile::is_hidden(name) => Existing::Unknown,
         None => Existing::Nothing,
@@ -69,7 +70,7 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
     };
     let ways_out = format!("`trireme delete -p {name}` removes it, `-p NAME` creates another one");
     match (existing, asked) {
-        (Existing::Enclosed(kind), _) => {
+        (Existing::Sandboxed(kind), _) => {
             ensure!(
                 invocation.driver.is_none() || asked == Some(kind),
                 "cluster `{name}` exists, with --driver={}; {ways_out}",
@@ -86,7 +87,7 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
     }
 }
 
-/// Whether a cluster that isn't enclosed has this name.
+/// Whether a cluster that isn't sandboxed has this name.
 fn is_taken(name: &str) -> bool {
     simulated::exists(name) || context::is_of_root(name)
 }
@@ -128,7 +129,7 @@ mod tests {
             ("up", Existing::Nothing, false, inside(Some(Kind::Namespaces))),
             ("up", Existing::Nothing, true, Some(Route::Here)),
             ("up", Existing::Other, false, Some(Route::Here)),
-            ("up", Existing::Enclosed(PODMAN), true, inside(None)),
+            ("up", Existing::Sandboxed(PODMAN), true, inside(None)),
             ("up", Existing::Unknown, false, inside(Some(Kind::Namespaces))),
             (
                 "delete",
@@ -145,7 +146,7 @@ mod tests {
                 inside(Some(PODMAN)),
             ),
             ("up --driver podman", Existing::Other, true, None),
-            ("up --driver docker", Existing::Enclosed(PODMAN), false, None),
+            ("up --driver docker", Existing::Sandboxed(PODMAN), false, None),
             (
                 "up --driver simulated",
                 Existing::Nothing,

@@ -1,33 +1,33 @@
 //! Runs local clusters inside a user namespace or a container.
 //!
-//! An enclosure is a place in which a user is root, with one cluster in it.
+//! A sandbox is a place in which a user is root, with one cluster in it.
 //! The commands run there as they do for the machine's root.
 //!
 //! ```text
 //!   trireme status ── arguments, standard streams, signals ──► holder ──► trireme status
-//!   kubectl ── 127.0.0.1:PORT ──► keeper ── asks the holder for a socket ──► 10.200.0.1:6443
+//!   kubectl ── 127.0.0.1:PORT ──► supervisor ── asks the holder for a socket ──► 10.200.0.1:6443
 //! ```
 //!
-//! - The **keeper** runs outside. It starts the enclosure, and relays ports into it.
-//! - The **holder** runs inside. It ends with the keeper, and all processes of the enclosure end with it.
+//! - The **supervisor** runs outside. It starts the sandbox, and relays ports into it.
+//! - The **holder** runs inside. It ends with the supervisor, and all processes of the sandbox end with it.
 //! - Both listen in a directory that only the user may enter.
-//! - A command opens the enclosure if necessary. The last command closes it unless the cluster runs, and
+//! - A command opens the sandbox if necessary. The last command closes it unless the cluster runs, and
 //!   removes it if it has no files.
 
 mod container;
 mod holder;
 mod invocation;
-mod keeper;
 mod mounts;
 mod namespaces;
 mod record;
 mod route;
 mod session;
 mod subordinate_ids;
+mod supervisor;
 mod wire;
 
 pub use invocation::Invocation;
-pub(crate) use record::Enclosure;
+pub(crate) use record::Sandbox;
 
 use crate::profile::Profile;
 use anyhow::{Context as _, ensure};
@@ -45,35 +45,37 @@ use trireme_host::output::explain;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::doctor;
 
-/// In an enclosure, this variable has the address at which the user reaches the API.
+/// In a sandbox, this variable has the address at which the user reaches the API.
 const INSIDE: &str = "TRIREME_ENCLOSURE";
 
-/// The processes of an enclosure.
+/// The processes of a sandbox.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start an enclosure, and relay ports into it
-    Keep { name: String },
-    /// Mount an enclosure's directories in new namespaces, and become its first process
-    Furnish {
+    /// Start a sandbox, and relay ports into it
+    #[command(name = "keep")]
+    Supervise { name: String },
+    /// Mount a sandbox's directories in new namespaces, and become its first process
+    #[command(name = "furnish")]
+    SetUp {
         directory: PathBuf,
         /// The cgroup of this process is delegated to its user
         #[arg(long)]
         delegated: bool,
     },
-    /// Run commands in this enclosure until standard input ends
+    /// Run commands in this sandbox until standard input ends
     Hold,
 }
 
-/// Runs one of an enclosure's processes.
+/// Runs one of a sandbox's processes.
 pub fn run(command: &Command) -> anyhow::Result<()> {
     match command {
-        Command::Keep { name } => keeper::keep(name),
-        Command::Furnish { directory, delegated } => namespaces::set_up_namespaces(directory, *delegated),
+        Command::Supervise { name } => supervisor::run(name),
+        Command::SetUp { directory, delegated } => namespaces::set_up_namespaces(directory, *delegated),
         Command::Hold => holder::hold(),
     }
 }
 
-/// Runs the command in its cluster's enclosure, and returns its exit code.
+/// Runs the command in its cluster's sandbox, and returns its exit code.
 /// Returns `None` if it is to run here.
 pub fn divert(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
     match run_inside(invocation, cluster) {
@@ -116,20 +118,20 @@ fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<
     })
 }
 
-/// Whether this user has an enclosure for the cluster.
+/// Whether this user has a sandbox for the cluster.
 pub(crate) fn exists(name: &str) -> bool {
-    !matches!(Enclosure::find(name), Ok(None))
+    !matches!(Sandbox::find(name), Ok(None))
 }
 
-/// Returns `host:port` of the API for the user's kubeconfig. In an enclosure, it works on both sides.
+/// Returns `host:port` of the API for the user's kubeconfig. In a sandbox, it works on both sides.
 pub(crate) fn api_address(profile: &Profile) -> String {
     let relayed = std::env::var(INSIDE).ok();
     relayed
-        .filter(|_| profile.api_address() == keeper::API.to_string())
+        .filter(|_| profile.api_address() == supervisor::API.to_string())
         .unwrap_or_else(|| profile.api_address())
 }
 
-/// Loads an image archive into an enclosed cluster.
+/// Loads an image archive into a sandboxed cluster.
 /// The archive is read or built outside, where the user's Docker or Podman works.
 pub(crate) fn load_image(name: &str, archive: &[u8]) -> anyhow::Result<()> {
     let mut input = memory_file()?;
@@ -139,10 +141,10 @@ pub(crate) fn load_image(name: &str, archive: &[u8]) -> anyhow::Result<()> {
     single_threaded()?.block_on(call(name, &words, [input.as_fd(), io::stdout().as_fd()]))
 }
 
-/// Returns what `trireme profile list` shows in each of this user's enclosures.
+/// Returns what `trireme profile list` shows in each of this user's sandboxes.
 pub(crate) async fn profiles<T: DeserializeOwned>() -> anyhow::Result<Vec<T>> {
     let mut listed = Vec::new();
-    for name in Enclosure::names()? {
+    for name in Sandbox::names()? {
         let mut output = memory_file()?;
         let words = ["profile", "list", "--output=json"];
         if let Err(error) = call(&name, &words, [io::stdin().as_fd(), output.as_fd()]).await {

@@ -1,4 +1,4 @@
-//! An enclosure's directory, `$XDG_STATE_HOME/trireme/enclosures/NAME`, and the record in it.
+//! A sandbox's directory, `$XDG_STATE_HOME/trireme/enclosures/NAME`, and the record in it.
 
 use crate::profile;
 use anyhow::ensure;
@@ -18,7 +18,7 @@ const LOG: &str = "enclosure.log";
 /// The directory that is `/var/lib/trireme` in a user namespace. A container has a volume instead.
 pub const STATE: &str = "state";
 pub const SOCKETS: &str = "sockets";
-pub const KEEPER: &str = "keeper";
+pub const SUPERVISOR: &str = "keeper";
 pub const HOLDER: &str = "holder";
 /// Where the holder sees [`STATE`] and [`SOCKETS`].
 pub const STATE_INSIDE: &str = "/var/lib/trireme";
@@ -66,14 +66,14 @@ pub struct Record {
 }
 
 #[derive(Debug, Clone)]
-pub struct Enclosure {
+pub struct Sandbox {
     pub name: String,
     pub directory: PathBuf,
     pub record: Record,
 }
 
-impl Enclosure {
-    /// Returns this user's enclosure of that name. From inside an enclosure, there is none.
+impl Sandbox {
+    /// Returns this user's sandbox of that name. From inside a sandbox, there is none.
     pub fn find(name: &str) -> anyhow::Result<Option<Self>> {
         let Some(root) = root()
             .ok()
@@ -119,7 +119,7 @@ impl Enclosure {
             is_dns1123_label(name),
             "invalid profile `{name}`: use a-z, 0-9 and `-`"
         );
-        let enclosure = Self {
+        let sandbox = Self {
             name: name.to_owned(),
             directory: root()?.join(name),
             record: Record {
@@ -131,27 +131,27 @@ impl Enclosure {
                 shared: Vec::new(),
             },
         };
-        files::private_directory(&enclosure.directory)?;
+        files::private_directory(&sandbox.directory)?;
         ensure!(
-            is_own(&enclosure.directory),
+            is_own(&sandbox.directory),
             "{} belongs to another user",
-            enclosure.directory.display()
+            sandbox.directory.display()
         );
-        enclosure.save()?;
-        Ok(enclosure)
+        sandbox.save()?;
+        Ok(sandbox)
     }
 
     pub(super) fn save(&self) -> anyhow::Result<()> {
         Ok(file(&self.directory).save(&self.record)?)
     }
 
-    /// Removes the files of a closed enclosure that has no cluster. Other files stay.
+    /// Removes the files of a closed sandbox that has no cluster. Other files stay.
     pub(super) fn forget(&self) -> anyhow::Result<()> {
         let state = self.directory.join(STATE);
         let sockets = self.directory.join(SOCKETS);
         for path in [
             state.join(SLOTS_LOCK),
-            sockets.join(KEEPER),
+            sockets.join(SUPERVISOR),
             sockets.join(HOLDER),
             self.log(),
             self.directory.join(RECORD),
@@ -169,7 +169,7 @@ impl Enclosure {
     }
 
     pub fn is_open(&self) -> bool {
-        self.with_socket(KEEPER, UnixStream::connect).is_ok()
+        self.with_socket(SUPERVISOR, UnixStream::connect).is_ok()
     }
 
     /// Calls `using` with a short path of the socket. Its real path may exceed the 107 bytes of an address.
@@ -192,7 +192,7 @@ fn is_own(path: &Path) -> bool {
     rustix::fs::stat(path).is_ok_and(|found| found.st_uid == rustix::process::geteuid().as_raw())
 }
 
-/// The directory of all enclosures of this user.
+/// The directory of all sandboxes of this user.
 pub fn root() -> anyhow::Result<PathBuf> {
     Ok(profile::user_state()?.join("enclosures"))
 }

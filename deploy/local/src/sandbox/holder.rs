@@ -1,4 +1,4 @@
-//! The process inside an enclosure, which runs commands and opens sockets for those outside.
+//! The process inside a sandbox, which runs commands and opens sockets for those outside.
 
 use super::record::{HOLDER, SLOTS_LOCK, SOCKETS_INSIDE, STATE_INSIDE};
 use super::wire::{self, Contents, Job, ToHolder};

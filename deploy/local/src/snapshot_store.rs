@@ -2,7 +2,7 @@
 //!
 //! - A snapshot is a directory with `snapshot.json`. It gets its name when it is complete and on disk.
 //! - A restore changes nothing until a complete copy has the name `.incoming`.
-//!   From then on it only renames, and [`Shelf::finish_restore`] can continue it from any point.
+//!   From then on it only renames, and [`SnapshotStore::finish_restore`] can continue it from any point.
 //! - The caller holds the cluster's lock.
 
 use anyhow::{Context as _, ensure};
@@ -21,7 +21,7 @@ const INCOMING: &str = ".incoming";
 /// A copy whose entries are moving into the cluster's directory.
 const PLACING: &str = ".placing";
 
-pub struct Shelf {
+pub struct SnapshotStore {
     /// The cluster's directory.
     pub cluster: PathBuf,
     /// The file in it that describes the cluster. It exists at all times.
@@ -36,7 +36,7 @@ pub struct Listed {
     pub saved: String,
 }
 
-impl Shelf {
+impl SnapshotStore {
     /// Fails if the cluster's state is partly elsewhere.
     pub fn check(&self) -> anyhow::Result<()> {
         let own = self.entries.iter().map(|entry| self.cluster.join(entry));
@@ -229,82 +229,84 @@ fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{INCOMING, PLACING, Shelf, files, move_entries, rename};
+    use super::{INCOMING, PLACING, SnapshotStore, files, move_entries, rename};
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
     /// Returns a cluster that has changed since its snapshot `one`.
-    fn changed(directory: &tempfile::TempDir) -> Shelf {
-        let shelf = Shelf {
+    fn changed(directory: &tempfile::TempDir) -> SnapshotStore {
+        let snapshot_store = SnapshotStore {
             cluster: directory.path().into(),
             description: "profile",
             entries: &["a", "b", "later"],
         };
         let write = |names: &[&str], text| {
             for name in names {
-                fs::write(shelf.cluster.join(name), text).unwrap();
+                fs::write(snapshot_store.cluster.join(name), text).unwrap();
             }
         };
         write(&["profile", "a", "b", "log"], "old");
-        shelf.save("one").unwrap();
+        snapshot_store.save("one").unwrap();
         write(&["profile", "a", "b", "log", "later"], "new");
-        shelf
+        snapshot_store
     }
 
-    fn contents(shelf: &Shelf) -> [String; 5] {
+    fn contents(snapshot_store: &SnapshotStore) -> [String; 5] {
         ["profile", "a", "b", "later", "log"]
-            .map(|name| fs::read_to_string(shelf.cluster.join(name)).unwrap_or_default())
+            .map(|name| fs::read_to_string(snapshot_store.cluster.join(name)).unwrap_or_default())
     }
 
     #[test]
     fn a_restore_that_ends_at_any_point_leaves_one_whole_state() {
         for done in 0..=6 {
             let directory = tempfile::tempdir().unwrap();
-            let shelf = changed(&directory);
-            let copy = shelf.take_out("one").unwrap();
-            let scrap = shelf.new_scratch_directory().unwrap();
-            let [incoming, placing] = [INCOMING, PLACING].map(|name| shelf.directory().join(name));
+            let snapshot_store = changed(&directory);
+            let copy = snapshot_store.take_out("one").unwrap();
+            let scrap = snapshot_store.new_scratch_directory().unwrap();
+            let [incoming, placing] = [INCOMING, PLACING].map(|name| snapshot_store.directory().join(name));
             let steps: [&dyn Fn() -> anyhow::Result<()>; 6] = [
                 &|| rename(&copy, &incoming),
-                &|| move_entries(&["a"], &shelf.cluster, &scrap),
-                &|| move_entries(&["b", "later"], &shelf.cluster, &scrap),
+                &|| move_entries(&["a"], &snapshot_store.cluster, &scrap),
+                &|| move_entries(&["b", "later"], &snapshot_store.cluster, &scrap),
                 &|| rename(&incoming, &placing),
-                &|| move_entries(&["a"], &placing, &shelf.cluster),
-                &|| move_entries(&["b", "profile"], &placing, &shelf.cluster),
+                &|| move_entries(&["a"], &placing, &snapshot_store.cluster),
+                &|| move_entries(&["b", "profile"], &placing, &snapshot_store.cluster),
             ];
             steps[..done].iter().for_each(|step| step().unwrap());
-            shelf.finish_restore().unwrap();
+            snapshot_store.finish_restore().unwrap();
             let expected = if done == 0 {
                 ["new"; 5]
             } else {
                 ["old", "old", "old", "", "new"]
             };
-            assert_eq!(contents(&shelf), expected, "after {done} steps");
-            assert_eq!(shelf.names().unwrap(), ["one"]);
+            assert_eq!(contents(&snapshot_store), expected, "after {done} steps");
+            assert_eq!(snapshot_store.names().unwrap(), ["one"]);
         }
     }
 
     #[test]
     fn a_failed_copy_changes_nothing_and_leaves_nothing() {
         let directory = tempfile::tempdir().unwrap();
-        let shelf = changed(&directory);
-        fs::remove_file(shelf.find("one").unwrap().join("profile")).unwrap();
-        assert!(shelf.take_out("one").is_err());
-        assert_eq!(contents(&shelf), ["new"; 5]);
-        assert_eq!(files::entries(&shelf.directory()).unwrap().len(), 1);
+        let snapshot_store = changed(&directory);
+        fs::remove_file(snapshot_store.find("one").unwrap().join("profile")).unwrap();
+        assert!(snapshot_store.take_out("one").is_err());
+        assert_eq!(contents(&snapshot_store), ["new"; 5]);
+        assert_eq!(files::entries(&snapshot_store.directory()).unwrap().len(), 1);
     }
 
     #[test]
     fn links_modes_and_holes_survive() {
         let directory = tempfile::tempdir().unwrap();
-        let shelf = changed(&directory);
-        let [a, b] = ["a", "b"].map(|name| shelf.cluster.join(name));
+        let snapshot_store = changed(&directory);
+        let [a, b] = ["a", "b"].map(|name| snapshot_store.cluster.join(name));
         fs::File::create(&a).unwrap().set_len(1 << 30).unwrap();
         fs::set_permissions(&a, fs::Permissions::from_mode(0o4710)).unwrap();
         fs::remove_file(&b).unwrap();
         fs::hard_link(&a, &b).unwrap();
-        shelf.save("two").unwrap();
-        shelf.put_in_place(&shelf.take_out("two").unwrap()).unwrap();
+        snapshot_store.save("two").unwrap();
+        snapshot_store
+            .put_in_place(&snapshot_store.take_out("two").unwrap())
+            .unwrap();
         let [a, b] = [a, b].map(|path| path.metadata().unwrap());
         assert_eq!(
             (a.ino(), a.nlink(), a.mode() & 0o7777, a.len()),
@@ -316,16 +318,16 @@ mod tests {
     #[test]
     fn only_snapshots_are_deleted_and_none_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
-        let shelf = changed(&directory);
-        let foreign = shelf.directory().join("mine");
+        let snapshot_store = changed(&directory);
+        let foreign = snapshot_store.directory().join("mine");
         fs::create_dir(&foreign).unwrap();
         for name in ["one", "mine", "..", "", "a/b"] {
-            assert!(shelf.save(name).is_err(), "{name}");
+            assert!(snapshot_store.save(name).is_err(), "{name}");
         }
         for name in ["mine", "..", "", "two"] {
-            assert!(shelf.remove(name).is_err(), "{name}");
+            assert!(snapshot_store.remove(name).is_err(), "{name}");
         }
-        shelf.remove_all().unwrap();
-        assert_eq!(files::entries(&shelf.directory()).unwrap(), [foreign]);
+        snapshot_store.remove_all().unwrap();
+        assert_eq!(files::entries(&snapshot_store.directory()).unwrap(), [foreign]);
     }
 }

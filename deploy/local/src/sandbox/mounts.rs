@@ -24,7 +24,7 @@ const OF_RUN: [&str; 5] = ["user", "media", "current-system", "wrappers", "WSL"]
 /// Where the machine's version of a covered directory is, inside of it.
 const ORIGINAL: &str = ".machine";
 
-/// Mounts everything for the enclosure with this directory.
+/// Mounts everything for the sandbox with this directory.
 pub fn make(directory: &Path) -> anyhow::Result<()> {
     let state = tree(&directory.join(STATE))?;
     let sockets = tree(&directory.join(SOCKETS))?;
@@ -47,7 +47,7 @@ pub fn make(directory: &Path) -> anyhow::Result<()> {
     fs::write(RESOLV_CONF, NAME_SERVER).with_context(|| format!("failed to write {RESOLV_CONF}"))
 }
 
-/// Checks that a new file of a command would outlive the enclosure.
+/// Checks that a new file of a command would outlive the sandbox.
 pub fn admit(file: &Path) -> anyhow::Result<()> {
     let known = file.ancestors().find(|path| path.exists());
     anyhow::ensure!(

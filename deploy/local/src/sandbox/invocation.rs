@@ -1,6 +1,6 @@
 //! What a command line says about the cluster that it works on.
 //!
-//! Flags are found by their names, so a new command for local clusters works in enclosures
+//! Flags are found by their names, so a new command for local clusters works in sandboxes
 //! without an entry here.
 
 use crate::cli::minikube::Driver;

@@ -1,12 +1,12 @@
-//! A command's stay in an enclosure: opens it, runs the command there, and closes it if nothing needs it.
+//! A command's stay in a sandbox: opens it, runs the command there, and closes it if nothing needs it.
 //!
-//! Enclosures are created, opened and closed under an exclusive lock on their parent directory.
-//! Each session has a shared lock on its enclosure's directory.
+//! Sandboxes are created, opened and closed under an exclusive lock on their parent directory.
+//! Each session has a shared lock on its sandbox's directory.
 
 use super::invocation::Invocation;
-use super::record::{self, Enclosure, HOLDER, KEEPER, Kind};
-use super::wire::{self, Contents, Greeting, Job, ToHolder, ToKeeper};
-use super::{INSIDE, container, keeper, mounts, namespaces};
+use super::record::{self, HOLDER, Kind, SUPERVISOR, Sandbox};
+use super::wire::{self, Contents, Greeting, Job, ToHolder, ToSupervisor};
+use super::{INSIDE, container, mounts, namespaces, supervisor};
 use anyhow::{Context as _, bail};
 use chaos_runner::interrupts::Interrupts;
 use rustix::fs::{FlockOperation, flock};
@@ -23,37 +23,37 @@ use trireme_host::files;
 pub type Streams<'a> = [BorrowedFd<'a>; 2];
 
 pub struct Session {
-    enclosure: Enclosure,
+    sandbox: Sandbox,
     greeting: Greeting,
     presence: File,
 }
 
 impl Session {
-    /// Opens the enclosure. If it doesn't exist, creates one of the kind `new`.
+    /// Opens the sandbox. If it doesn't exist, creates one of the kind `new`.
     pub async fn begin(name: &str, new: Option<Kind>, invocation: &Invocation) -> anyhow::Result<Self> {
         let _turn = take_turn()?;
-        let found = Enclosure::find(name)?;
+        let found = Sandbox::find(name)?;
         let is_new = found.is_none();
-        let mut enclosure = match found {
-            Some(enclosure) => enclosure,
-            None => Enclosure::create(name, new.with_context(|| format!("no cluster `{name}`"))?)?,
+        let mut sandbox = match found {
+            Some(sandbox) => sandbox,
+            None => Sandbox::create(name, new.with_context(|| format!("no cluster `{name}`"))?)?,
         };
-        if let Err(error) = open(&mut enclosure, invocation) {
+        if let Err(error) = open(&mut sandbox, invocation) {
             if is_new {
                 // If the engine doesn't work, this fails too, and there is no volume.
-                let _no_volume = remove_volume(&enclosure);
-                enclosure.forget()?;
+                let _no_volume = remove_volume(&sandbox);
+                sandbox.forget()?;
             }
             return Err(error);
         }
         Ok(Self {
-            presence: lock(&enclosure.directory, FlockOperation::LockShared)?,
-            greeting: wire::call(&enclosure, KEEPER, &ToKeeper::Greet).await?.0,
-            enclosure,
+            presence: lock(&sandbox.directory, FlockOperation::LockShared)?,
+            greeting: wire::call(&sandbox, SUPERVISOR, &ToSupervisor::Greet).await?.0,
+            sandbox,
         })
     }
 
-    /// Prints what the cluster can't do in this enclosure.
+    /// Prints what the cluster can't do in this sandbox.
     pub fn warn(&self) {
         for warning in &self.greeting.warnings {
             eprintln!("warning: {warning}");
@@ -63,18 +63,18 @@ impl Session {
     /// Runs `trireme` inside, and returns its exit code.
     pub async fn run(&self, arguments: Vec<OsString>, [input, output]: Streams<'_>) -> anyhow::Result<u8> {
         let job = self.job(arguments)?;
-        let mut stream = wire::connect(&self.enclosure, HOLDER)?;
+        let mut stream = wire::connect(&self.sandbox, HOLDER)?;
         let errors = std::io::stderr();
         wire::send(&mut stream, &ToHolder::Run(job), &[input, output, errors.as_fd()]).await?;
         pass_signals(&mut stream).await?;
         let reply = wire::receive_reply(&mut stream).await;
-        let (code, _) = reply
-            .with_context(|| format!("failed to run the command in cluster `{}`", self.enclosure.name))?;
+        let (code, _) =
+            reply.with_context(|| format!("failed to run the command in cluster `{}`", self.sandbox.name))?;
         Ok(code)
     }
 
     fn job(&self, arguments: Vec<OsString>) -> anyhow::Result<Job> {
-        let (program, mut environment) = match self.enclosure.record.kind {
+        let (program, mut environment) = match self.sandbox.record.kind {
             Kind::Namespaces => (Some(std::env::current_exe()?.into()), namespaces::environment()),
             Kind::Container(_) => (None, container::environment()),
         };
@@ -96,44 +96,44 @@ impl Session {
         })
     }
 
-    /// Closes the enclosure unless its cluster runs. Other sessions keep it open, except after a deletion.
+    /// Closes the sandbox unless its cluster runs. Other sessions keep it open, except after a deletion.
     pub async fn end(self, has_deleted: bool) -> anyhow::Result<()> {
         let _turn = take_turn()?;
         let is_last = flock(&self.presence, FlockOperation::NonBlockingLockExclusive).is_ok();
         // The next session must not find this one's lock when it gets its turn.
         drop(self.presence);
-        let enclosure = &self.enclosure;
-        if !(is_last || has_deleted) || !enclosure.is_open() {
+        let sandbox = &self.sandbox;
+        if !(is_last || has_deleted) || !sandbox.is_open() {
             return Ok(());
         }
-        let (contents, _): (Contents, _) = wire::call(enclosure, HOLDER, &ToHolder::Describe).await?;
+        let (contents, _): (Contents, _) = wire::call(sandbox, HOLDER, &ToHolder::Describe).await?;
         if contents.is_running {
             return Ok(());
         }
-        wire::call::<()>(enclosure, KEEPER, &ToKeeper::Close).await?;
+        wire::call::<()>(sandbox, SUPERVISOR, &ToSupervisor::Close).await?;
         if !contents.has_files {
-            remove_volume(enclosure)?;
-            enclosure.forget()?;
+            remove_volume(sandbox)?;
+            sandbox.forget()?;
         }
         Ok(())
     }
 }
 
-fn remove_volume(enclosure: &Enclosure) -> anyhow::Result<()> {
-    match enclosure.record.kind {
+fn remove_volume(sandbox: &Sandbox) -> anyhow::Result<()> {
+    match sandbox.record.kind {
         Kind::Namespaces => Ok(()),
-        Kind::Container(_) => container::remove_volume(enclosure),
+        Kind::Container(_) => container::remove_volume(sandbox),
     }
 }
 
-/// Starts the keeper unless it runs.
-fn open(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
-    let is_open = enclosure.is_open();
-    if let Kind::Container(_) = enclosure.record.kind {
+/// Starts the supervisor unless it runs.
+fn open(sandbox: &mut Sandbox, invocation: &Invocation) -> anyhow::Result<()> {
+    let is_open = sandbox.is_open();
+    if let Kind::Container(_) = sandbox.record.kind {
         if !is_open {
-            container::plan(enclosure, invocation)?;
+            container::plan(sandbox, invocation)?;
         }
-        container::admit(enclosure, invocation)?;
+        container::admit(sandbox, invocation)?;
     } else {
         invocation
             .files()?
@@ -146,22 +146,22 @@ fn open(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()
     let mut command = Command::new("setsid");
     command.arg(std::env::current_exe()?);
     command
-        .args(["enclosure", "keep", &enclosure.name])
+        .args(["enclosure", "keep", &sandbox.name])
         .current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped());
-    let started = command.stderr(files::create_secret(&enclosure.log())?).spawn();
+    let started = command.stderr(files::create_secret(&sandbox.log())?).spawn();
     let mut child = started.context("failed to start setsid")?;
-    if keeper::read_line(&mut child)? != wire::READY {
+    if supervisor::read_line(&mut child)? != wire::READY {
         child.wait()?;
-        let log = files::read(&enclosure.log())?;
+        let log = files::read(&sandbox.log())?;
         let said = Vec::from_iter(log.lines().map(|line| line.trim_start_matches("trireme: ")));
-        let place = match enclosure.record.kind {
+        let place = match sandbox.record.kind {
             Kind::Namespaces => "user namespace",
             Kind::Container(_) => "container",
         };
         bail!(
             "failed to start the {place} of cluster `{}`: {}",
-            enclosure.name,
+            sandbox.name,
             said.join("\n")
         );
     }

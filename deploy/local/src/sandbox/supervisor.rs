@@ -1,10 +1,10 @@
-//! The process outside an enclosure, which starts it and relays ports of 127.0.0.1 into it.
+//! The process outside a sandbox, which starts it and relays ports of 127.0.0.1 into it.
 //!
 //! Each port is open on both sides, so the user's kubeconfig and URLs also work in the commands
 //! of a chaos run.
 
-use super::record::{Enclosure, HOLDER, KEEPER, Kind, SOCKETS};
-use super::wire::{self, Greeting, ToHolder, ToKeeper};
+use super::record::{HOLDER, Kind, SOCKETS, SUPERVISOR, Sandbox};
+use super::wire::{self, Greeting, ToHolder, ToSupervisor};
 use super::{container, namespaces};
 use anyhow::{Context as _, bail, ensure};
 use std::collections::BTreeMap;
@@ -22,34 +22,34 @@ use tokio::time::timeout;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{files, process};
 
-/// The API of an enclosure's only cluster, which has the first subnet.
+/// The API of a sandbox's only cluster, which has the first subnet.
 pub const API: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 200, 0, 1), 6443);
 /// For each port. Further clients wait.
-const MOST_CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 /// Clients send their request at once, but may be suspended.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after `accept` has failed, for example for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub fn keep(name: &str) -> anyhow::Result<()> {
-    let mut enclosure = Enclosure::find(name)?.with_context(|| format!("no cluster `{name}`"))?;
+pub fn run(name: &str) -> anyhow::Result<()> {
+    let mut sandbox = Sandbox::find(name)?.with_context(|| format!("no cluster `{name}`"))?;
     process::allow_many_open_files();
-    let sockets = enclosure.directory.join(SOCKETS);
+    let sockets = sandbox.directory.join(SOCKETS);
     files::private_directory(&sockets)?;
-    for socket in [KEEPER, HOLDER] {
+    for socket in [SUPERVISOR, HOLDER] {
         files::remove(&sockets.join(socket))?;
     }
     let mut warnings = Vec::new();
-    let (mut first, way_out) = match enclosure.record.kind {
-        Kind::Namespaces => namespaces::start(&enclosure, &mut warnings)?,
-        Kind::Container(_) => (container::start(&enclosure)?, None),
+    let (mut first, way_out) = match sandbox.record.kind {
+        Kind::Namespaces => namespaces::start(&sandbox, &mut warnings)?,
+        Kind::Container(_) => (container::start(&sandbox)?, None),
     };
     ensure!(
         read_line(&mut first)? == wire::READY,
         "its first process has ended"
     );
     single_threaded()?.block_on(async {
-        let closer = serve(&mut enclosure, &mut first, warnings).await;
+        let closer = serve(&mut sandbox, &mut first, warnings).await;
         // `wait` closes the standard input, which ends the process.
         for mut child in [Some(first), way_out].into_iter().flatten() {
             child.wait().context("failed to wait for the enclosure")?;
@@ -66,20 +66,20 @@ pub fn read_line(child: &mut Child) -> anyhow::Result<String> {
     Ok(line.trim_end().to_owned())
 }
 
-/// Answers requests until one closes the enclosure, and returns that connection.
+/// Answers requests until one closes the sandbox, and returns that connection.
 async fn serve(
-    enclosure: &mut Enclosure,
+    sandbox: &mut Sandbox,
     first: &mut Child,
     warnings: Vec<String>,
 ) -> anyhow::Result<UnixStream> {
     let output = first.stdout.take().context("the child process has no output")?;
     let mut output = pipe::Receiver::from_owned_fd(output.into())?;
-    let api_port = expose(enclosure, API, enclosure.record.api_port).await?;
-    enclosure.record.api_port = api_port;
-    enclosure.save()?;
+    let api_port = expose(sandbox, API, sandbox.record.api_port).await?;
+    sandbox.record.api_port = api_port;
+    sandbox.save()?;
     let greeting = Greeting { api_port, warnings };
     let mut ports = BTreeMap::new();
-    let listener = enclosure.with_socket(KEEPER, UnixListener::bind)?;
+    let listener = sandbox.with_socket(SUPERVISOR, UnixListener::bind)?;
     println!("{}", wire::READY);
     loop {
         let mut stream = tokio::select! {
@@ -90,12 +90,12 @@ async fn serve(
             continue;
         };
         let _client_is_gone = match request {
-            ToKeeper::Close => return Ok(stream),
-            ToKeeper::Greet => wire::reply(&mut stream, Ok(&greeting), &[]).await,
-            ToKeeper::Expose(target) => {
+            ToSupervisor::Close => return Ok(stream),
+            ToSupervisor::Greet => wire::reply(&mut stream, Ok(&greeting), &[]).await,
+            ToSupervisor::Expose(target) => {
                 let port = match ports.get(&target) {
                     Some(port) => Ok(*port),
-                    None => expose(enclosure, target, target.port()).await,
+                    None => expose(sandbox, target, target.port()).await,
                 };
                 ports.extend(port.iter().map(|port| (target, *port)));
                 wire::reply(&mut stream, port, &[]).await
@@ -105,11 +105,11 @@ async fn serve(
 }
 
 /// Relays a port to `target`, and returns it. It is `preferred` if that is free.
-async fn expose(enclosure: &Enclosure, target: SocketAddrV4, preferred: u16) -> anyhow::Result<u16> {
+async fn expose(sandbox: &Sandbox, target: SocketAddrV4, preferred: u16) -> anyhow::Result<u16> {
     let listen = async |port| {
         let outside = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let port = outside.local_addr()?.port();
-        let inside = socket(enclosure, &ToHolder::Listen(port)).await?;
+        let inside = socket(sandbox, &ToHolder::Listen(port)).await?;
         anyhow::Ok((port, [outside, TcpListener::from_std(inside.into())?]))
     };
     let (port, listeners) = match listen(preferred).await {
@@ -117,22 +117,22 @@ async fn expose(enclosure: &Enclosure, target: SocketAddrV4, preferred: u16) -> 
         Err(_) => listen(0).await.context("failed to listen on 127.0.0.1")?,
     };
     for listener in listeners {
-        tokio::spawn(relay(Arc::new(enclosure.clone()), listener, target));
+        tokio::spawn(relay(Arc::new(sandbox.clone()), listener, target));
     }
     Ok(port)
 }
 
-async fn relay(enclosure: Arc<Enclosure>, listener: TcpListener, target: SocketAddrV4) {
-    let room = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+async fn relay(sandbox: Arc<Sandbox>, listener: TcpListener, target: SocketAddrV4) {
+    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     while let Ok(place) = Arc::clone(&room).acquire_owned().await {
         let Ok((mut client, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let enclosure = Arc::clone(&enclosure);
+        let sandbox = Arc::clone(&sandbox);
         tokio::spawn(async move {
             let _place = place;
-            let mut server = enclosure.dial(target).await?;
+            let mut server = sandbox.dial(target).await?;
             client.set_nodelay(true)?;
             server.set_nodelay(true)?;
             anyhow::Ok(copy_bidirectional(&mut client, &mut server).await?)
@@ -140,12 +140,12 @@ async fn relay(enclosure: Arc<Enclosure>, listener: TcpListener, target: SocketA
     }
 }
 
-async fn socket(enclosure: &Enclosure, request: &ToHolder) -> anyhow::Result<OwnedFd> {
-    let ((), mut files) = wire::call(enclosure, HOLDER, request).await?;
+async fn socket(sandbox: &Sandbox, request: &ToHolder) -> anyhow::Result<OwnedFd> {
+    let ((), mut files) = wire::call(sandbox, HOLDER, request).await?;
     files.pop().context("the holder has sent no socket")
 }
 
-impl Enclosure {
+impl Sandbox {
     /// Connects to an address of the cluster's network.
     pub async fn dial(&self, target: SocketAddrV4) -> anyhow::Result<TcpStream> {
         Ok(TcpStream::from_std(
@@ -155,7 +155,7 @@ impl Enclosure {
 
     /// Returns an address of this machine that leads to `target` until the cluster stops.
     pub async fn expose(&self, target: SocketAddrV4) -> anyhow::Result<SocketAddrV4> {
-        let (port, _) = wire::call(self, KEEPER, &ToKeeper::Expose(target)).await?;
+        let (port, _) = wire::call(self, SUPERVISOR, &ToSupervisor::Expose(target)).await?;
         Ok(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
     }
 }
