@@ -72,8 +72,7 @@ pub enum Command {
     /// Run many nodes without containers in one process, to test a control plane at scale
     SimulatedNodes(simulated_nodes::SimulatedNodes),
     /// The processes around a cluster without root or in a container; `up` starts them
-    #[command(subcommand, hide = true)]
-    #[command(name = "enclosure")]
+    #[command(subcommand, hide = true, name = "enclosure")]
     Sandbox(sandbox::Command),
 }
 

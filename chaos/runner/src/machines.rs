@@ -136,7 +136,6 @@ impl<'a> Machines<'a> {
 
     /// Checks the cluster's health. The error describes the first part that doesn't work.
     async fn examine(&self) -> anyhow::Result<()> {
-        self.cluster.check_health().await?;
         // After a short fault, a node is still Ready although its agent isn't back yet, so check its lease.
         for node in self.inventory.nodes() {
             let Some(revived) = self.revived.borrow().get(&node.name).copied() else {
@@ -148,7 +147,7 @@ impl<'a> Machines<'a> {
             let is_back = renewed.is_some_and(|renewed| renewed.0 >= revived);
             ensure!(is_back, "node {} hasn't renewed its lease", node.name);
         }
-        Ok(())
+        self.cluster.check_health().await
     }
 }
 

@@ -14,7 +14,7 @@ use rule::{Flags, Refusal, Usage};
 use std::ffi::OsString;
 use trireme_config::kubeconfig::Source;
 use trireme_host::output::printable;
-use trireme_machines::advice::{self};
+use trireme_machines::advice;
 use trireme_machines::chosen::{self, Cluster};
 
 /// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.

@@ -13,6 +13,7 @@ use std::io::Seek as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use trireme_host::files;
+use trireme_host::sudo;
 
 /// Writes standard input to the file `$0`. A new file gets the mode `$1`.
 /// It and new directories get the owner `$2`, unless that is empty.
