@@ -61,7 +61,8 @@ pub fn seen_from_here(file: &Path, keys: &Path, own: &Path) -> PathBuf {
 
 /// Whether this process is on the host of a local cluster. See `root_of` for `keys` and `own`.
 pub fn is_local_machine(keys: &Path, own: &Path) -> bool {
-    root_of(keys, own) != Path::new("/")
+    // A server that has no root directory of its own keeps its keys beside the cluster's profile.
+    root_of(keys, own) != Path::new("/") || keys.with_file_name("profile.json").exists()
 }
 
 /// Returns the path at which this process sees a machine's root directory.
