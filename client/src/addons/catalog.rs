@@ -159,7 +159,7 @@ pub struct Wanted {
     pub(super) addons: Vec<&'static Addon>,
     pub(super) built_in: Vec<&'static BuiltIn>,
     /// The parts behind those of `built_in` that have a switch.
-    pub(crate) parts: Vec<Part>,
+    pub parts: Vec<Part>,
 }
 
 impl Wanted {
