@@ -73,7 +73,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         .envs(options.previous.map(|file| ("TRIREME_VM_PREVIOUS", file)))
         .envs(options.containers.then_some(("TRIREME_VM_CONTAINERS", "1")));
     if options.scenarios.contains(&"bucket") {
-        test.env("TRIREME_S3_SERVER", crate::bucket::server()?);
+        test.env("TRIREME_S3_SERVER", crate::tools::s3_server()?);
     }
     if options.scenarios.contains(&"kubeadm") {
         test.env("TRIREME_VM_KUBEADM", kubeadm::programs()?);

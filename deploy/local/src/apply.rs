@@ -1,8 +1,8 @@
 //! `trireme apply`, for local clusters and others.
 
-use crate::addons::declared;
 use crate::cluster::Cluster;
-use crate::{access, twin};
+use crate::{access, choice, twin};
+use trireme_client::addons::declared;
 use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{self, ClusterFile};
 use trireme_host::output::print_json;
@@ -25,6 +25,14 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
         .transpose()?;
     let access = access::open(&options.target)?;
     let which = options.target.cluster();
+    if let Which::Local(name) = &which
+        && access.own_server()?.is_none()
+    {
+        crate::cluster::require_root(name)?;
+        anyhow::bail!(
+            "an earlier release has started cluster `{name}`; run `trireme upgrade -p {name}` first"
+        );
+    }
     // Going back is a repair, and often has the risks of the change that it undoes.
     let least = if file.is_some() {
         Severity::Risky
@@ -75,7 +83,7 @@ async fn apply(
     }
     let mut differs = commands::follow(access, &file, &how).await?;
     if let Some(wanted) = addons {
-        differs |= declared::apply(&access.client, &wanted, which, how.is_dry_run).await?;
+        differs |= declared::apply(&access.client, &wanted, &choice::names(which), how.is_dry_run).await?;
     }
     Ok(differs)
 }

@@ -7,13 +7,14 @@ mod rule;
 mod tests;
 mod usage;
 
-use crate::enclosure::{self, Invocation};
-use crate::profile;
+pub use crate::context::names;
+
+use crate::sandbox::{self, Invocation};
 use rule::{Flags, Refusal, Usage};
 use std::ffi::OsString;
 use trireme_config::kubeconfig::Source;
 use trireme_host::output::printable;
-use trireme_machines::advice::{self, Names};
+use trireme_machines::advice;
 use trireme_machines::chosen::{self, Cluster};
 
 /// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.
@@ -31,8 +32,8 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     if !usage::needs_cluster(invocation) {
         return Ok(None);
     }
-    // The command that entered the enclosure has warned already.
-    if let Some(warning) = choice.warning.filter(|_| !enclosure::is_inside()) {
+    // The command that entered the sandbox has warned already.
+    if let Some(warning) = choice.warning.filter(|_| !sandbox::is_inside()) {
         eprintln!("warning: {}", printable(&warning.to_string()));
     }
     let has_name = match &choice.cluster {
@@ -41,10 +42,7 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
         Cluster::Local(_) => true,
     };
     if has_name && !rule::is_obvious(&flags, &facts) {
-        advice::set(Names {
-            trireme: choice.cluster.clone(),
-            kubectl: for_kubectl(&choice.cluster),
-        });
+        advice::set(names(&choice.cluster));
     }
     Ok(match choice.cluster {
         Cluster::Local(name) => Some(name),
@@ -64,14 +62,6 @@ pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow:
         Refusal::Local(name.to_owned())
     );
     Ok(())
-}
-
-/// Returns the context with which kubectl reaches a cluster.
-pub(crate) fn for_kubectl(cluster: &Cluster) -> Source {
-    match cluster {
-        Cluster::Local(name) => Source::of_context(&profile::context(name)),
-        Cluster::Any(source) => source.clone(),
-    }
 }
 
 fn flags(invocation: &Invocation) -> Flags {

@@ -15,6 +15,7 @@ mod images;
 mod launch;
 mod outage;
 pub mod pause;
+mod plain;
 mod removal;
 mod simulators;
 mod single_node;
@@ -93,6 +94,12 @@ impl Cluster {
         let profile = Profile::load(name)?
             .with_context(|| format!("no cluster `{name}`: {}", profile::how_to_create(name)))?;
         Ok(Self::new(profile))
+    }
+
+    /// Locks and opens a cluster, for a command that changes it.
+    pub fn lock(name: &str) -> anyhow::Result<(profile::Guard, Self)> {
+        require_root(name)?;
+        Ok((profile::lock(name)?, Self::open(name)?))
     }
 
     /// Sets the binary from which the cluster's processes are started.
@@ -258,7 +265,7 @@ impl Cluster {
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
         let profile = &self.profile;
-        let address = crate::enclosure::api_address(profile);
+        let address = crate::sandbox::api_address(profile);
         context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
@@ -377,6 +384,12 @@ impl Cluster {
         leftovers::remove_cgroups(&disk::control_group(machine));
         Ok(())
     }
+}
+
+/// Asks for root, unless that wouldn't help because the cluster has no machines.
+pub fn require_root(name: &str) -> anyhow::Result<()> {
+    simulated::refuse(name)?;
+    sudo::require_root()
 }
 
 /// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that
@@ -609,7 +622,7 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for machine in cluster.profile.machines() {
         cluster.forget_machine(machine)?;
     }
-    let address = crate::enclosure::api_address(&cluster.profile);
+    let address = crate::sandbox::api_address(&cluster.profile);
     context::remove(name, &address, &Pki::new(&cluster.profile.pki()))?;
     for path in cluster.profile.remove()? {
         println!("  kept {}", path.display());
@@ -620,9 +633,8 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
 
 /// Adds one node to the cluster and waits until it is ready.
 pub async fn add_node(name: &str) -> anyhow::Result<()> {
+    let (_guard, mut cluster) = Cluster::lock(name)?;
     preflight::check()?;
-    let _guard = profile::lock(name)?;
-    let mut cluster = Cluster::open(name)?;
     cluster.profile.add(Role::Node)?;
     cluster.profile.save()?;
     cluster.launch().await

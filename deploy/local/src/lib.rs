@@ -2,7 +2,6 @@
 //! is a background process.
 
 pub mod access;
-pub mod addons;
 pub mod apply;
 mod chaos;
 pub mod choice;
@@ -10,11 +9,10 @@ pub mod cli;
 pub mod cluster;
 pub mod commands;
 mod context;
-pub mod enclosure;
+mod driver;
 mod firewall;
 mod health;
 mod image;
-mod interrupts;
 mod listings;
 mod load;
 mod logs;
@@ -23,11 +21,11 @@ pub mod minikube;
 mod network;
 mod preflight;
 pub mod profile;
+pub mod sandbox;
 mod service;
-mod shelf;
 pub mod simulated;
 mod snapshot;
+mod snapshot_store;
 mod twin;
 pub mod upgrade;
-mod visitor;
 mod zstd;

@@ -14,7 +14,9 @@ use crate::overview::AFTER_REMOVAL;
 use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
-use crate::{address, integrity, maintenance, namesake, rotation, server_data, servers, setup, unfinished};
+use crate::{
+    address, duplicate_name, integrity, maintenance, rotation, server_data, servers, setup, unfinished,
+};
 use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
 use nodeagent_server::CertificatePurpose;
@@ -27,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members, pki, saved};
-use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
@@ -128,7 +129,9 @@ fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
 async fn manage_servers(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { directories } => servers::list(directories, Output::Text).await,
-        ServerAction::Remove { name, directories } => servers::remove(name, directories).await,
+        ServerAction::Remove { name, directories } => {
+            servers::remove(name, &directories.server()?, &directories.admin()).await
+        }
         ServerAction::Rejoin { directories } => rejoin(directories).await,
         ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }
@@ -329,7 +332,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         return found.map_or(Ok(()), |anew| Err(anew.into()));
     }
     if convergence::node::local(&options).is_some() && !server_label::is_on_server(&options) {
-        namesake::refuse_at_start(&Env::production(), &options).await?;
+        duplicate_name::refuse_at_start(&Env::production(), &options).await?;
     }
     let mut config = configuration::agent(&options)?;
     if server_label::is_on_server(&options) {
@@ -383,7 +386,7 @@ fn renew_expired(agent: &Agent) -> anyhow::Result<()> {
     else {
         return Ok(());
     };
-    let server = saved::server_of(&files::read(&machine::config(pki, machine::Part::Server))?)?;
+    let server = saved::read_server(pki)?;
     tracing::info!("reissuing the node's certificate, which has expired");
     setup::certify_node_of_server(&server, &agent.name, data)
 }

@@ -1,4 +1,4 @@
-//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, import and export,
+//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore,
 //! upgrade, key rotation and `doctor`.
 //!
 //! This crate doesn't depend on local clusters. Commands that also support them take a function
@@ -6,7 +6,6 @@
 
 pub mod access;
 mod address;
-pub mod advice;
 pub mod backup;
 pub mod bootstrap;
 mod bundle;
@@ -17,23 +16,19 @@ pub mod commands;
 pub mod convergence;
 pub mod daemon;
 pub mod desired;
-pub mod diagnosis;
-mod discovery;
+pub mod discovery;
 pub mod doctor;
+mod duplicate_name;
 pub mod foreground;
 pub mod given_flags;
 pub mod images;
 pub mod integrity;
 pub mod keys;
-pub mod leaders;
 mod leave;
 mod maintenance;
-pub mod migration;
 mod named_files;
-mod namesake;
 pub mod overview;
-mod ownership;
-mod passphrase;
+pub mod ownership;
 pub mod permissions;
 pub mod processes;
 mod quorum;
@@ -52,5 +47,8 @@ pub mod setup;
 pub mod systemd;
 pub mod token;
 pub mod tokens;
-mod unfinished;
+mod turn;
+pub mod unfinished;
 pub mod upgrade;
+
+pub use trireme_client::{advice, diagnosis, leaders};

@@ -15,14 +15,14 @@ mod tests;
 mod text;
 mod verdict;
 
-pub use servers::answers;
 pub use store::{StoreMember, store};
+pub use trireme_client::status::answers;
 pub use verdict::{MachineNeeded, MachineUnhealthy};
 
 use crate::access::Access;
 use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
-use crate::{backup, cluster_record, diagnosis};
+use crate::{cluster_record, diagnosis};
 use apiserver_server::store_health::Quorum;
 use diagnosis_core::Report;
 use futures::future::{BoxFuture, maybe_done};
@@ -33,6 +33,8 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
+use trireme_backup::{last_backup, progress};
+use trireme_client::status::{Depth, Reports};
 use trireme_config::api;
 use trireme_config::flags::Location;
 use trireme_config::identity::Identity;
@@ -75,7 +77,7 @@ pub struct Overview {
     /// The certificates on this machine, sorted by expiry.
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_backup: Option<backup::Record>,
+    pub last_backup: Option<last_backup::Record>,
     /// When and where backups are taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_schedule: Option<String>,
@@ -101,12 +103,6 @@ pub enum Section {
     Settings,
     LastBackup,
     Diagnosis,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Depth {
-    Cluster,
-    Status,
 }
 
 /// Why no API server can be used.
@@ -166,7 +162,7 @@ impl Overview {
 
     async fn examine(access: &Access, keys: &[PathBuf], depth: Depth) -> Self {
         // The API server waits for the same silent members as this command, so both wait at the same time.
-        let mut early = pin!(maybe_done(problems::request(&access.client, depth)));
+        let mut early = pin!(maybe_done(Reports::request(&access.client, depth)));
         let mut parts = pin!(Self::of_parts(access, depth));
         let (mut overview, client) = tokio::select! {
             found = &mut parts => found,
@@ -176,8 +172,9 @@ impl Overview {
             Ok(client) => {
                 early.as_mut().await;
                 let reports = match early.take_output() {
-                    Some(reports) if !reports.may_be_outdated(&overview) => reports,
-                    _ => problems::request(&client, depth).await,
+                    Some(reports) if !reports.fail_cluster() || !overview.is_healthy() => reports,
+                    // The parts worked after the reports were made, as after a change of leaders.
+                    _ => Reports::request(&client, depth).await,
                 };
                 overview.add_reports(reports);
             }
@@ -200,8 +197,8 @@ impl Overview {
                 let (leaders, nodes, backup, schedule) = tokio::join!(
                     leaders::within(client, leaders::HANDOVER_TIMEOUT),
                     nodes(client),
-                    backup::last(client),
-                    backup::progress::examine(client)
+                    last_backup::last(client),
+                    progress::examine(client)
                 );
                 overview.leaders = leaders;
                 let nodes = overview.or_unknown(Section::Nodes, nodes);

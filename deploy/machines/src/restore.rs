@@ -1,6 +1,6 @@
 //! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
-//! - The result takes the original's place or is a copy ([`relation`]). [`plan`] says what goes back in time.
+//! - The result takes the original's place or is a copy ([`trireme_backup::relation`]). [`plan`] says what goes back in time.
 //! - The backup is first restored into staging directories.
 //!   Until that has succeeded, nothing on the machine is stopped or changed.
 //! - The machine's previous keys and store are set aside, never deleted.
@@ -9,19 +9,14 @@
 //!   ([`recover_store`]).
 //! - After an interruption, the server refuses to start until the command is run again.
 
+mod amendment;
 mod decryption;
-mod difference;
 mod exchange;
-mod objects;
 mod original;
 mod plan;
-mod relation;
 mod settings;
 mod trust;
 
-use crate::backup::archive::Contents;
-use crate::backup::carried;
-use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
@@ -29,15 +24,19 @@ use crate::doctor::{self, Subject};
 use crate::ownership::Ownership;
 use crate::{address, cluster_record, processes, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
-pub(crate) use exchange::{Exchange, has_store};
-use kvstore_backup_cli::RestoreOptions;
+pub use exchange::{Exchange, has_store};
 use plan::{LaterState, Plan, Source};
-use relation::Tie;
 use settings::PreviousConfig;
-pub(crate) use settings::{Settings, default_init};
+pub use settings::{Settings, default_init};
 use std::fs::File;
-use std::os::fd::AsRawFd as _;
 use support::Env;
+use trireme_backup::archive::Contents;
+use trireme_backup::bucket::{Bucket, Connection};
+use trireme_backup::difference;
+use trireme_backup::handover;
+use trireme_backup::relation::Tie;
+use trireme_backup::replay::{self, Wanted};
+use trireme_backup::verify::rebuild_store;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Relation;
@@ -151,9 +150,10 @@ async fn open(
     let spool = exchange.store().with_extension("snapshot");
     let fetch = async |wanted: Wanted| {
         let snapshot = files::nameless(&spool)?;
-        if let Some(bucket) = bucket(options)? {
+        if let Some(s3) = bucket(options)? {
+            let bucket = Bucket::open(&s3, &Connection::read(&s3)?).await?;
             return Ok((
-                replay::fetch(&bucket, wanted, passphrase, &snapshot, &spool).await?,
+                replay::rebuild(&bucket, wanted, passphrase, &snapshot, &spool).await?,
                 snapshot,
             ));
         }
@@ -168,11 +168,11 @@ async fn open(
         cluster: options.cluster_id,
     })
     .await?;
-    let own = LaterState::of_machine(env, exchange, machine, former).await;
+    let own = LaterState::from_machine(env, exchange, machine, former).await;
     let mut source = Source::new(options, machine, &own, contents, &snapshot).await?;
     let id = source.decrypted.inventory.identity.id;
     if !source.has_later_state
-        && let Some(state) = LaterState::of_replaced(exchange, id)?
+        && let Some(state) = LaterState::from_replaced(exchange, id)?
     {
         source.keep_from(&state);
         // The cluster may have lived on elsewhere.
@@ -181,7 +181,7 @@ async fn open(
     if options.at.is_some() && source.relation == Relation::Successor && !source.has_later_state {
         let cluster = Some(id.0);
         let last = fetch(Wanted { at: None, cluster }).await;
-        match last.and_then(|(contents, snapshot)| LaterState::of_backup(contents, &snapshot)) {
+        match last.and_then(|(contents, snapshot)| LaterState::from_backup(contents, &snapshot)) {
             Ok(state) => source.keep_from(&state),
             Err(error) => eprintln!(
                 "WARNING: failed to read later revocations from the bucket: {}",
@@ -194,14 +194,22 @@ async fn open(
 
 /// Prints what a restore takes back in the running cluster of `server`.
 async fn preview(env: &Env, server: &Server, snapshot: &File) {
-    match async { difference::lines(snapshot, &StoreClient::new(env, server)?).await }.await {
+    let comparing = async {
+        let store = StoreClient::new(env, server)?;
+        let mut present = difference::Objects::default();
+        store
+            .visit(difference::REGISTRY, &mut |key, value| present.add(key, value))
+            .await?;
+        difference::lines(snapshot, &present)
+    };
+    match comparing.await {
         Ok(lines) => lines.iter().for_each(|line| println!("  {}", printable(line))),
         Err(error) => println!("  the changes since the backup are unknown: {}", explain(&error)),
     }
 }
 
 /// Notes the files that the machine has before the restore.
-pub(crate) fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
+pub fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
     let parts: &[Part] = if settings.agent.is_some() {
         &[Part::Server, Part::Agent]
     } else {
@@ -224,7 +232,7 @@ fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
 }
 
 /// Creates the keys, certificates and store of `server` in the staging directories of `exchange`.
-pub(crate) fn stage(
+pub fn stage(
     env: &Env,
     exchange: &Exchange,
     server: &Server,
@@ -237,22 +245,12 @@ pub(crate) fn stage(
         ..server.clone()
     };
     stage_keys(env, &staged, contents)?;
-    kvstore_backup_cli::restore(&RestoreOptions {
-        file: format!("/proc/self/fd/{}", snapshot.as_raw_fd()).into(),
-        data_dir: staged.data.clone(),
-        name: server.name.clone(),
-        initial_cluster: format!("{}={}", server.name, server.peer_url()),
-        initial_cluster_token: String::new(),
-        peer_urls: vec![server.peer_url()],
-        skip_hash_check: false,
-        bump_revision: 0,
-        mark_compacted: false,
-    })?;
+    rebuild_store(&snapshot, &staged.data, &server.name, &server.peer_url())?;
     recover_store(&staged).map(drop)
 }
 
 /// Writes the keys of `contents` to the PKI directory of `server`, and issues its certificates.
-pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> anyhow::Result<()> {
+pub fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> anyhow::Result<()> {
     // A missing key would be regenerated, which would make Secrets unreadable or tokens invalid.
     if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
         bail!("the backup lacks {name}");
@@ -266,7 +264,7 @@ pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> any
 
 /// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
 /// An import has no `plan`, because its data describes the machines as they are.
-pub(crate) async fn install(
+pub async fn install(
     exchange: Exchange,
     mut ownership: Ownership,
     settings: &Settings,
@@ -280,10 +278,10 @@ pub(crate) async fn install(
     if let Some(plan) = plan {
         plan.decrypted.install()?;
         if plan.tie != Tie::Member {
-            carried::disown_backups(&directories.pki)?;
+            handover::disown_backups(&directories.pki)?;
         }
     }
-    remarks.extend(contents.named.put_back(server)?);
+    remarks.extend(crate::named_files::put_back(&contents.named, server)?);
     setup::write_kubeconfig(&directories.pki, server)?;
     // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.
     let amending = async {

@@ -84,6 +84,16 @@ pub fn a_setting_with_which_a_server_cannot_start_is_undone(machines: &[Machine]
     // The user's edit is still on the first server, unless that one has tried it.
     server.write(POLICY, RULES);
     status_says(server, &[], 0, &["was undone", "problems: none"]);
+    let failed = said
+        .split(" was undone")
+        .next()
+        .and_then(|text| text.rsplit(' ').next());
+    let failed = failed.expect("a revision");
+    let (_, said) = server.attempt(&format!("apply --to-revision {failed} --dry-run"));
+    assert!(
+        said.contains(&format!("warning: revision {failed} was undone")),
+        "{said}"
+    );
     machines[..3].iter().for_each(has_the_second_settings);
     assert!(server.trireme(APPLY).contains("nothing to change"));
 }

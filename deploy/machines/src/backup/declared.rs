@@ -2,18 +2,18 @@
 //!
 //! A local cluster ignores it, because it names the bucket and the files of the real one.
 
-use super::archive::is_local_machine;
-use super::claim::Denied;
-use super::layout::CLUSTERS;
 use super::request::Request;
+use super::server_files::is_local_machine;
 use super::stored::Stored;
-use super::{catalog, progress};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::settings::{Values, changes};
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use support::Env;
+use trireme_backup::claim::Denied;
+use trireme_backup::layout::CLUSTERS;
+use trireme_backup::{catalog, progress};
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
@@ -97,7 +97,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let changes = changes(&values(&before.unwrap_or_default())?, &values(policy)?);
     let mut lines = Vec::from_iter(changes.iter().map(ToString::to_string));
     if let Some(present) = &present {
-        if present.key != next.key {
+        if present.passphrase != next.passphrase {
             lines.push("the passphrase changes".to_owned());
         }
         if present.connection.is_some() && next.connection.is_some() && present.connection != next.connection

@@ -9,9 +9,10 @@
 #[cfg(test)]
 mod tests;
 
+pub use trireme_client::cluster::Revision as Changed;
+
 use super::settings::{Settings, Values, changes, to_take};
 use super::state::{Failure, NodeSettings, Report, State};
-use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub(crate) const KEY: &str = "/registry/trireme/rollout";
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(45);
 /// It is longer than a node's own trial, whose failure says more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(240);
-const MOST_CHANGES: usize = 3;
+const MAX_CHANGES: usize = 3;
 
 /// The record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -53,15 +54,6 @@ pub(crate) enum Stage {
     Done,
     /// The settings are those from before this revision.
     Undone(u64),
-}
-
-/// The settings that a revision has changed. Nodes may read it, so it has no values.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
-    pub revision: u64,
-    /// In seconds since the Unix epoch.
-    pub time: i64,
-    pub keys: BTreeSet<String>,
 }
 
 /// A node that reports its settings.
@@ -105,12 +97,7 @@ impl Stage {
 impl NodeRollout {
     /// Returns the record and the store's revision of it.
     pub async fn read(store: &StoreClient) -> anyhow::Result<Option<(Self, i64)>> {
-        let Some(entry) = store.bytes(KEY).await? else {
-            return Ok(None);
-        };
-        let progress =
-            serde_json::from_slice(&entry.content).context("the record of the roll-out is damaged")?;
-        Ok(Some((progress, entry.revision)))
+        store.get(KEY, "the record of the roll-out").await
     }
 
     pub fn first(state: &State) -> Self {
@@ -152,7 +139,7 @@ impl NodeRollout {
                     keys,
                 },
             );
-            next.changes.truncate(MOST_CHANGES);
+            next.changes.truncate(MAX_CHANGES);
         }
         next
     }

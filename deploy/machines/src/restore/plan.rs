@@ -3,16 +3,14 @@
 //! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
 //! backups, what describes the machine, and its files stay.
 
+use super::amendment::Amendment;
 use super::decryption::Decrypted;
 use super::exchange::Exchange;
-use super::objects::Amendment;
-use super::relation::{self, Places, Tie};
 use super::settings::{PreviousConfig, Settings};
 use super::trust::{self, Keys};
-use crate::backup::archive::Contents;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
-use crate::cluster_record::{self, ClusterRecord, Field};
+use crate::cluster_record;
 use anyhow::ensure;
 use std::fs::File;
 use std::net::IpAddr;
@@ -20,12 +18,15 @@ use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
+use trireme_backup::archive::Contents;
+use trireme_backup::record::{ClusterRecord, Field};
+use trireme_backup::relation::{self, Addresses, Tie};
 use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
 use trireme_host::ip::{self, ELSEWHERE};
 
-/// How long a restore waits for the store that it replaces.
+/// How long a restore waits for the store that it readdresses.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is known of a cluster apart from the backup.
@@ -36,7 +37,7 @@ pub struct LaterState {
 
 impl LaterState {
     /// Returns what this machine knows of its cluster. A store that works knows best.
-    pub async fn of_machine(
+    pub async fn from_machine(
         env: &Env,
         exchange: &Exchange,
         machine: &Machine,
@@ -57,7 +58,7 @@ impl LaterState {
     }
 
     /// Returns what this machine knew of `cluster` when a restore of another one replaced it.
-    pub fn of_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
+    pub fn from_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
         Ok(exchange.replaced_keys()?.into_iter().rev().find_map(|directory| {
             let record = load_record(&directory)?;
             (record.identity.id == cluster).then(|| Self {
@@ -68,7 +69,7 @@ impl LaterState {
     }
 
     /// Returns what a later backup knows.
-    pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
+    pub fn from_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
         let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
         Ok(Self {
             record: Some(ClusterRecord::from_snapshot(
@@ -136,14 +137,21 @@ impl Source {
             remarks.push(format!("WARNING: {unreadable}"));
         }
         let saved = contents.server.as_deref().map(server_of).transpose()?;
-        let places = Places::of(&contents, saved.as_ref(), snapshot, codec)?;
+        let endpoints = saved.iter().flat_map(|saved| saved.shared_endpoints()).collect();
+        let addresses = Addresses::from_backup(
+            &contents,
+            saved.map(|saved| saved.address),
+            endpoints,
+            snapshot,
+            codec,
+        )?;
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
         let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,
             // Workers, store machines and servers of earlier releases have no record.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
-        let is_listed = places.nodes.contains(&address) || places.servers.contains(&address);
+        let is_listed = addresses.nodes.contains(&address) || addresses.servers.contains(&address);
         let is_member = match &own.record {
             Some(own) => {
                 let is_same_store = own.store.is_some() && own.store == inventory.store;
@@ -154,9 +162,9 @@ impl Source {
         };
         let tie = match options.relation() {
             _ if is_member => Tie::Member,
-            _ if is_proven && !places.servers.contains(&address) => Tie::Keys,
+            _ if is_proven && !addresses.servers.contains(&address) => Tie::Keys,
             Some(_) => Tie::None,
-            None => places.tie(address, &options.endpoints).await,
+            None => addresses.tie(address, &options.endpoints).await,
         };
         let (relation, reason) = relation::decide(options.relation(), tie)?;
         if let Some(other) = own.record.as_ref().filter(|_| !is_proven) {
@@ -170,7 +178,7 @@ impl Source {
             contents,
             decrypted,
             tie,
-            servers: places.servers,
+            servers: addresses.servers,
             relation,
             reason,
             has_later_state: false,
@@ -248,7 +256,7 @@ impl Source {
                 trust::renew(&mut self.contents.keys, &env.random, now)?;
                 self.has_new_trust = true;
                 remarks.push(format!("it is a COPY of cluster {original}, because {reason}"));
-                remarks.extend(OF_COPY.map(str::to_owned));
+                remarks.extend(COPY_REMARKS.map(str::to_owned));
                 if let Some(schedule) = &mut record.schedule {
                     remarks.extend(schedule.detach(now));
                 }
@@ -297,7 +305,7 @@ const UNREADABLE_SCHEDULE: &str = "WARNING: the schedule of backups is damaged, 
                                    it again with `trireme backup schedule` and --key-file";
 const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers; keep those switched off until you \
                               have run `trireme keys rotate`";
-const OF_COPY: [&str; 2] = [
+const COPY_REMARKS: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
     "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",
 ];
