@@ -11,15 +11,16 @@ mod selection;
 #[cfg(test)]
 mod tests;
 mod tips;
+pub mod tree;
 
 pub use listings::Listing;
 
-use crate::{dashboard, debug, history, manual, undo, version, why};
+use crate::{manual, version};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use trireme_config::{config_file, flags, simulated_nodes};
-use trireme_local::{enclosure, minikube};
+use trireme_local::{minikube, sandbox};
 use trireme_machines::doctor;
 use trireme_machines::given_flags::GivenFlags;
 
@@ -41,8 +42,11 @@ pub struct Cli {
     pub command: Command,
     #[arg(skip)]
     pub listing: Listing,
+    /// The arguments of the innermost subcommand, with those that this module has added to it.
     #[arg(skip)]
-    pub invocation: enclosure::Invocation,
+    pub arguments: clap::ArgMatches,
+    #[arg(skip)]
+    pub invocation: sandbox::Invocation,
 }
 
 #[derive(Debug, Subcommand)]
@@ -50,14 +54,8 @@ pub struct Cli {
 pub enum Command {
     #[command(flatten)]
     Local(trireme_local::cli::Command),
-    /// Show what is broken in a cluster, a namespace or an object, with cause, evidence and remedy
-    Why(why::Why),
-    /// List who changed what, or show one change
-    History(history::History),
-    /// Restore a changed or deleted object or namespace from the history, after a preview
-    Undo(undo::Undo),
-    /// Open the web console, signed in as the user of the kubeconfig
-    Dashboard(dashboard::Dashboard),
+    #[command(flatten)]
+    Client(trireme_client::Command),
     #[command(flatten)]
     Bootstrap(trireme_machines::cli::Command),
     /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if
@@ -67,9 +65,6 @@ pub enum Command {
     Operations(trireme_machines::cli::operations::Command),
     #[command(flatten)]
     Minikube(minikube::Command),
-    /// Collect diagnostic data for a bug report
-    #[command(subcommand)]
-    Debug(debug::Command),
     #[command(flatten)]
     Manual(manual::Command),
     #[command(flatten)]
@@ -77,14 +72,23 @@ pub enum Command {
     /// Run many nodes without containers in one process, to test a control plane at scale
     SimulatedNodes(simulated_nodes::SimulatedNodes),
     /// The processes around a cluster without root or in a container; `up` starts them
-    #[command(subcommand, hide = true)]
-    Enclosure(enclosure::Command),
+    #[command(subcommand, hide = true, name = "enclosure")]
+    Sandbox(sandbox::Command),
 }
 
 impl Cli {
-    /// Returns the definition of the command line, with the headings and examples of its help.
+    /// Returns the command line as users see it, with the headings and examples of its help.
     pub fn with_help() -> clap::Command {
-        help::complete(Self::command())
+        help::complete(tree::visible(&Self::command()))
+    }
+
+    /// Turns the parser's error or help page into that of the visible tree. Hidden commands keep theirs.
+    fn explain(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+        let is_unknown = |error: &clap::Error| error.kind() == ErrorKind::InvalidSubcommand;
+        match Self::with_help().try_get_matches_from(tree::to_visible(arguments.to_vec())) {
+            Err(visible) if !is_unknown(&visible) || is_unknown(&error) => tips::add(visible, arguments),
+            _ => error,
+        }
     }
 
     /// Parses the arguments and the configuration file that they name.
@@ -94,9 +98,9 @@ impl Cli {
     /// When the file can't be used, or a URL is given for a path.
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
         let typed = Vec::from_iter(arguments);
-        let arguments = config_file::expand(&Self::command(), typed.clone())?;
+        let mut program = Self::command();
+        let arguments = config_file::expand(&program, typed.clone())?;
         let arguments = minikube::defaults::expand(arguments)?;
-        let mut program = Self::with_help();
         let file = config_file::named_in(&arguments);
         let matches = program
             .try_get_matches_from_mut(&arguments)
@@ -107,7 +111,7 @@ impl Cli {
                         file.display()
                     );
                 }
-                tips::add(error, &arguments).exit()
+                Self::explain(error, &arguments).exit()
             });
         paths::refuse_urls(&program, &matches)?;
         let mut cli =
@@ -133,7 +137,11 @@ impl Cli {
             machine.given.retain(|flag| config_file::is_given(&typed, flag));
         }
         cli.listing = Listing::of(&matches);
-        cli.invocation = enclosure::Invocation::of(&program, &matches);
+        cli.invocation = sandbox::Invocation::of(&program, &matches);
+        cli.arguments = matches;
+        while let Some((_, inner)) = cli.arguments.remove_subcommand() {
+            cli.arguments = inner;
+        }
         Ok(cli)
     }
 }

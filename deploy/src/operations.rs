@@ -2,6 +2,8 @@
 
 use trireme_config::machine::Directories;
 use trireme_host::runtime::{self, single_threaded};
+use trireme_kubeadm::export::export;
+use trireme_kubeadm::import::import;
 use trireme_local::cluster::Cluster;
 use trireme_local::{access, apply, upgrade};
 use trireme_machines::chosen::{self, Cluster as Which};
@@ -19,9 +21,7 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
     match command {
         Command::Apply(options) => single_threaded()?.block_on(apply::run(&options)),
         Command::Keys(options) => keys::run(&options, |name| Ok(Cluster::open(name)?.profile.pki())),
-        Command::Remove(options) => {
-            single_threaded()?.block_on(trireme_machines::revocation::remove(&options))
-        }
+        Command::Remove(options) => single_threaded()?.block_on(servers::remove_machine(&options)),
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }
@@ -36,10 +36,8 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         }
         Command::Backup(Backup::Key(options)) => single_threaded()?.block_on(commands::backup_key(&options)),
         Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
-        Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
-        Command::Export(options) => {
-            runtime::multi_threaded()?.block_on(commands::export(&options, access::open))
-        }
+        Command::Import(options) => runtime::multi_threaded()?.block_on(import(&options)),
+        Command::Export(options) => runtime::multi_threaded()?.block_on(export(&options, access::open)),
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

@@ -32,6 +32,7 @@ const DEPLOY: &[&str] = &[
     "trireme-config",
     "trireme-roles",
     "trireme-machines",
+    "trireme-kubeadm",
     "trireme-local",
     "trireme",
 ];
@@ -56,7 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("api-faults", &[]),
     ("delta", &[]),
     ("disk", &[]),
-    ("trireme-host", &["disk", "support", "yaml"]),
+    ("trireme-host", &["disk", "duration", "support", "yaml"]),
     ("duration", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),
@@ -65,6 +66,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
     ("http-client", &["support"]),
+    ("trireme-formats", &["proto", "support", "trireme-host"]),
+    ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
     (

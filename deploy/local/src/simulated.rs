@@ -9,14 +9,13 @@ mod settings;
 pub use lifecycle::{delete, serve, stop, up};
 
 use crate::profile::{self, Guard};
-use crate::shelf::Shelf;
+use crate::snapshot_store::SnapshotStore;
 use anyhow::ensure;
-use kubeclient::Credentials;
 use settings::Settings;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use trireme_config::kubeconfig;
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::Pki;
 use trireme_host::files;
 use trireme_host::process::{Identity, Processes};
 
@@ -86,12 +85,7 @@ impl Cluster {
             "cluster `{0}` is stopped; `trireme start -p {0}` starts it",
             self.name
         );
-        let pki = self.pki();
-        Ok(kubeconfig::Access {
-            server: self.api_address().to_string(),
-            ca_pem: pki.ca()?,
-            credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-        })
+        crate::context::entry(self.api_address().to_string(), &self.pki())
     }
 
     /// Makes the cluster the current context of the user's kubeconfig.
@@ -125,12 +119,12 @@ pub fn lock(name: &str) -> anyhow::Result<Guard> {
     let directory = directory(name)?;
     files::private_directory(&root)?;
     let guard = profile::lock_in(&root, name)?;
-    shelf(&directory).finish_restore()?;
+    snapshot_store(&directory).finish_restore()?;
     Ok(guard)
 }
 
-fn shelf(directory: &Path) -> Shelf {
-    Shelf {
+fn snapshot_store(directory: &Path) -> SnapshotStore {
+    SnapshotStore {
         cluster: directory.to_owned(),
         description: settings::FILE,
         entries: &[STORE, PKI],

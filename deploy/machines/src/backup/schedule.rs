@@ -1,12 +1,9 @@
 //! A server's part in scheduled backups: it follows the settings in the store, and creates them
 //! if there are none.
 
-use super::progress::{self, Progress};
-use super::released::{FILE, Plan};
 use super::request::Request;
-use super::settings::{Origin, Settings};
 use super::stored::{IfDamaged, Stored};
-use super::{folder, key_copy, renewal, shipping};
+use super::{folder, renewal, source};
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::local::Local;
 use jiff::Timestamp;
@@ -15,11 +12,15 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use trireme_backup::key_copy;
+use trireme_backup::legacy::{FILE, Plan};
+use trireme_backup::progress::{self, Progress};
+use trireme_backup::settings::{Origin, Settings};
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
 use trireme_host::files;
 
-pub use super::progress::metrics;
+pub use trireme_backup::progress::metrics;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -61,7 +62,7 @@ pub async fn follow(client: &kube::Client, server: &Server) {
                     };
                     tokio::join!(
                         in_folder,
-                        shipping::follow(client, server, settings),
+                        source::ship(client, server, settings),
                         renewal::follow(client, server, settings)
                     );
                 }
@@ -123,11 +124,11 @@ async fn reconcile(
         tracing::info!("the cluster's schedule of backups replaces this server's {FILE}");
         files::remove(&keys.join(FILE))?;
     }
-    if !own.policy.disabled && now >= own.timetable().begins(now) {
-        key_copy::keep(keys, &own.key)?;
+    if !own.policy.disabled && now >= own.schedule().begins(now) {
+        key_copy::keep(keys, &own.passphrase)?;
     }
     // The settings are read again, because a command may have changed and announced them meanwhile.
-    if progress.timetable().ok().flatten() != Some(settings.timetable())
+    if progress.schedule().ok().flatten() != Some(settings.schedule())
         && let Some(settings) = stored.read().await?
     {
         progress::announce(client, &settings).await?;

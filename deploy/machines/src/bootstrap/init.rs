@@ -13,7 +13,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{cluster_record, integrity, permissions, unfinished, upgrade};
+use crate::{cluster_record, integrity, permissions, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -116,7 +116,7 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
 
 /// Like [`start`], and runs `then` once they are ready.
 /// In the foreground, this returns only when they have stopped.
-pub(crate) async fn start_then(
+pub async fn start_then(
     steps: &Steps,
     options: &Init,
     then: impl AsyncFnOnce(),
@@ -145,7 +145,7 @@ async fn restart(
 
 /// Fails if a file that the settings name is missing, because the server wouldn't start.
 fn require_files(server: &Server) -> anyhow::Result<()> {
-    match NamedFiles::default().missing(server)?.first() {
+    match crate::named_files::missing(&NamedFiles::default(), server)?.first() {
         Some(file) => bail!(
             "--{}: {} isn't the absolute path of a file",
             file.setting,
@@ -366,7 +366,7 @@ async fn get_ready(
     let directories = &options.machine.directories;
     let letting = async {
         permissions::publish(&client, server).await?;
-        upgrade::offer_to_nodes(&client).await?;
+        crate::turn::offer_to_nodes(&client).await?;
         share_settings(env, &client, options, server).await?;
         admission::offer(env, &client, options, server).await
     };

@@ -1,10 +1,11 @@
 //! The commands that maintain a cluster.
 
 use crate::cli::{Machine, Output, Target};
-use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_backup::passphrase::Passphrase;
+use trireme_client::history::parse_time;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
 use trireme_config::identity::Relation;
@@ -16,9 +17,9 @@ pub enum Command {
     Apply(Apply),
     /// List, renew, revoke or rotate certificates, or create the PKI of a cluster that runs without `init`
     Keys(Keys),
-    /// Remove a lost worker node from the cluster, and revoke its certificates
+    /// Remove a lost worker, server or store member from the cluster, and revoke its certificates
     Remove(super::revocation::Remove),
-    /// Back up a cluster with its keys to an encrypted file
+    /// Back up a cluster with its keys, or restore it
     #[command(subcommand)]
     Backup(Backup),
     /// Restore a backup: make this machine the first server of the cluster; others join it
@@ -205,8 +206,8 @@ pub struct ListBackups {
 pub struct Verify {
     #[command(flatten)]
     pub backups: Backups,
-    /// Point in time to verify, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
-    #[arg(long, value_name = "TIME")]
+    /// Point in time to verify, such as 2027-01-31T14:05:00Z, or 10m for that long ago; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub at: Option<jiff::Timestamp>,
     /// Cluster or store to verify, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
@@ -252,8 +253,8 @@ pub struct Restore {
     /// The backup, or s3://BUCKET/PREFIX
     #[arg(value_name = "FILE-OR-BUCKET")]
     pub file: PathBuf,
-    /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
-    #[arg(long, value_name = "TIME")]
+    /// Point in time to restore, such as 2027-01-31T14:05:00Z, or 10m for that long ago; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub at: Option<jiff::Timestamp>,
     /// Cluster or store to restore, if the bucket has several
     #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
@@ -278,7 +279,7 @@ pub struct Restore {
     /// Only check the backup, and show what a restore would change
     #[arg(long)]
     pub dry_run: bool,
-    /// Restore a backup that has values which no key decrypts
+    /// Restore a backup that has values which are damaged, or which no key decrypts
     #[arg(long)]
     pub allow_partial: bool,
     #[command(flatten)]

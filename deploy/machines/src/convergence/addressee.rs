@@ -1,7 +1,7 @@
 //! Refuses a cluster file that was written for another cluster.
 
 use crate::access::Access;
-use crate::backup::archive::seen_from_here;
+use crate::backup::server_files::seen_from_here;
 use crate::desired::record::Record;
 use crate::records;
 use anyhow::Context as _;
@@ -210,13 +210,8 @@ impl Naming {
     }
 
     async fn read(store: &StoreClient) -> anyhow::Result<Option<Self>> {
-        let naming = store
-            .bytes(KEY)
-            .await?
-            .map(|entry| serde_json::from_slice(&entry.content));
-        naming
-            .transpose()
-            .context("the record of the cluster's name is damaged")
+        let found = store.get(KEY, "the record of the cluster's name").await?;
+        Ok(found.map(|(naming, _)| naming))
     }
 
     pub async fn write(&self, store: &StoreClient) -> anyhow::Result<()> {

@@ -3,28 +3,30 @@
 //! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
 //! backups, what describes the machine, and its files stay.
 
+use super::amendment::Amendment;
 use super::decryption::Decrypted;
 use super::exchange::Exchange;
-use super::objects::Amendment;
-use super::relation::{self, Places, Tie};
 use super::settings::{PreviousConfig, Settings};
 use super::trust::{self, Keys};
-use crate::backup::archive::Contents;
 use crate::cli::Machine;
 use crate::cli::operations::Restore;
-use crate::cluster_record::{self, ClusterRecord};
+use crate::cluster_record;
 use anyhow::ensure;
 use std::fs::File;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
+use trireme_backup::archive::Contents;
+use trireme_backup::record::{ClusterRecord, Field};
+use trireme_backup::relation::{self, Addresses, Tie};
 use trireme_config::identity::{ClusterId, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
 use trireme_host::ip::{self, ELSEWHERE};
 
-/// How long a restore waits for the store that it replaces.
+/// How long a restore waits for the store that it readdresses.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is known of a cluster apart from the backup.
@@ -35,37 +37,30 @@ pub struct LaterState {
 
 impl LaterState {
     /// Returns what this machine knows of its cluster. A store that works knows best.
-    pub async fn of_machine(
+    pub async fn from_machine(
         env: &Env,
         exchange: &Exchange,
         machine: &Machine,
         former: &PreviousConfig,
     ) -> Self {
+        let saved = load_record(&machine.directories.pki);
         let of_store = async {
             let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
             let store = StoreClient::new(env, server).ok()?;
-            ClusterRecord::of_store(&store, &server.codec(&env.random).ok()?)
+            cluster_record::fetch(&store, &server.codec(&env.random).ok()?, saved.as_ref())
                 .await
                 .ok()
-        };
-        let of_file = || {
-            let loaded = cluster_record::file(&machine.directories.pki).load();
-            loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
         };
         Self {
-            record: timeout(STORE_TIMEOUT, of_store)
-                .await
-                .ok()
-                .flatten()
-                .or_else(of_file),
+            record: timeout(STORE_TIMEOUT, of_store).await.ok().flatten().or(saved),
             keys: trust::read(&exchange.places_of_former_keys()),
         }
     }
 
     /// Returns what this machine knew of `cluster` when a restore of another one replaced it.
-    pub fn of_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
+    pub fn from_replaced(exchange: &Exchange, cluster: ClusterId) -> anyhow::Result<Option<Self>> {
         Ok(exchange.replaced_keys()?.into_iter().rev().find_map(|directory| {
-            let record = cluster_record::file(&directory).load().ok()??;
+            let record = load_record(&directory)?;
             (record.identity.id == cluster).then(|| Self {
                 record: Some(record),
                 keys: trust::read(&[directory]),
@@ -74,13 +69,22 @@ impl LaterState {
     }
 
     /// Returns what a later backup knows.
-    pub fn of_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
+    pub fn from_backup(contents: Contents, snapshot: &File) -> anyhow::Result<Self> {
         let Decrypted { inventory, codec, .. } = Decrypted::new(&contents, snapshot)?;
         Ok(Self {
-            record: Some(ClusterRecord::of_snapshot(snapshot, &codec, inventory.identity)?),
+            record: Some(ClusterRecord::from_snapshot(
+                snapshot,
+                &codec,
+                inventory.identity,
+            )?),
             keys: contents.keys,
         })
     }
+}
+
+fn load_record(pki: &Path) -> Option<ClusterRecord> {
+    let loaded = cluster_record::file(pki).load();
+    loaded.inspect_err(|error| eprintln!("WARNING: {error}")).ok()?
 }
 
 /// An opened backup, and its relation to this machine.
@@ -127,20 +131,27 @@ impl Source {
         if let Some(unreadable) = &inventory.unreadable {
             ensure!(
                 options.allow_partial,
-                "{unreadable}. Put the EncryptionConfiguration of that time at its path, or add --allow-partial to \
-                 restore the rest"
+                "{unreadable}. Choose another backup, put the EncryptionConfiguration of that time at its path, or \
+                 add --allow-partial to restore the rest"
             );
             remarks.push(format!("WARNING: {unreadable}"));
         }
         let saved = contents.server.as_deref().map(server_of).transpose()?;
-        let places = Places::of(&contents, saved.as_ref(), snapshot, codec)?;
+        let endpoints = saved.iter().flat_map(|saved| saved.shared_endpoints()).collect();
+        let addresses = Addresses::from_backup(
+            &contents,
+            saved.map(|saved| saved.address),
+            endpoints,
+            snapshot,
+            codec,
+        )?;
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
         let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,
             // Workers, store machines and servers of earlier releases have no record.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
-        let is_listed = places.nodes.contains(&address) || places.servers.contains(&address);
+        let is_listed = addresses.nodes.contains(&address) || addresses.servers.contains(&address);
         let is_member = match &own.record {
             Some(own) => {
                 let is_same_store = own.store.is_some() && own.store == inventory.store;
@@ -151,9 +162,9 @@ impl Source {
         };
         let tie = match options.relation() {
             _ if is_member => Tie::Member,
-            _ if is_proven && !places.servers.contains(&address) => Tie::Keys,
+            _ if is_proven && !addresses.servers.contains(&address) => Tie::Keys,
             Some(_) => Tie::None,
-            None => places.tie(address, &options.endpoints).await,
+            None => addresses.tie(address, &options.endpoints).await,
         };
         let (relation, reason) = relation::decide(options.relation(), tie)?;
         if let Some(other) = own.record.as_ref().filter(|_| !is_proven) {
@@ -163,11 +174,11 @@ impl Source {
             ));
         }
         let mut source = Self {
-            record: ClusterRecord::of_snapshot(snapshot, codec, inventory.identity.clone())?,
+            record: ClusterRecord::from_snapshot(snapshot, codec, inventory.identity.clone())?,
             contents,
             decrypted,
             tie,
-            servers: places.servers,
+            servers: addresses.servers,
             relation,
             reason,
             has_later_state: false,
@@ -183,6 +194,7 @@ impl Source {
             source.remarks.push(format!(
                 "on each worker that knows neither this address nor an endpoint that leads here, run `trireme join {address}`"
             ));
+            source.remarks.push(FORMER_SERVERS.to_owned());
         }
         Ok(source)
     }
@@ -195,6 +207,9 @@ impl Source {
         };
         self.has_later_state = true;
         self.record.merge(later);
+        if trust::authorities(&state.keys).is_empty() {
+            self.remarks.push(UNKNOWN_CA.to_owned());
+        }
         if !trust::is_later(&state.keys, &self.contents.keys) {
             return;
         }
@@ -241,12 +256,16 @@ impl Source {
                 trust::renew(&mut self.contents.keys, &env.random, now)?;
                 self.has_new_trust = true;
                 remarks.push(format!("it is a COPY of cluster {original}, because {reason}"));
-                remarks.extend(OF_COPY.map(str::to_owned));
+                remarks.extend(COPY_REMARKS.map(str::to_owned));
                 if let Some(schedule) = &mut record.schedule {
                     remarks.extend(schedule.detach(now));
                 }
             }
         }
+        remarks.extend(record.unreadable.iter().map(|field| match field {
+            Field::Revocations => UNREADABLE_REVOCATIONS.to_owned(),
+            Field::Schedule => UNREADABLE_SCHEDULE.to_owned(),
+        }));
         // A token names the CA, and one for servers leads to its key.
         if self.has_new_trust {
             record.tokens.clear();
@@ -278,7 +297,15 @@ const UNKNOWN: &str = "WARNING: this machine may not know what happened later; r
                        `keys rotate`, `token delete` and `backup schedule` since then";
 const OTHER_CA: &str = "WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other \
                         machines must run `trireme leave --force --keep-volumes` and join again";
-const OF_COPY: [&str; 2] = [
+const UNKNOWN_CA: &str =
+    "WARNING: this machine's CA is unreadable; repeat any `trireme keys rotate` since the backup";
+const UNREADABLE_REVOCATIONS: &str = "WARNING: the list of revocations is damaged, so revoked certificates may work \
+                                      again; check `trireme keys revoked`, or run `trireme keys rotate`";
+const UNREADABLE_SCHEDULE: &str = "WARNING: the schedule of backups is damaged, or comes from a later release; set \
+                                   it again with `trireme backup schedule` and --key-file";
+const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers; keep those switched off until you \
+                              have run `trireme keys rotate`";
+const COPY_REMARKS: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `restore --take-over` replaces a lost cluster",
     "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",
 ];

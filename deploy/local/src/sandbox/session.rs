@@ -1,0 +1,197 @@
+//! A command's stay in a sandbox: opens it, runs the command there, and closes it if nothing needs it.
+//!
+//! Sandboxes are created, opened and closed under an exclusive lock on their parent directory.
+//! Each session has a shared lock on its sandbox's directory.
+
+use super::invocation::Invocation;
+use super::record::{self, HOLDER, Kind, SUPERVISOR, Sandbox};
+use super::wire::{self, Contents, Greeting, Job, ToHolder, ToSupervisor};
+use super::{INSIDE, container, mounts, namespaces, supervisor};
+use anyhow::{Context as _, bail};
+use chaos_runner::interrupts::Interrupts;
+use rustix::fs::{FlockOperation, flock};
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use tokio::io::{AsyncWriteExt as _, Interest};
+use tokio::net::UnixStream;
+use trireme_host::files;
+
+/// Standard input and output.
+pub type Streams<'a> = [BorrowedFd<'a>; 2];
+
+pub struct Session {
+    sandbox: Sandbox,
+    greeting: Greeting,
+    presence: File,
+}
+
+impl Session {
+    /// Opens the sandbox. If it doesn't exist, creates one of the kind `new`.
+    pub async fn begin(name: &str, new: Option<Kind>, invocation: &Invocation) -> anyhow::Result<Self> {
+        let _turn = take_turn()?;
+        let found = Sandbox::find(name)?;
+        let is_new = found.is_none();
+        let mut sandbox = match found {
+            Some(sandbox) => sandbox,
+            None => Sandbox::create(name, new.with_context(|| format!("no cluster `{name}`"))?)?,
+        };
+        if let Err(error) = open(&mut sandbox, invocation) {
+            if is_new {
+                // If the engine doesn't work, this fails too, and there is no volume.
+                let _no_volume = remove_volume(&sandbox);
+                sandbox.forget()?;
+            }
+            return Err(error);
+        }
+        Ok(Self {
+            presence: lock(&sandbox.directory, FlockOperation::LockShared)?,
+            greeting: wire::call(&sandbox, SUPERVISOR, &ToSupervisor::Greet).await?.0,
+            sandbox,
+        })
+    }
+
+    /// Prints what the cluster can't do in this sandbox.
+    pub fn warn(&self) {
+        for warning in &self.greeting.warnings {
+            eprintln!("warning: {warning}");
+        }
+    }
+
+    /// Runs `trireme` inside, and returns its exit code.
+    pub async fn run(&self, arguments: Vec<OsString>, [input, output]: Streams<'_>) -> anyhow::Result<u8> {
+        let job = self.job(arguments)?;
+        let mut stream = wire::connect(&self.sandbox, HOLDER)?;
+        let errors = std::io::stderr();
+        wire::send(&mut stream, &ToHolder::Run(job), &[input, output, errors.as_fd()]).await?;
+        pass_signals(&mut stream).await?;
+        let reply = wire::receive_reply(&mut stream).await;
+        let (code, _) =
+            reply.with_context(|| format!("failed to run the command in cluster `{}`", self.sandbox.name))?;
+        Ok(code)
+    }
+
+    fn job(&self, arguments: Vec<OsString>) -> anyhow::Result<Job> {
+        let (program, mut environment) = match self.sandbox.record.kind {
+            Kind::Namespaces => (Some(std::env::current_exe()?.into()), namespaces::environment()),
+            Kind::Container(_) => (None, container::environment()),
+        };
+        // containerd would keep files there, but a container lacks this directory, and a logout removes it.
+        environment.retain(|(name, _)| name != "XDG_RUNTIME_DIR");
+        environment.extend([
+            (
+                INSIDE.into(),
+                format!("127.0.0.1:{}", self.greeting.api_port).into(),
+            ),
+            // With this variable, containerd and the agent don't try to load AppArmor profiles.
+            ("container".into(), "trireme".into()),
+        ]);
+        Ok(Job {
+            program,
+            arguments,
+            environment,
+            directory: std::env::current_dir().unwrap_or_default().into(),
+        })
+    }
+
+    /// Closes the sandbox unless its cluster runs. Other sessions keep it open, except after a deletion.
+    pub async fn end(self, has_deleted: bool) -> anyhow::Result<()> {
+        let _turn = take_turn()?;
+        let is_last = flock(&self.presence, FlockOperation::NonBlockingLockExclusive).is_ok();
+        // The next session must not find this one's lock when it gets its turn.
+        drop(self.presence);
+        let sandbox = &self.sandbox;
+        if !(is_last || has_deleted) || !sandbox.is_open() {
+            return Ok(());
+        }
+        let (contents, _): (Contents, _) = wire::call(sandbox, HOLDER, &ToHolder::Describe).await?;
+        if contents.is_running {
+            return Ok(());
+        }
+        wire::call::<()>(sandbox, SUPERVISOR, &ToSupervisor::Close).await?;
+        if !contents.has_files {
+            remove_volume(sandbox)?;
+            sandbox.forget()?;
+        }
+        Ok(())
+    }
+}
+
+fn remove_volume(sandbox: &Sandbox) -> anyhow::Result<()> {
+    match sandbox.record.kind {
+        Kind::Namespaces => Ok(()),
+        Kind::Container(_) => container::remove_volume(sandbox),
+    }
+}
+
+/// Starts the supervisor unless it runs.
+fn open(sandbox: &mut Sandbox, invocation: &Invocation) -> anyhow::Result<()> {
+    let is_open = sandbox.is_open();
+    if let Kind::Container(_) = sandbox.record.kind {
+        if !is_open {
+            container::plan(sandbox, invocation)?;
+        }
+        container::admit(sandbox, invocation)?;
+    } else {
+        invocation
+            .files()?
+            .iter()
+            .try_for_each(|file| mounts::admit(file))?;
+    }
+    if is_open {
+        return Ok(());
+    }
+    let mut command = Command::new("setsid");
+    command.arg(std::env::current_exe()?);
+    command
+        .args(["enclosure", "keep", &sandbox.name])
+        .current_dir("/");
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let started = command.stderr(files::create_secret(&sandbox.log())?).spawn();
+    let mut child = started.context("failed to start setsid")?;
+    if supervisor::read_line(&mut child)? != wire::READY {
+        child.wait()?;
+        let log = files::read(&sandbox.log())?;
+        let said = Vec::from_iter(log.lines().map(|line| line.trim_start_matches("trireme: ")));
+        let place = match sandbox.record.kind {
+            Kind::Namespaces => "user namespace",
+            Kind::Container(_) => "container",
+        };
+        bail!(
+            "failed to start the {place} of cluster `{}`: {}",
+            sandbox.name,
+            said.join("\n")
+        );
+    }
+    Ok(())
+}
+
+/// Sends this process's signals to the command, until the holder replies.
+async fn pass_signals(stream: &mut UnixStream) -> anyhow::Result<()> {
+    let mut interrupts = Interrupts::catch()?;
+    loop {
+        let has_reply = || Ok(rustix::net::recv(&*stream, &mut [0], rustix::net::RecvFlags::PEEK).map(drop)?);
+        let kind = tokio::select! {
+            _ = stream.async_io(Interest::READABLE, has_reply) => return Ok(()),
+            kind = interrupts.next() => kind,
+        };
+        let _has_ended = stream.write_u8(u8::try_from(kind.as_raw_value())?).await;
+    }
+}
+
+fn take_turn() -> anyhow::Result<File> {
+    let root = record::root()?;
+    files::private_directory(&root)?;
+    lock(&root, FlockOperation::LockExclusive)
+}
+
+fn lock(directory: &Path, operation: FlockOperation) -> anyhow::Result<File> {
+    let attempt = || {
+        let file = File::open(directory)?;
+        flock(&file, operation)?;
+        std::io::Result::Ok(file)
+    };
+    attempt().with_context(|| format!("failed to lock {}", directory.display()))
+}
