@@ -21,7 +21,7 @@ use support::tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
-pub use trireme_formats::member::{DEDICATED, KnownMember};
+pub use trireme_formats::member::{DEDICATED, KnownMember, host_and_port};
 use trireme_host::{files, ip};
 
 /// Port on which a member serves clients.
