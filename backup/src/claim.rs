@@ -18,7 +18,7 @@ pub enum Denied {
         "{url} belongs to another cluster ({}), so this one ({own}) writes nothing there. Choose another prefix, \
          or {}",
         owner.map_or("whose backups this passphrase doesn't open".to_owned(), |id| id.to_string()),
-        record.as_ref().map_or("bring that cluster back with `trireme restore`".to_owned(), |name| {
+        record.as_ref().map_or("bring that cluster back with `trireme backup restore`".to_owned(), |name| {
             format!("delete {name} there if that cluster is gone; it has no backups")
         })
     )]

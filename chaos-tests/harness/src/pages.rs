@@ -171,7 +171,7 @@ impl Reader {
 
     fn type_with_input(&mut self, machine: &Machine, command: &str, input: &str) -> anyhow::Result<String> {
         self.last_output = machine.enter_with_input(&self.fill_in(command)?, input)?;
-        if command.contains("trireme init") || command.ends_with("trireme import") {
+        if command.contains("trireme init") || command.ends_with("trireme kubeadm import") {
             let token = |is_server| {
                 let mut joins = self.last_output.lines().filter(|line| line.contains("--token"));
                 let join = joins.find(|line| line.contains("--server") == is_server)?;

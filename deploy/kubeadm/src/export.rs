@@ -1,4 +1,4 @@
-//! `trireme export`: writes a running cluster's objects to an etcd snapshot on which kube-apiserver runs.
+//! `trireme kubeadm export`: writes a running cluster's objects to an etcd snapshot on which kube-apiserver runs.
 
 use super::settings::ENCRYPTION_FLAG;
 use super::snapshot;

@@ -1,4 +1,4 @@
-//! `trireme import`: makes this machine the first server of a cluster that kubeadm has set up.
+//! `trireme kubeadm import`: makes this machine the first server of a cluster that kubeadm has set up.
 //!
 //! - With a snapshot, kubeadm's files are only read. Without one, `takeover` stops the control plane.
 //! - Everything is translated and reported before the machine changes. From then on, an import is a restore.
@@ -81,7 +81,7 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
                 Progress::read(&options.from)?,
                 Some(Progress::Exporting | Progress::Exported)
             ),
-            "`trireme export` was interrupted on this machine; run it again"
+            "`trireme kubeadm export` was interrupted on this machine; run it again"
         );
     }
     let steps = Steps::begin("importing a cluster:");
@@ -190,7 +190,7 @@ pub(super) async fn start(
         match &checked {
             Ok(()) => println!(
                 "kubeadm's other control planes join with the token for servers by\n  \
-                 trireme import --join {} --token TOKEN",
+                 trireme kubeadm import --join {} --token TOKEN",
                 server.api_address()
             ),
             // In the foreground, the server keeps running, and the error is returned only after

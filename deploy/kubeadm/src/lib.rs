@@ -1,4 +1,4 @@
-//! `trireme import` and `trireme export`: move a cluster from kubeadm's control plane to ours, and back.
+//! `trireme kubeadm import` and `trireme kubeadm export`: move a cluster from kubeadm's control plane to ours, and back.
 //!
 //! Both translate one snapshot in etcd's format into another.
 //! Without a file, they also stop the old control plane and start the new one.

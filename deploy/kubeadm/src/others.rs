@@ -1,4 +1,4 @@
-//! What `trireme import` does on the control planes other than the first: they step down before
+//! What `trireme kubeadm import` does on the control planes other than the first: they step down before
 //! it, and join after it.
 
 use super::etcd::{self, Change, Etcd};
@@ -40,7 +40,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
             let urls = Vec::from_iter(others.flat_map(|member| member.client_ur_ls));
             ensure!(
                 !urls.is_empty(),
-                "this is the last control plane: run `trireme import` here"
+                "this is the last control plane: run `trireme kubeadm import` here"
             );
             urls
         }
@@ -75,7 +75,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     if of_kubelet.is_some_and(|endpoint| Some(host(&endpoint)) == api.value("advertise-address")) {
         println!(
             "WARNING: this machine's kubelet uses only the API server that has stopped. Its node isn't ready until \
-             `trireme import --join`, and its pods are evicted after five minutes"
+             `trireme kubeadm import --join`, and its pods are evicted after five minutes"
         );
     }
     Ok(())
@@ -99,7 +99,7 @@ pub async fn join(env: &Env, options: &Import, first: &str) -> anyhow::Result<()
         let token = join
             .token
             .as_ref()
-            .context("--token is missing; `trireme import` has printed one for servers")?;
+            .context("--token is missing; `trireme kubeadm import` has printed one for servers")?;
         let credentials = Credentials::Token(token.bootstrap());
         let client = api::client(
             env,

@@ -1,4 +1,4 @@
-//! `trireme import` without a snapshot: stops kubeadm's control plane, and starts it again if the
+//! `trireme kubeadm import` without a snapshot: stops kubeadm's control plane, and starts it again if the
 //! import fails.
 
 use super::etcd::{self, Etcd};
@@ -24,13 +24,13 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     let is_repeated = match Progress::read(directory)? {
         None => false,
         Some(Progress::Importing) if options.dry_run => {
-            bail!("`trireme import` was interrupted on this machine; run it again without --dry-run")
+            bail!("`trireme kubeadm import` was interrupted on this machine; run it again without --dry-run")
         }
         Some(Progress::Importing) => true,
         Some(Progress::SteppedDown(_)) => {
             bail!("this control plane has stepped down; import on the last one, then use --join here")
         }
-        Some(_) => bail!("`trireme export` was interrupted on this machine; run it again"),
+        Some(_) => bail!("`trireme kubeadm export` was interrupted on this machine; run it again"),
     };
     let steps = Steps::begin("importing a cluster:");
     let is_installing = || unfinished::reject_if_restoring(&directories.pki).is_err();
@@ -130,10 +130,10 @@ impl Source<'_> {
         }
         ensure!(
             self.options.dry_run,
-            "other control planes could still write, so nothing was changed. Run `trireme import --step-down` on: {others}. \
+            "other control planes could still write, so nothing was changed. Run `trireme kubeadm import --step-down` on: {others}. \
              `etcdctl member remove` removes the member of a lost one"
         );
-        println!("  first run `trireme import --step-down` on: {others}");
+        println!("  first run `trireme kubeadm import --step-down` on: {others}");
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! `trireme export --to-kubeadm`: hands the cluster back to kubeadm's control plane.
+//! `trireme kubeadm export --to-kubeadm`: hands the cluster back to kubeadm's control plane.
 //!
 //! Only the last server restores etcd. The others join that etcd without their old data, so there
 //! is one cluster.
@@ -41,7 +41,7 @@ pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) 
     pods.check()?;
     let manifest = pods.etcd()?.with_context(|| {
         format!(
-            "{} has no etcd.yaml; for an external etcd, use `trireme export FILE`",
+            "{} has no etcd.yaml; for an external etcd, use `trireme kubeadm export FILE`",
             directory.display()
         )
     })?;
@@ -75,7 +75,9 @@ pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) 
     if options.join.is_none() {
         let api = Component::read(directory, API_SERVER)?;
         let address = api.value("advertise-address").unwrap_or("ADDRESS");
-        println!("the other control planes return by\n  trireme export --to-kubeadm --join {address}");
+        println!(
+            "the other control planes return by\n  trireme kubeadm export --to-kubeadm --join {address}"
+        );
     }
     Ok(())
 }
@@ -136,7 +138,7 @@ impl WayBack<'_> {
         } else {
             ensure!(
                 progress == Some(Progress::Exporting),
-                "`trireme restore` or `import` was interrupted on this machine; run it again"
+                "`trireme backup restore` or `import` was interrupted on this machine; run it again"
             );
         }
         Progress::Exporting.save(directory)?;

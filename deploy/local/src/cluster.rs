@@ -141,7 +141,7 @@ impl Cluster {
         self.ensure_started()?;
         ensure!(
             !pause::is_paused(&self.profile),
-            "cluster `{0}` is paused; `trireme unpause -p {0}` resumes it",
+            "cluster `{0}` is paused; `trireme profile unpause -p {0}` resumes it",
             self.profile.name
         );
         Ok(())

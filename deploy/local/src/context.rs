@@ -109,7 +109,7 @@ pub fn is_of_root(name: &str) -> bool {
 
 pub fn taken(name: &str) -> String {
     format!(
-        "the context `{}` of your kubeconfig belongs to another cluster; `trireme update-context -p {name}` replaces it",
+        "the context `{}` of your kubeconfig belongs to another cluster; `trireme profile update-context -p {name}` replaces it",
         profile::context(name)
     )
 }

@@ -30,7 +30,7 @@ pub enum Command {
     Mount(Mount),
     /// Suspend a local cluster's control plane and agents; its pods keep running
     Pause(Selected),
-    /// Resume a local cluster after `trireme pause`
+    /// Resume a local cluster after `trireme profile pause`
     Unpause(Selected),
     /// Rewrite a local cluster's kubeconfig entry and make it the current context
     UpdateContext(Selected),

@@ -22,7 +22,7 @@ use trireme_config::machine::{Directories, check_name, host_name};
 
 /// The profile that commands use if none is given.
 pub const DEFAULT_PROFILE: &str = "trireme";
-/// The environment variable for `--no-tokens`. It also applies to `trireme restore`.
+/// The environment variable for `--no-tokens`. It also applies to `trireme backup restore`.
 pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
 
 /// An environment variable that the machines of local clusters have. They get no backups by default.

@@ -57,7 +57,7 @@ pub fn backup_key(options: &Key) -> Running<'_> {
     Box::pin(crate::backup::commands::key(options))
 }
 
-/// Runs `trireme restore`.
+/// Runs `trireme backup restore`.
 pub fn restore(options: &Restore) -> Running<'_> {
     Box::pin(crate::restore::restore(options))
 }

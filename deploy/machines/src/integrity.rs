@@ -60,7 +60,7 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
         ensure!(
             Fingerprints::of(pki)?.may_follow(&last),
             "{} is damaged or outdated: it lacks a key that has encrypted Secrets. Copy it from another server, or restore a \
-             backup with `trireme restore --replace`. If you have replaced the key on purpose, remove {}",
+             backup with `trireme backup restore --replace`. If you have replaced the key on purpose, remove {}",
             pki.join(ENCRYPTION_KEY).display(),
             file.path().display()
         );

@@ -1,4 +1,4 @@
-//! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
+//! `trireme backup restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
 //! - The result takes the original's place or is a copy ([`trireme_backup::relation`]). [`plan`] says what goes back in time.
 //! - The backup is first restored into staging directories.

@@ -24,7 +24,7 @@ pub fn reject_if_leaving(pki: &Path) -> anyhow::Result<()> {
 pub fn reject_if_restoring(pki: &Path) -> anyhow::Result<()> {
     ensure!(
         !pki.join(RESTORE_MARKER).exists(),
-        "`trireme restore`, `import` or `export` was interrupted on this machine; run it again"
+        "`trireme backup restore`, `import` or `export` was interrupted on this machine; run it again"
     );
     Ok(())
 }

@@ -170,11 +170,11 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     );
     work.task(
         "remove a server that has died",
-        "trireme server remove m3",
+        "trireme remove m3",
         false,
         || {
             third.kill();
-            first.trireme(&format!("server remove {}", third.name()));
+            first.trireme(&format!("remove {}", third.name()));
         },
     );
     let mut report = work.stop(std::slice::from_ref(&first));
@@ -194,7 +194,7 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     new.says("ready", 1);
     let took = began.elapsed().as_secs_f64();
     report.notes.push(format!(
-        "`trireme restore FILE` on a new machine took {took:.0} s"
+        "`trireme backup restore FILE` on a new machine took {took:.0} s"
     ));
     let found = new.config_maps();
     let lost = saved.iter().filter(|name| !found.contains(*name));

@@ -56,7 +56,7 @@ fn pods_outlive_a_pause(world: &World, url: &str) {
     assert_eq!(status.status.code(), Some(4));
     let said = text(&status.stdout);
     assert!(
-        said.contains("trireme unpause") && !said.contains("fault"),
+        said.contains("trireme profile unpause") && !said.contains("fault"),
         "{said}"
     );
     get(url).expect("pods answer all the same");

@@ -1,4 +1,4 @@
-//! `trireme import` and `export` with the cluster in `kubeadm/`.
+//! `trireme kubeadm import` and `export` with the cluster in `kubeadm/`.
 
 use crate::founding::lan;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The steps with which `trireme import` and `export` stop and start kubeadm's control planes.
+//! The steps with which `trireme kubeadm import` and `export` stop and start kubeadm's control planes.
 //!
 //! etcd is real, and `kubeadm/kubelet.sh` stands in for the kubelet and kube-apiserver.
 
@@ -146,7 +146,7 @@ fn move_in(first: &mut ControlPlane, second: &mut ControlPlane) {
             Machine::trireme
         };
         let said = run(&first.machine, &format!("{import}{mode}"));
-        assert_says(&said, "`trireme import --step-down` on: m2 ");
+        assert_says(&said, "`trireme kubeadm import --step-down` on: m2 ");
         assert_says(&said, last);
     }
     assert_eq!(first.manifests(), ALL);
@@ -192,7 +192,9 @@ fn move_in(first: &mut ControlPlane, second: &mut ControlPlane) {
         output.status.success().then_some(()).ok_or("it runs".to_owned())
     });
     first.machine.start(&import);
-    first.machine.says("trireme import --join 10.77.0.1:6443", 1);
+    first
+        .machine
+        .says("trireme kubeadm import --join 10.77.0.1:6443", 1);
     assert_eq!(first.manifests(), "kube-vip.yaml");
     for mode in ["", " --dry-run"] {
         assert_says(

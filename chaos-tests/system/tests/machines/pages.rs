@@ -34,7 +34,7 @@ impl Cluster {
                 self.reader.server_token = Some(tokens.server);
                 self.reader.node_token = Some(tokens.node);
             }
-            Some(line) if line.starts_with("join ") || line.starts_with("restore ") => {
+            Some(line) if line.starts_with("join ") || line.starts_with("backup restore ") => {
                 machine.start_until_ready(line)
             }
             Some(line) => {

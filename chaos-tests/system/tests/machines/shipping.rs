@@ -131,7 +131,7 @@ fn an_emptied_bucket_is_reported_until_new_credentials_repair_it(server: &Machin
 /// Returns the backup in the stranger's own folder.
 fn a_stranger_writes_nothing(stranger: &mut Machine, s3: &S3, flags: &str) -> PathBuf {
     let said = stranger.refuses(&format!("init {INIT}"));
-    assert!(said.contains("trireme restore s3://b/p"), "{said}");
+    assert!(said.contains("trireme backup restore s3://b/p"), "{said}");
     // Only the first request fails, which is that of `init`.
     let mut outage = Some(Response::error(403, "AccessDenied", ""));
     s3.intercept(move |_| outage.take());

@@ -91,7 +91,7 @@ pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec
         // Each region is also a zone, so that the scheduler spreads pods over regions by default.
         args.flag("--region", region).flag("--zone", region);
     }
-    // Servers that join take this setting from the first one. `trireme restore` has no such flag.
+    // Servers that join take this setting from the first one. `trireme backup restore` has no such flag.
     let is_first = machine.is_beside_switch() || profile.servers.first() == Some(machine);
     if profile.api_faults && is_first && !matches!(start, Start::Bootstrap(Some(_))) {
         args.word("--api-faults");

@@ -211,7 +211,7 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
             lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));
             lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
         }
-        // `trireme pause` also suspends processes, which must not be listed as a fault.
+        // `trireme profile pause` also suspends processes, which must not be listed as a fault.
         let processes = namespace_processes(profile, &machine);
         if !pause::is_paused(profile)
             && !processes.is_empty()

@@ -21,7 +21,9 @@ pub fn pause(name: &str) -> anyhow::Result<()> {
     );
     files::write(&marker(&cluster.profile), b"", files::PUBLIC)?;
     signal(&cluster, Signal::STOP);
-    println!("cluster `{name}` is paused, its pods keep running; `trireme unpause -p {name}` resumes it");
+    println!(
+        "cluster `{name}` is paused, its pods keep running; `trireme profile unpause -p {name}` resumes it"
+    );
     Ok(())
 }
 

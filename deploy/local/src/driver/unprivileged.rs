@@ -28,10 +28,10 @@ impl Unprivileged<'_> {
         let context = profile::context(name);
         let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).with_context(|| {
             let remedy = match sandbox {
-                Some(_) => format!("`trireme update-context -p {name}` adds it"),
+                Some(_) => format!("`trireme profile update-context -p {name}` adds it"),
                 None => format!(
                     "`trireme up -p {name}` creates one of your own. For root's, use sudo, or add it with \
-                     `sudo trireme update-context -p {name}`"
+                     `sudo trireme profile update-context -p {name}`"
                 ),
             };
             format!("your kubeconfig has no cluster `{name}`; {remedy}")

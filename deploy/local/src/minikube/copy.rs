@@ -1,4 +1,4 @@
-//! `trireme cp`: copies a file between this machine and nodes.
+//! `trireme node cp`: copies a file between this machine and nodes.
 //! The arguments follow minikube's cmd/minikube/cmd/cp.go.
 //!
 //! A node shares most directories with this machine.
@@ -88,7 +88,7 @@ pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
     let found = found.with_context(|| format!("{} doesn't exist", options.source))?;
     ensure!(
         found.is_file(),
-        "{} isn't a file; `trireme mount` shares a directory",
+        "{} isn't a file; `trireme node mount` shares a directory",
         options.source
     );
     let mut path = std::path::absolute(target.path)?;

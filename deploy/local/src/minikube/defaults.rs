@@ -19,7 +19,7 @@ use trireme_machines::cli::Output;
 
 const UP: &str = "up";
 
-/// Runs a `trireme config` subcommand.
+/// Runs a `trireme profile defaults` subcommand.
 ///
 /// # Errors
 /// When the flag doesn't exist or doesn't accept the value, or the file can't be read or written.

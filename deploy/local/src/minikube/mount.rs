@@ -1,4 +1,4 @@
-//! `trireme mount SOURCE:TARGET`: shows a directory of this machine at another path on all nodes,
+//! `trireme node mount SOURCE:TARGET`: shows a directory of this machine at another path on all nodes,
 //! while it runs.
 //!
 //! - The bind mounts exist only in the nodes' mount namespaces, and don't propagate to this machine. So
@@ -38,7 +38,7 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
     let directory = View::Host.stat(&source)?.filter(|found| found.is_directory());
     let directory = directory.with_context(|| {
         format!(
-            "{} isn't a directory; `trireme cp` copies a file",
+            "{} isn't a directory; `trireme node cp` copies a file",
             source.display()
         )
     })?;
@@ -136,7 +136,7 @@ fn lock(profile: &Profile, target: &Path) -> anyhow::Result<File> {
     let name = hex::encode(Sha256::digest(target.as_os_str().as_bytes()));
     let file = File::create(profile.run_directory().join(format!("mount-{name}.lock")))?;
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
-        bail!("another `trireme mount` uses {}", target.display());
+        bail!("another `trireme node mount` uses {}", target.display());
     }
     Ok(file)
 }

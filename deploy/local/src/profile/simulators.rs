@@ -60,7 +60,7 @@ impl Profile {
         range
     }
 
-    /// Returns the pod range that `trireme init` or `trireme restore` has saved on the first
+    /// Returns the pod range that `trireme init` or `trireme backup restore` has saved on the first
     /// server, if there is one.
     fn saved_pod_range(&self) -> anyhow::Result<Option<Ranges>> {
         let file = self.topology.map(|_| self.pki().join("server.yaml"));

@@ -57,11 +57,11 @@ pub async fn check_founding(server: &Server, file: &ClusterFile) -> anyhow::Resu
         ),
         Ok((Some(time), _)) => bail!(
             "{url} has the backups of an existing cluster; the last full one is from {time}. If that cluster runs, \
-             use `trireme join`. If it is lost, `trireme restore {url}` brings it back. A new cluster needs another prefix"
+             use `trireme join`. If it is lost, `trireme backup restore {url}` brings it back. A new cluster needs another prefix"
         ),
         Err(error) => eprintln!(
             "WARNING: {error:#}\nWARNING: the new cluster is empty, and {url} may have the backups of an existing one. If \
-             so, they stay untouched, and `trireme restore {url} --replace` brings that cluster back"
+             so, they stay untouched, and `trireme backup restore {url} --replace` brings that cluster back"
         ),
     }
     Ok(())

@@ -15,7 +15,7 @@ use trireme_config::members::PEER_PORT;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REMEDY: &str = "While another server runs, `trireme join --config FILE` with a token from `trireme token create \
-                      --server` brings this one back. If all servers are lost, use `trireme restore`";
+                      --server` brings this one back. If all servers are lost, use `trireme backup restore`";
 
 /// Evidence that the file's cluster was founded before.
 #[derive(Debug, thiserror::Error)]

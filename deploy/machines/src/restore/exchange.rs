@@ -24,7 +24,7 @@ const STAGE: &str = ".trireme-restore";
 const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
 /// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did
-/// `trireme restore` in earlier releases.
+/// `trireme backup restore` in earlier releases.
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
@@ -64,7 +64,7 @@ impl Exchange {
         let lock = File::open(&directories.pki)
             .with_context(|| format!("failed to open {}", directories.pki.display()))?;
         lock.try_lock()
-            .context("another `trireme restore` is running on this machine")?;
+            .context("another `trireme backup restore` is running on this machine")?;
         files::chosen_directory(&directories.server_data)?;
         for path in names::of_store(&directories.server_data)? {
             ensure!(

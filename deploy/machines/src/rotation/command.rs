@@ -296,7 +296,7 @@ impl Rotation {
             self.state.write(&next).await?;
             *record = next;
         }
-        anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme server remove` removes it")
+        anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme remove` removes it")
     }
 
     /// Revokes all join tokens, because a token for servers gives access to an encrypted copy of

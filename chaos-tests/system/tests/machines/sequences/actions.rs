@@ -170,7 +170,7 @@ fn reinstall_server(cluster: &mut Cluster, source: Source) {
         let said = cluster
             .server
             .refuses_to_start(&format!("init --no-node --config {CLUSTER_FILE}"));
-        assert!(said.contains("trireme restore"), "{said}");
+        assert!(said.contains("trireme backup restore"), "{said}");
     }
     cluster.server.start_until_ready(&restore);
 }

@@ -67,7 +67,7 @@ pub async fn examine(cluster: &Cluster) -> Report {
         let said = match profile.machine(&name) {
             _ if process.is_none() => Err("not running".to_owned()),
             _ if paused => Err(format!(
-                "paused; `trireme unpause -p {}` resumes it",
+                "paused; `trireme profile unpause -p {}` resumes it",
                 profile.name
             )),
             Some(machine) => is_well(profile, machine, &address, overview.as_ref()),
