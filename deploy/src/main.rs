@@ -14,6 +14,7 @@ use cli::{Cli, Command};
 use connection::ChosenCluster;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use trireme_client::advice;
 use trireme_config::flags::{self, ServerAction, ServerRole};
 use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
@@ -22,7 +23,7 @@ use trireme_local::cluster::Cluster;
 use trireme_local::{choice, commands, minikube, sandbox};
 use trireme_machines::cli::Target;
 use trireme_machines::commands::doctor;
-use trireme_machines::{advice, bootstrap, daemon, foreground};
+use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
 
 /// When the binary is invoked under this name, for example through a link, it runs a store member as a

@@ -12,9 +12,9 @@ pub use crate::context::names;
 use crate::sandbox::{self, Invocation};
 use rule::{Flags, Refusal, Usage};
 use std::ffi::OsString;
+use trireme_client::advice;
 use trireme_config::kubeconfig::Source;
 use trireme_host::output::printable;
-use trireme_machines::advice;
 use trireme_machines::chosen::{self, Cluster};
 
 /// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.

@@ -222,7 +222,7 @@ impl Cluster {
         pause::resume(self);
         let outage = Outage::of(self);
         self.launch_machines(steps, &outage).await?;
-        trireme_machines::leaders::wait(&self.client()?, START_TIMEOUT).await?;
+        trireme_client::leaders::wait(&self.client()?, START_TIMEOUT).await?;
         self.launch_simulators(steps).await?;
         outage.wait_for_pods(steps, &self.client()?).await;
         steps.finish(&format!(

@@ -7,8 +7,8 @@ use crate::driver::report::{Component, Report, State};
 use crate::profile;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use trireme_client::advice;
 use trireme_host::output::printable;
-use trireme_machines::advice;
 use trireme_machines::cli::{Cluster as Which, Output};
 use trireme_machines::overview::Overview;
 

@@ -19,7 +19,6 @@ mod system;
 pub use network::choose_pod_range;
 pub use subject::{Node, Subject};
 
-use crate::advice::{self, Names};
 use crate::cli::Output;
 use crate::discovery;
 use crate::given_flags::GivenFlags;
@@ -31,6 +30,7 @@ use serde_json::json;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use trireme_client::advice::{self, Names};
 use trireme_config::flags::{AgentRuntime, ClusterNetwork};
 use trireme_config::kubeconfig::Source;
 use trireme_config::machine::{Directories, Part};

@@ -50,5 +50,3 @@ pub mod tokens;
 mod turn;
 pub mod unfinished;
 pub mod upgrade;
-
-pub use trireme_client::{advice, diagnosis, leaders};

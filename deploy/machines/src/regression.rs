@@ -5,7 +5,6 @@
 
 mod attempts;
 
-use crate::diagnosis;
 use crate::setup::as_node;
 use anyhow::{Context as _, bail};
 use attempts::Subjects;
@@ -16,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep};
+use trireme_client::diagnosis;
 use trireme_config::api;
 use trireme_config::flags::{Agent, Server};
 use trireme_host::output::explain;

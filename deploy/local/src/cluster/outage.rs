@@ -62,7 +62,7 @@ impl Outage {
         }
         let waiting = api::wait_for(RECOVERY_TIMEOUT, || async { Ok(self.check(&pods).await) });
         if let Err(error) = steps.step("waiting for the pods to start again", waiting).await {
-            let why = trireme_machines::advice::command("trireme why -A");
+            let why = trireme_client::advice::command("trireme why -A");
             println!("  WARNING: {}; `{why}` says more", explain(&error));
         }
     }

@@ -17,13 +17,14 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 use support::Random;
+use trireme_client::leaders;
 use trireme_config::{api, kubeconfig};
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::access::Access;
-use trireme_machines::{integrity, leaders};
+use trireme_machines::integrity;
 use trireme_roles::loopback::Reservation;
 use trireme_roles::simulated_cluster::{NodeSize, SimulatedCluster};
 

@@ -9,9 +9,9 @@ use crate::desired::node_rollout::{self, Health, NodeRollout, Participant, Stage
 use crate::desired::record::{Record, Stored};
 use crate::desired::state::{Failure, Reporter, State, report_of};
 use crate::permissions::{Data, Publisher};
+use crate::records;
 use crate::regression::{self, GRACE_PERIOD};
 use crate::turn::{self, Purpose, Turn};
-use crate::{diagnosis, records};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::{Endpoints, Node};
 use kube::ResourceExt as _;
@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
+use trireme_client::diagnosis;
 use trireme_config::api::{bounded, with_retries};
 use trireme_config::flags::Server;
 use trireme_config::identity::ClusterId;

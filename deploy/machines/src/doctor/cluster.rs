@@ -3,7 +3,6 @@
 use super::Subject;
 use super::finding::{Check, Finding};
 use crate::access::Access;
-use crate::diagnosis;
 use crate::overview::{Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;
@@ -13,6 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use std::collections::BTreeMap;
 use support::Env;
+use trireme_client::diagnosis;
 use trireme_config::api;
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Agent;
@@ -136,7 +136,7 @@ fn finding(problem: &Problem) -> Finding {
     let message = format!("{} {}", diagnosis::cause(problem), problem.evidence.join("; "));
     let message = message.trim_end();
     let commands = problem.commands.iter().map(|command| format!(" `{command}`"));
-    let repair = crate::advice::text(&(problem.remedy.clone() + &commands.collect::<String>()));
+    let repair = trireme_client::advice::text(&(problem.remedy.clone() + &commands.collect::<String>()));
     match problem.severity {
         Severity::Unknown => check.unknown(message),
         _ if diagnosis::fails_cluster(problem) => check.error(message, repair),

@@ -2,9 +2,9 @@ use super::round_trips::mean_ms;
 use super::{Leader, Overview, Part, Section, StoreMember, regions};
 use crate::desired::rollout::{self, Progress, Rollout};
 use crate::desired::state::Report;
-use crate::diagnosis::Error;
 use apiserver_server::store_health::Quorum;
 use serde_json::json;
+use trireme_client::diagnosis::Error;
 use trireme_client::status::Reports;
 use trireme_config::flags::Location;
 
@@ -166,7 +166,8 @@ fn a_cut_off_member_does_not_speak_for_the_majority() {
         for member in &mut overview.store[..answering] {
             member.version = "3.6.0".to_owned();
         }
-        let lost = crate::diagnosis::failure("quorum", "nothing can be written".to_owned(), Vec::new(), "");
+        let lost =
+            trireme_client::diagnosis::failure("quorum", "nothing can be written".to_owned(), Vec::new(), "");
         overview.diagnosis.problems.push(lost);
         overview.add_own_problems();
         overview.lines().join("\n")
@@ -180,7 +181,7 @@ fn a_cut_off_member_does_not_speak_for_the_majority() {
 fn the_only_member_has_no_others_to_ask() {
     let mut overview = cluster(&[false], &[false]);
     overview.quorum = Quorum::Lost;
-    let lost = crate::diagnosis::failure("quorum", String::new(), Vec::new(), "Start it.");
+    let lost = trireme_client::diagnosis::failure("quorum", String::new(), Vec::new(), "Start it.");
     overview.diagnosis.problems.push(lost);
     overview.add_own_problems();
     assert_eq!(overview.diagnosis.problems[0].remedy, "Start it.");

@@ -12,11 +12,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
+use trireme_client::diagnosis;
 use trireme_config::api;
 use trireme_config::members::CLIENT_PORT;
 use trireme_host::output::printable;
 use trireme_machines::access::Access;
-use trireme_machines::diagnosis;
 use trireme_machines::overview::Overview;
 
 const NO_OWN_DISKS: &str = "the machines share the host's disk; `--store-disk` and `--volume-disk` of `trireme up` give \
