@@ -110,6 +110,15 @@ impl<'a> Turn<'a> {
 
     /// Renews the turn right before the machine goes down, because a slow holder may have lost it.
     pub async fn confirm(&self) -> anyhow::Result<()> {
+        let confirming = self.update(|record| match self.take(record)? {
+            Some(_) if !record.is_held_by(&self.attempt, (self.now)()) => Err(Refusal::Expired),
+            renewed => Ok(renewed),
+        });
+        confirming.await.map(drop)
+    }
+
+    /// Takes the turn for a rollback, which waits for nothing but another holder.
+    pub async fn reclaim(&self) -> anyhow::Result<()> {
         self.update(|record| self.take(record)).await.map(drop)
     }
 

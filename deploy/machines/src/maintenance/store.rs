@@ -6,7 +6,7 @@
 //! server's API server has learned the dedicated members' addresses. The [`moving`] file records that the
 //! member was removed for the migration, and not because the server was removed from the cluster.
 
-use crate::turn::{Purpose, Turn};
+use crate::turn::{Purpose, Refusal, Turn};
 use crate::{overview, permissions};
 use anyhow::ensure;
 use proto::etcdserverpb::Member;
@@ -35,9 +35,14 @@ pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
     let mut pause = FAST_POLL_INTERVAL;
     let turn = Turn::among_servers(env, server, Purpose::StoreMove);
     let mut may_have_turn = true;
+    let mut has_warned = false;
     loop {
         match once(env, server, client, &mut may_have_turn).await {
             Ok(next) => pause = next,
+            Err(error) if !has_warned && error.downcast_ref::<Refusal>() == Some(&Refusal::Rotating) => {
+                has_warned = true;
+                tracing::warn!(%error, "failed to move the store to its dedicated machines");
+            }
             Err(error) => tracing::debug!(error = format!("{error:#}"), "failed to list the store's members"),
         }
         may_have_turn = may_have_turn && turn.release().await.is_err();

@@ -38,6 +38,8 @@ pub struct Record {
 pub enum Refusal {
     #[error("{0} has the turn, which expires 15 minutes after its last renewal")]
     Taken(String),
+    #[error("this machine's turn has expired")]
+    Expired,
     #[error("the cluster's keys are being replaced; if `trireme keys rotate` was interrupted, run it again")]
     Rotating,
     #[error("this release has failed on {0}, so it isn't installed here. Upgrade {0} first, or use --force")]

@@ -1,5 +1,4 @@
 use super::{Backend, Identity, LEASE_DURATION, Purpose, Record, Refusal, Turn};
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use support::Env;
@@ -122,7 +121,9 @@ async fn a_slow_holder_keeps_the_turn_and_a_silent_one_loses_it() {
     let next = cluster.acquire("b", UPGRADE).await.unwrap();
     assert!(!slow.renew().await.unwrap() && slow.confirm().await.is_err());
     slow.release().await.unwrap();
-    assert!(next.renew().await.unwrap());
+    next.confirm().await.unwrap();
+    next.release().await.unwrap();
+    assert!(slow.confirm().await.is_err() && slow.reclaim().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -64,7 +64,7 @@ impl Trial<'_> {
         // This command may have been suspended until it lost its turn. No other error holds up a repair.
         let waiting = until(TURN_TIMEOUT, async || {
             if service.is_working_server().await
-                && let Err(error) = self.turn.confirm().await
+                && let Err(error) = self.turn.reclaim().await
                 && matches!(error.downcast_ref(), Some(Refusal::Taken(_)))
             {
                 return Err(error);
