@@ -94,13 +94,18 @@ impl Catalog {
     /// Drops the entries that would have nodes import an archive which isn't `confirmed`. The confirmed ones
     /// lose their names, which the next import shows.
     pub fn repair(&mut self, confirmed: &BTreeSet<String>) {
-        for load in &mut self.loads {
-            load.names.take_if(|_| confirmed.contains(&load.archive));
-        }
         // Newest first, because a dropped entry may have outdated older ones.
         for index in (0..self.loads.len()).rev() {
             if self.is_needed(index) && !confirmed.contains(&self.loads[index].archive) {
                 self.loads.remove(index);
+            }
+        }
+        for load in &mut self.loads {
+            if confirmed.contains(&load.archive) {
+                load.names = None;
+            } else if let Some(names) = &mut load.names {
+                // It stays outdated, whatever names the others turn out to have.
+                names.retain(|name| self.removed.contains(name));
             }
         }
     }
@@ -263,6 +268,7 @@ mod tests {
         catalog.remove("pause");
         catalog.repair(&["real".to_owned()].into());
         assert_eq!(catalog.to_send(&[]), ["real"]);
+        assert_eq!(Vec::from_iter(catalog.outdated()), ["hidden"]);
         assert_eq!(catalog.surplus(&words("real")), Surplus::default());
     }
 

@@ -37,7 +37,7 @@ pub async fn run(env: &Env, server: &Server, mut confirmed: BTreeSet<String>) ->
         let mut missing = Vec::from_iter(catalog.to_send(&[]).into_iter().map(str::to_owned));
         missing.retain(|archive| !confirmed.contains(archive));
         if !missing.is_empty() {
-            confirmed.extend(archives_on_nodes(server, &servers).await?);
+            confirmed.extend(archives_on_nodes(server, &servers, &missing).await?);
         }
         catalog.repair(&confirmed);
         publisher.replace(NAME, Some(map), &catalog.to_data()?).await?;
@@ -58,19 +58,30 @@ pub async fn run(env: &Env, server: &Server, mut confirmed: BTreeSet<String>) ->
     Ok(())
 }
 
-/// Fails if a node doesn't answer, because it may have any archive.
-async fn archives_on_nodes(server: &Server, servers: &[Machine]) -> anyhow::Result<Vec<String>> {
+/// Fails if a node that doesn't answer may have the only copy of a `wanted` archive.
+async fn archives_on_nodes(
+    server: &Server,
+    servers: &[Machine],
+    wanted: &[String],
+) -> anyhow::Result<Vec<String>> {
     let access = Access::by_kubeconfig(&admin_conf(&server.keys.pki))?;
     let nodes = nodes(&access).await?.into_iter();
     let (on_servers, workers): (Vec<_>, Vec<_>) =
         nodes.partition(|node| servers.iter().any(|server| server.name == node.name_any()));
     let mut archives = Vec::new();
+    let mut failure = None;
     for node in if on_servers.is_empty() {
         workers
     } else {
         on_servers
     } {
-        archives.extend(Agent::of(&access, &node)?.archives().await?);
+        match async { Agent::of(&access, &node)?.archives().await }.await {
+            Ok(held) => archives.extend(held),
+            Err(error) => failure = Some(error.context(format!("failed to ask node {}", node.name_any()))),
+        }
     }
-    Ok(archives)
+    match failure {
+        Some(error) if !wanted.iter().all(|archive| archives.contains(archive)) => Err(error),
+        _ => Ok(archives),
+    }
 }

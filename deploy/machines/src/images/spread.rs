@@ -30,8 +30,8 @@ use trireme_host::output::explain;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
-/// If the record can't be checked for this long, nodes get their images anyway. The next start tries again.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long after a start the spreading waits for the repair. Then it goes on with this machine's archives.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A record, and the nodes for which there is nothing more to do.
@@ -46,23 +46,25 @@ struct Settled {
 /// Checks the nodes periodically, until dropped.
 pub async fn run(env: &Env, server: &Server) {
     let start = Instant::now();
-    while let Err(error) =
-        async { repair::run(env, server, archives(server)?.into_keys().collect()).await }.await
-    {
+    let check = || async { repair::run(env, server, archives(server)?.into_keys().collect()).await };
+    let mut is_checked = true;
+    while let Err(error) = check().await {
         if start.elapsed() >= REPAIR_TIMEOUT {
             tracing::warn!(
                 error = explain(&error),
                 "failed to check the record of loaded images"
             );
+            is_checked = false;
             break;
         }
-        sleep(REPAIR_RETRY_DELAY.max(start.elapsed() / 10)).await;
+        sleep(REPAIR_RETRY_DELAY).await;
     }
     let mut settled = Settled::default();
     let mut foreign = BTreeSet::new();
     loop {
         sleep(env.random.jitter(POLL_INTERVAL, JITTER)).await;
-        if let Err(error) = reconcile(server, &mut settled, &mut foreign).await {
+        is_checked = is_checked || check().await.is_ok();
+        if let Err(error) = reconcile(server, is_checked, &mut settled, &mut foreign).await {
             tracing::debug!(error = explain(&error), "failed to send images to new nodes");
         }
     }
@@ -70,6 +72,7 @@ pub async fn run(env: &Env, server: &Server) {
 
 async fn reconcile(
     server: &Server,
+    is_checked: bool,
     settled: &mut Settled,
     foreign: &mut BTreeSet<PathBuf>,
 ) -> anyhow::Result<()> {
@@ -101,7 +104,15 @@ async fn reconcile(
         }
         let whole = bounded(nodes.get(&name)).await?;
         let mut has_uploaded = false;
-        let outcome = settle(&access, server, &whole, &mut catalog, &mut has_uploaded).await;
+        let outcome = settle(
+            &access,
+            server,
+            is_checked,
+            &whole,
+            &mut catalog,
+            &mut has_uploaded,
+        )
+        .await;
         if let Err(error) = &outcome {
             tracing::debug!(
                 node = name,
@@ -156,6 +167,7 @@ async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>
 async fn settle(
     access: &Access,
     server: &Server,
+    is_checked: bool,
     node: &Node,
     catalog: &mut Catalog,
     has_uploaded: &mut bool,
@@ -164,7 +176,7 @@ async fn settle(
     let mut failure = None;
     let planned = catalog.clone();
     for archive in planned.to_send(&agent.archives().await?) {
-        let sent = match content(access, server, archive).await {
+        let sent = match content(access, server, is_checked, archive).await {
             Ok(content) => agent.send(&content).await,
             Err(error) => {
                 failure = Some(error);
@@ -193,10 +205,16 @@ async fn settle(
 }
 
 /// Returns an archive from this machine, or else from a node. The server then keeps it for the next one.
-async fn content(access: &Access, server: &Server, archive: &str) -> anyhow::Result<Vec<u8>> {
+async fn content(
+    access: &Access,
+    server: &Server,
+    is_checked: bool,
+    archive: &str,
+) -> anyhow::Result<Vec<u8>> {
     if let Some(file) = archives(server)?.get(archive) {
         return std::fs::read(file).with_context(|| format!("failed to read {}", file.display()));
     }
+    anyhow::ensure!(is_checked, "the record of {archive} isn't checked yet");
     for node in nodes(access).await? {
         let fetching = async {
             let agent = Agent::of(access, &node)?;
