@@ -86,7 +86,7 @@ fn without_subcommands(name: &'static str, command: &Command) -> Command {
         .args(command.get_arguments())
         .groups(command.get_groups());
     match command.get_after_help() {
-        Some(notes) => copy.after_help(notes),
+        Some(notes) => copy.after_help(notes.clone()),
         None => copy,
     }
 }
