@@ -1,4 +1,5 @@
 use super::{Backend, Identity, LEASE_DURATION, Purpose, Record, Refusal, Turn};
+use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use support::Env;
