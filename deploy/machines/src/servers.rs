@@ -19,6 +19,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
+use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Directories, admin_conf};
 use trireme_config::members::{DEDICATED, Members};
@@ -182,16 +183,32 @@ pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
         false => Vec::new(),
     };
     let machines = records::all(&StoreClient::new(&env, &server)?).await?;
-    let Some(endpoints) = server_endpoints(name, &members, &machines) else {
+    let admin = admin_conf(&options.pki);
+    // A dedicated store member has no access to the API.
+    let node = if server.store_only {
+        None
+    } else {
+        let nodes = kube::Api::<Node>::all(client_of(&env, &admin)?);
+        api::with_retries(|| nodes.get_opt(name)).await?
+    };
+    let find = |name: &str| server_endpoints(name, &members, &machines);
+    let dedicated = find(&format!("{DEDICATED}{name}")).filter(|_| node.is_none());
+    let Some(mut endpoints) = find(name).or(dedicated) else {
         return revocation::remove(options).await;
     };
+    // The machine isn't lost while its agent runs. Its Node would still look ready just after a power cut.
+    let hosts = endpoints.iter().map(|endpoint| host(endpoint));
+    let hosts = hosts.chain(node.as_ref().and_then(api::internal_address));
+    let agents = Vec::from_iter(hosts.map(|host| format!("{host}:{AGENT_PORT}")));
+    endpoints.extend(agents);
+    endpoints.dedup();
     for endpoint in endpoints {
         ensure!(
             options.force || !is_listening(&env, &endpoint).await,
-            "{name} is a server and still running; run `trireme leave` on it, or add --force"
+            "{name} is a server and still running at {endpoint}; run `trireme leave` on it, or turn it off"
         );
     }
-    remove(name, &server, &admin_conf(&options.pki)).await
+    remove(name, &server, &admin).await
 }
 
 /// Returns where the server with this name or address listens while it runs, or `None` if there is no such server.
@@ -323,7 +340,7 @@ mod tests {
     #[test]
     fn a_server_is_known_by_its_member_or_its_record_and_a_worker_by_neither() {
         let members = [super::Member {
-            name: "store-w".to_owned(),
+            name: "store/w".to_owned(),
             peer_ur_ls: vec!["https://192.0.2.1:2380".to_owned()],
             ..Default::default()
         }];
@@ -333,7 +350,7 @@ mod tests {
             ..Machine::default()
         }];
         for (name, expected) in [
-            ("store-w", Some("192.0.2.1:2380")),
+            ("store/w", Some("192.0.2.1:2380")),
             ("192.0.2.1", Some("192.0.2.1:2380")),
             ("m", Some("192.0.2.2:6443")),
             ("w", None),
