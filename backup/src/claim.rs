@@ -30,8 +30,8 @@ pub enum Denied {
         record: Option<String>,
     },
     #[error(
-        "a restore has replaced this cluster at {time:.0}, so it writes nothing to {url}. Switch its servers off. \
-         If that restore was a mistake, remove the restored servers, and delete {record} there"
+        "a restore has replaced this cluster at {time:.0}, so it writes nothing to {url}. If the restored cluster \
+         runs, switch these servers off. If it is gone for good, delete {record} there"
     )]
     Superseded {
         url: String,
@@ -110,10 +110,11 @@ impl Claimant {
         .into())
     }
 
-    /// Returns a store that was restored in this one's place, and the time of that.
+    /// Returns a store that was restored in this one's place and has backups, with the time of the restore.
     fn successor(&self, catalog: &Catalog) -> Option<(u64, Timestamp)> {
         let Identity { id, ancestors } = &self.identity;
-        catalog.iter().find_map(|(store, writer)| {
+        let mut writers = catalog.iter().filter(|(_, writer)| !writer.backups.is_empty());
+        writers.find_map(|(store, writer)| {
             let other = writer.identity.as_ref().filter(|other| other.id == *id)?;
             let restore = other.ancestors.first().filter(|last| !ancestors.contains(last))?;
             // The backup may be from before this store's own recovery. Only then do clocks decide.
@@ -265,6 +266,10 @@ mod tests {
             mock.objects().clear();
             for claimant in [&mut original(), &mut first(), &mut second] {
                 claimant.claim(&bucket).await.unwrap();
+                bucket
+                    .put(&backup_of(claimant.store), "sealed".into())
+                    .await
+                    .unwrap();
             }
             let before = mock.requests().len();
             // The last one has reset its quorum.

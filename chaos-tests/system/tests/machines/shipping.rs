@@ -84,9 +84,17 @@ fn backups_repair_themselves_and_no_stranger_hides_them() {
 }
 
 fn a_superseded_server_writes_nothing(server: &mut Machine, s3: &S3) {
-    wait("the successor's record", || {
-        let has_one = s3.objects().keys().any(|name| name.starts_with("b/p/clusters/"));
-        has_one.then_some(()).ok_or_else(String::new)
+    wait("the successor's backup", || {
+        let names = Vec::from_iter(s3.objects().keys().cloned());
+        let mut stores = names
+            .iter()
+            .filter_map(|name| name.strip_prefix("b/p/clusters/")?.strip_suffix(".json"));
+        let has_one = stores.any(|store| {
+            names
+                .iter()
+                .any(|name| name.starts_with(&format!("b/p/full/{store}")))
+        });
+        has_one.then_some(()).ok_or(format!("{names:?}"))
     });
     let before = s3.requests().len();
     server.start_until_ready("init --no-node");

@@ -24,10 +24,10 @@ const ATTEMPTS: usize = 10;
 /// Earlier releases take a schedule with a role for a damaged one. Versions don't show which build is earlier.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the server {0} runs another release, which may not know roles and would save no backups; finish the \
-     upgrade first, or give the bucket a credentials file"
+    "the server {0} runs {1}, unlike this program, so it may not know roles and would save no backups. Finish the \
+     upgrade, run `trireme server remove {0}` if it is lost, or give the bucket a credentials file"
 )]
-pub struct MixedReleases(String);
+pub struct MixedReleases(String, String);
 
 /// What [`Stored::update`] does about [`Damaged`] settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -142,7 +142,9 @@ fn require_release(machines: &[Machine], release: &str) -> Result<(), MixedRelea
     let other = machines
         .iter()
         .find(|machine| machine.api.is_some() && machine.release != release);
-    other.map_or(Ok(()), |other| Err(MixedReleases(other.name.clone())))
+    other.map_or(Ok(()), |other| {
+        Err(MixedReleases(other.name.clone(), other.release.clone()))
+    })
 }
 
 #[cfg(test)]
