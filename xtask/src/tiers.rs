@@ -119,7 +119,8 @@ const RULES: &[Rule] = {
         // These need etcd or kubectl.
         Rule(RealTime, Named(&["api"]), &[
             "budgets::", "console::", "diagnosis::", "earlier_releases::", "fences::", "front_proxy::", "history::",
-            "kubectl", "listing::", "revocation::", "rights::", "services::", "store_failures::", "unreadable::",
+            "kubectl", "listing::", "revocation::", "rights::", "services::", "store_failures::",
+            "unknown_outcomes::", "unreadable::",
         ]),
         Rule(RealTime, Named(&["etcd"]), &["etcdctl", "differential::"]),
         Rule(Simulations, Named(&["etcd", "manager", "scheduler"]), &["simulation::", "staleness::"]),

@@ -90,7 +90,8 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Self {
-        let mut cluster = Cluster::start().await;
+        // The outcome of a lost creation stays unknown only on a store without reliable progress notices.
+        let mut cluster = Cluster::start_on_etcd().await;
         let trap = Arc::new(Trap::default());
         cluster.network = Arc::new(Relay(Arc::clone(&trap)));
         cluster.add_server().await;
