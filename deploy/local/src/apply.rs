@@ -75,11 +75,13 @@ async fn apply(
     }
     if let Which::Local(name) = which {
         how.addressee = Addressee::Local;
+        let profile = Cluster::open(name)?.profile;
         if !convergence::apply::is_own(access, &file).await? {
-            file = twin::adapt(&file, &Cluster::open(name)?.profile);
+            file = twin::adapt(&file, &profile);
         } else if file.release.take().is_some() {
             println!("a local cluster leaves out: release");
         }
+        twin::protect_host(&mut file, &profile)?;
     }
     let mut differs = commands::follow(access, &file, &how).await?;
     if let Some(wanted) = addons {

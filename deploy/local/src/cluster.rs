@@ -412,6 +412,8 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
         profile.forget()?;
     }
     let mut cluster = planned?;
+    cluster.reconfigure_nodes("registry-mirror", &options.registry_mirrors)?;
+    cluster.reconfigure_nodes("runtime-handler", &options.runtime_handlers)?;
     cluster.retire_simulators().await?;
     cluster.launch().await
 }

@@ -6,12 +6,14 @@
 use crate::cli::Up;
 use crate::cli::minikube::Driver;
 use crate::cluster::Cluster;
+use crate::machine::DIRECTORIES;
 use crate::profile::{self, Profile, Topology, regions};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use std::collections::BTreeSet;
+use std::path::Path;
 use trireme_config::api::{bounded, is_status, with_retries};
 use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
@@ -153,6 +155,29 @@ pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
     twin
 }
 
+/// Keeps the server of a cluster without a topology out of the directories of a real server on this
+/// host. Unlike other machines, it has no private copies of them.
+pub fn protect_host(file: &mut ClusterFile, profile: &Profile) -> anyhow::Result<()> {
+    if profile.topology.is_some() {
+        return Ok(());
+    }
+    let is_private = |path: &&str| {
+        DIRECTORIES
+            .iter()
+            .any(|directory| Path::new(path).starts_with(directory))
+    };
+    if values(&file.servers, "audit-log-path").any(|path| is_private(&path)) {
+        let flag = format!("--audit-log-path={}", profile.logs().join("audit.log").display());
+        file.servers.insert("audit-log-path".to_owned(), vec![flag]);
+    }
+    for key in file.servers.keys() {
+        if let Some(path) = values(&file.servers, key).find(is_private) {
+            bail!("{key}: {path} may belong to a server on this host; name a copy in another directory");
+        }
+    }
+    Ok(())
+}
+
 /// Returns the adapted file, and the keys that it lacks.
 /// Machines of one role correspond in their order, unless the file has the local cluster's own names.
 fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<String>) {
@@ -205,7 +230,7 @@ fn without_original(file: &ClusterFile) -> (ClusterFile, BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterFile, Profile, Topology, shape, translate};
+    use super::{ClusterFile, Profile, Topology, protect_host, shape, translate};
     use crate::cli::{Cli, Command};
     use clap::Parser as _;
 
@@ -213,6 +238,22 @@ mod tests {
         servers: {virtual-ip: 10.0.0.9, anonymous-auth: false, tracing-config-file: /hook, disable: [metrics]}, \
         machines: [{name: a, role: server, region: eu}, {name: b, role: server, region: us}, {name: c, role: server}, \
         {name: w, max-pods: 7}, {name: x}]}";
+
+    #[test]
+    fn a_plain_cluster_stays_out_of_the_directories_of_a_real_server() {
+        let profile = Profile::parse(r#"{"version":1,"name":"b","slot":7,"nodes":[]}"#).unwrap();
+        let audit_log = |policy: &str| {
+            let servers = format!("audit-log-path: /var/log/a.log, audit-policy-file: {policy}");
+            let text = FILE.replace("anonymous-auth: false", &servers);
+            let (mut file, _) = translate(&ClusterFile::parse(&text).unwrap().unwrap(), &profile);
+            protect_host(&mut file, &profile).map(|()| file.servers["audit-log-path"].concat())
+        };
+        assert_eq!(
+            audit_log("/home/policy.yaml").unwrap(),
+            "--audit-log-path=/var/lib/trireme/b/logs/audit.log"
+        );
+        assert!(audit_log("/etc/trireme/policy.yaml").is_err());
+    }
 
     #[test]
     fn a_twin_has_the_shape_of_the_file_unless_a_flag_says_otherwise() {

@@ -1,7 +1,7 @@
 //! Sets up the machines of a cluster without a topology, as `init` and `join` do in other clusters.
 //!
 //! Their flags go into `server.yaml` and `agent.yaml`, because only a process that runs from such a
-//! file follows `trireme apply`. The files' other keys stay.
+//! file follows `trireme apply`. The files' other keys stay, and later starts change nothing.
 
 use super::Cluster;
 use crate::profile::Machine;
@@ -54,6 +54,24 @@ impl Cluster {
         Ok(args)
     }
 
+    /// Gives the nodes that are set up a repeatable flag of `up`, for their next start.
+    pub(super) fn reconfigure_nodes(&self, key: &str, values: &[String]) -> anyhow::Result<()> {
+        let profile = &self.profile;
+        if values.is_empty() || profile.topology.is_some() {
+            return Ok(());
+        }
+        let command = role(Part::Agent);
+        profile.nodes.iter().try_for_each(|node| {
+            let file = config(&profile.config_directory(node), Part::Agent);
+            yaml_edit::change(&file, &|key| is_switch(&command, key), |saved| {
+                if saved.contains_key("data") {
+                    saved.insert(key.to_owned(), values.into());
+                }
+                Ok(())
+            })
+        })
+    }
+
     /// Like [`Self::configure_server`], for the agent of a node.
     pub(super) fn configure_node(
         &self,
@@ -77,7 +95,13 @@ impl Cluster {
 fn save(part: Part, file: &Path, values: Map<String, Value>) -> anyhow::Result<Vec<String>> {
     let command = role(part);
     yaml_edit::change(file, &|key| is_switch(&command, key), |saved| {
-        saved.extend(values);
+        // The user may have created or replaced the file.
+        let is_set_up = ["name", "data"]
+            .iter()
+            .all(|key| saved.get(*key) == values.get(*key));
+        if !is_set_up {
+            saved.extend(values);
+        }
         Ok(())
     })?;
     Ok([part.role(), "--config", &file.to_string_lossy()]
@@ -142,6 +166,10 @@ mod tests {
                 Command::Agent(agent) => assert_eq!(json!(agent), json!(agent_of(&text).unwrap())),
                 _ => panic!("another command"),
             }
+            let applied = text.replace("http://m", "http://other");
+            std::fs::write(&file, &applied).unwrap();
+            save(part, file.path(), settings(&args)).unwrap();
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), applied);
         }
     }
 }
