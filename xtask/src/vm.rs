@@ -130,6 +130,9 @@ mod tests {
     fn each_scenario_is_a_test() {
         let package = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
         let tests = Path::new(&package).join("../chaos-tests/system/tests/machines");
+        let files = std::fs::read_dir(tests.join("vm")).expect("a directory");
+        let sources = files.map(|file| std::fs::read_to_string(file.expect("a file").path()).expect("text"));
+        assert_eq!(String::from_iter(sources).matches("#[test]").count(), TESTS.len());
         for test in TESTS {
             let (module, name) = test.rsplit_once("::").expect("a path");
             let source = std::fs::read_to_string(tests.join(module.replace("::", "/") + ".rs")).expect(test);

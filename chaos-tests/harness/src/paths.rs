@@ -15,7 +15,7 @@ pub fn trireme() -> &'static str {
             Ok(path) => {
                 std::fs::canonicalize(&path).map_err(|error| format!("TRIREME_BINARY={path}: {error}"))
             }
-            Err(_) => up_to_date(target_directory().join("trireme")),
+            Err(_) => find("trireme"),
         });
     let path = PATH.as_ref().unwrap_or_else(|error| panic!("{error}"));
     path.to_str().expect("a path in UTF-8")
@@ -26,7 +26,7 @@ pub fn trireme() -> &'static str {
 /// # Panics
 /// When it is missing or out of date.
 pub fn example(name: &str) -> PathBuf {
-    up_to_date(target_directory().join("examples").join(name)).unwrap_or_else(|error| panic!("{error}"))
+    find(&format!("examples/{name}")).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// The absolute path of a file in the repository.
@@ -38,14 +38,18 @@ pub fn repository(file: &str) -> String {
     format!("{}/{file}", root.expect("the repository").display())
 }
 
-/// A directory such as `target/debug`.
-fn target_directory() -> PathBuf {
+/// Finds a program in a directory such as `target/debug`.
+fn find(name: &str) -> Result<PathBuf, String> {
     let mut directory = std::env::current_exe().expect("this program");
     directory.pop();
     if directory.ends_with("deps") {
         directory.pop();
     }
-    directory
+    let program = directory.join(name);
+    if std::env::var_os("TRIREME_JUST_BUILT").is_some() && program.exists() {
+        return Ok(program);
+    }
+    up_to_date(program)
 }
 
 /// Cargo doesn't build a program for the tests of another package. But `cargo build` lists its

@@ -71,6 +71,8 @@ impl Sandbox {
         let reports = root.join("target/nextest").join(profile);
         fs::create_dir_all(&reports)?;
         let mut nextest = self.command(root)?;
+        // Otherwise, an edit during the run would make the tests refuse the binary as stale.
+        nextest.args(["env", "TRIREME_JUST_BUILT=1"]);
         nextest.args(["cargo-nextest", "nextest", "run", "--profile", profile]);
         // With these two files, nextest doesn't run cargo.
         let mut packages = shell::cargo(root);

@@ -49,7 +49,8 @@ mkdir -p old
 pivot_root . old
 umount -l /old
 # Hide what other tests have left on the host, because `trireme leave` would keep it. Only the overlay changes.
-rm -rf /etc/trireme /var/log/pods /var/lib/kubelet /etc/cni/net.d /opt/cni/bin
+rm -rf /etc/trireme /var/log/pods /var/lib/kubelet /etc/cni/net.d /opt/cni/bin /var/lib/trireme /var/lib/trireme-server \
+    /etc/systemd/system/trireme* /etc/systemd/system/*/trireme*
 # There are no devices, consoles or logins here.
 for unit in systemd-udevd.service systemd-udev-trigger.service getty.target systemd-logind.service \
     systemd-modules-load.service systemd-sysctl.service systemd-remount-fs.service systemd-networkd.service \
@@ -86,6 +87,9 @@ impl Backend for Systemd {
         let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
         let systemd = children.unwrap_or_default().trim().to_owned();
         let mut command = Command::new("nsenter");
+        // What a test installs comes before the programs of the host.
+        let path = std::env::var("PATH").expect("a PATH");
+        command.env("PATH", format!("/usr/local/bin:{path}"));
         command
             .args(["--target", &systemd, "--all", "--", program])
             .args(args);

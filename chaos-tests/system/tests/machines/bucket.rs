@@ -303,6 +303,8 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
     has_shipped(&server);
     let before = moment();
     has_shipped(&server);
+    server.kubectl("create configmap later");
+    has_shipped(&server);
     has_shipped(&server);
     drop(server);
 
@@ -325,7 +327,7 @@ fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
     );
     let names = restored.config_maps();
     assert!(
-        names.contains("compacted") && !names.contains("large-1"),
+        names.contains("compacted") && !names.contains("large-1") && !names.contains("later"),
         "{names:?}"
     );
     // The schedule has returned with the cluster.

@@ -1,6 +1,7 @@
 //! What `trireme init` sets up where systemd runs: its units start, restart, are upgraded and go.
 
 use crate::founding::lan;
+use test_harness::host::{attempt, run, succeed};
 use test_harness::paths;
 use test_harness::{Machine, wait};
 
@@ -10,8 +11,17 @@ const DATA: &str = "/var/lib/trireme-agent";
 fn systemd_looks_after_a_machine() {
     let lan = lan();
     let machine = lan.booted_machine(1, DATA);
-    // The machine's own copy, which the upgrade replaces.
-    machine.sh(&format!("cp {} /usr/local/bin/trireme", paths::trireme()));
+    // The machine sees only the host's root file system, and these files may be on others.
+    let install = |file: &str, name: &str| {
+        let mut copy = machine.command("install", &["/dev/stdin", &format!("/usr/local/bin/{name}")]);
+        copy.stdin(std::fs::File::open(file).expect(file));
+        succeed(copy);
+    };
+    install(paths::trireme(), "trireme");
+    install(run("sh", &["-c", "command -v kubectl"]).trim(), "kubectl");
+    for script in ["prerm", "postrm", "postinst"] {
+        install(&paths::repository(&format!("deploy/packaging/{script}")), script);
+    }
     // As on a real machine; systemd leaves this out in a container.
     machine.sh("mount --make-rshared /");
     // The command returns, and the units keep running.
@@ -43,7 +53,7 @@ fn systemd_looks_after_a_machine() {
     ));
     // The server has to notify systemd also if it refuses requests without credentials.
     machine.sh("echo 'anonymous-auth: false' >> /etc/trireme/server.yaml");
-    machine.sh(&format!("strip -o /usr/local/bin/next {}", paths::trireme()));
+    machine.sh("strip -o /usr/local/bin/next /usr/local/bin/trireme");
     let said = machine.sh("trireme upgrade --binary /usr/local/bin/next");
     assert!(said.contains("runs the new release"), "{said}");
     assert_eq!(machine.sh(units), "active\nactive\n");
@@ -68,13 +78,10 @@ fn systemd_looks_after_a_machine() {
     is_hardened_by_one_flag(&machine);
 
     // The package is removed and installed again.
-    let scripts = paths::repository("deploy/packaging");
-    machine.sh(&format!(
-        "sh {scripts}/prerm remove && sh {scripts}/postrm remove"
-    ));
+    machine.sh("prerm remove && postrm remove");
     let states = || machine.sh(&format!("{units} || true"));
     assert_eq!(states(), "inactive\ninactive\n");
-    machine.sh(&format!("sh {scripts}/postinst configure"));
+    machine.sh("postinst configure");
     wait("the units after a new installation", || {
         let states = states();
         (states == "active\nactive\n").then_some(()).ok_or(states)
@@ -105,7 +112,7 @@ fn is_hardened_by_one_flag(machine: &Machine) {
         assert!(said.contains("alert protocol version"), "{said}");
     }
     let privileged = "run root --image=trireme/hello:1 --privileged --dry-run=server";
-    let (_, refused) = test_harness::host::attempt(&mut machine.kubectl_command(privileged));
+    let (_, refused) = attempt(&mut machine.kubectl_command(privileged));
     assert!(
         refused.contains("violates PodSecurity \"baseline:latest\""),
         "{refused}"
