@@ -29,6 +29,7 @@ pub const STRATEGIC: &str = "application/strategic-merge-patch+json";
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// Pings end a connection to a dead server, as in client-go.
 const PING_AFTER: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -285,7 +286,7 @@ impl Client {
             .max_frame_size(1 << 20)
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_AFTER)
-            .keep_alive_timeout(TIMEOUT)
+            .keep_alive_timeout(PING_TIMEOUT)
             .handshake(stream)
             .await?;
         tokio::spawn(connection);

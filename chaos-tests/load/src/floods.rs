@@ -61,7 +61,9 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     }
     let program = std::env::current_exe()?;
     let floods = options.kinds.iter().enumerate().map(|(index, kind)| {
-        let mut child = tokio::process::Command::new(&program);
+        let mut child = tokio::process::Command::new("setpriv");
+        // With this signal, a flood removes its cgroup and its disk.
+        child.args(["--pdeathsig", "TERM"]).arg(&program);
         child.args(["floods", &format!("--inside={index}")]);
         async move { (kind, child.args(std::env::args_os().skip(2)).status().await) }
     });

@@ -1,6 +1,6 @@
 //! What the tenant does. It has the role `edit` in the namespace `a`, and no ResourceQuota.
 
-use crate::client::{Client, JSON, MERGE, Stream, TIMEOUT};
+use crate::client::{Client, JSON, MERGE, Stream};
 use anyhow::Context as _;
 use base64::Engine as _;
 use bytes::Bytes;
@@ -19,6 +19,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/a/configmaps";
 const EVENTS: &str = "/api/v1/namespaces/a/events";
 const PODS: &str = "/api/v1/namespaces/a/pods";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/a/deployments";
+const TIMEOUT: Duration = Duration::from_secs(70);
 const CLIENTS: usize = 8;
 /// How many watches or sessions each client keeps open. Beyond that, it closes its oldest.
 const HELD: usize = 2000;

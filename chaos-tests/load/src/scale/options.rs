@@ -106,7 +106,7 @@ impl Options {
         Ok(json!({
             "servers": self.servers.count(), "nodes": self.nodes, "pods": pods, "services": self.services,
             "rate": self.rate, "seconds": self.churn.as_secs(), "losses": self.losses,
-            "eviction_rate": self.losses.then_some(self.eviction_rate), "rounds": 1,
+            "eviction_rate": self.losses.then_some(self.eviction_rate), "rounds": 1, "client": "direct",
         }))
     }
 }

@@ -101,6 +101,8 @@ async fn start(places: &Places, launches: Vec<Launch>) -> anyhow::Result<Daemons
 
 /// Fails unless the store has only members on its own machines.
 async fn moved(program: &Path, keys: &Path, members: usize) -> anyhow::Result<()> {
+    // Each attempt starts a program, which takes CPU time from the servers.
+    tokio::time::sleep(std::time::Duration::from_millis(150)).await;
     let listed = ask(program, &["server", "list"], keys).await?;
     let count = |word: &str| listed.lines().filter(|line| line.contains(word)).count();
     let voters = count("leader") + count("voter");
