@@ -19,9 +19,14 @@ pub fn write_during<T>(
     );
     wait("the balancer's probes", || {
         let log = balancer.log();
-        (log.matches("health=Ready").count() >= 3)
-            .then_some(())
-            .ok_or(log)
+        let knows_all = log
+            .lines()
+            .any(|line| line.contains("servers=") && line.matches(',').count() >= 2);
+        // Only changes of health are logged. There are none if the servers accept anonymous probes.
+        let probe = ["-fskm5", "https://127.0.0.1:6443/readyz"];
+        let is_ready = log.matches("health=Ready").count() >= 3
+            || (knows_all && client.output("curl", &probe).status.success());
+        is_ready.then_some(()).ok_or(log)
     });
     let flags = [
         "--kubeconfig",
