@@ -9,7 +9,6 @@
 
 use crate::cache::Filter;
 use crate::ownership::{Next, Ownership};
-use crate::permits::{self, Kept};
 use crate::state::{State, Waiting};
 use crate::verbs::change_object;
 use crate::writer::Writer;
@@ -59,9 +58,7 @@ pub(crate) async fn charge(
             dry_run: writer.dry_run,
             outcome,
         });
-        // The batch before this one may be waiting for a webhook.
-        let serving = permits::wait_for(Kept::Review(new), Box::pin(queue.serving.lock()));
-        let serving = tokio::time::timeout_at(deadline, serving);
+        let serving = tokio::time::timeout_at(deadline, queue.serving.lock());
         let serving = serving.await.map_err(|_| too_long())?;
         match result.try_recv() {
             Ok(result) => return result,

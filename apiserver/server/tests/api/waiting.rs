@@ -69,46 +69,6 @@ async fn a_client_reads_and_writes_while_its_large_writes_wait_for_a_webhook() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_hold_no_seats_while_their_quota_waits_for_a_webhook() {
-    const WRITES: usize = 4;
-    const QUOTAS: &str = "/api/v1/namespaces/default/resourcequotas";
-    let (cluster, admin, ann) = with_user().await;
-    let hard = json!({"count/configmaps": "100"});
-    admin
-        .create(QUOTAS, json!({"metadata": {"name": "q"}, "spec": {"hard": hard}}))
-        .await;
-    let status = json!({"status": {"hard": hard, "used": {"count/configmaps": "0"}}});
-    assert_eq!(admin.merge(&format!("{QUOTAS}/q/status"), &status).await.0, 200);
-    let (gate, opened) = watch::channel(());
-    let webhook = WebhookServer::start(&cluster, move |request| {
-        if request["object"]["kind"] == "ResourceQuota" {
-            let _closed =
-                tokio::task::block_in_place(|| Handle::current().block_on(opened.clone().changed()));
-        }
-        json!({"allowed": request["object"]["kind"] != "Secret"})
-    })
-    .await;
-    let resources = ["secrets", "configmaps", "resourcequotas/status"];
-    let hook = webhook.hook("slow", &["*"], &resources, &json!({"timeoutSeconds": 30}));
-    install(&admin, "validating", "slow", vec![hook]).await;
-    let named = |name: &str| json!({"metadata": {"name": name}});
-    admin
-        .post_until("/api/v1/namespaces/default/secrets", named, |code, _| code == 400)
-        .await;
-    let before = webhook.seen().len();
-
-    let writes = join_all((0..WRITES).map(|number| ann.create(MAPS, named(&format!("map{number}")))));
-    let meanwhile = async {
-        until("all writes wait without a seat", async || {
-            webhook.seen().len() > before + WRITES && admin.gauge(SEATS).await == 0
-        })
-        .await;
-        drop(gate);
-    };
-    tokio::join!(writes, meanwhile);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_upload_holds_no_seat() {
     let (_cluster, admin, ann) = with_user().await;
     let socket = TokioNetwork.connect(&ann.address).await.expect("connects");
