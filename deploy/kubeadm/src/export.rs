@@ -1,5 +1,7 @@
 //! `trireme kubeadm export`: writes a running cluster's objects to an etcd snapshot on which kube-apiserver runs.
 
+mod handback;
+
 use super::settings::ENCRYPTION_FLAG;
 use super::snapshot;
 use anyhow::{Context as _, ensure};
@@ -22,7 +24,7 @@ use trireme_machines::cli::operations::Export;
 /// An existing file is then left unchanged.
 pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     let Some(file) = &options.file else {
-        return super::way_back::run(options, open).await;
+        return handback::run(options, open).await;
     };
     // The magic number of bbolt follows the header of the first page.
     files::ensure_replaceable(file, "a snapshot", 16, &0xED0C_DAED_u32.to_le_bytes())?;

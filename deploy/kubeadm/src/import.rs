@@ -4,10 +4,12 @@
 //! - Everything is translated and reported before the machine changes. From then on, an import is a restore.
 //! - The cluster keeps its kubelets, service proxy, DNS and network plugin. So this machine gets no agent.
 
+mod takeover;
+
 use super::progress::Progress;
 use super::settings::{Carried, ENCRYPTION_FLAG};
 use super::snapshot::{self, Tally};
-use super::{flags, handover, others, takeover};
+use super::{flags, handover, others};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
 use clap::Parser as _;

@@ -14,7 +14,5 @@ mod progress;
 mod settings;
 mod snapshot;
 mod static_pods;
-mod takeover;
 #[cfg(test)]
 mod tests;
-mod way_back;

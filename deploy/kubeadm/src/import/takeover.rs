@@ -1,12 +1,12 @@
 //! `trireme kubeadm import` without a snapshot: stops kubeadm's control plane, and starts it again if the
 //! import fails.
 
-use super::etcd::{self, Etcd};
-use super::handover;
-use super::import::{self, Translated};
-use super::kubeadm::{API_SERVER, Component, ETCD};
-use super::progress::Progress;
-use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
+use crate::etcd::{self, Etcd};
+use crate::handover;
+use crate::import::{self, Translated};
+use crate::kubeadm::{API_SERVER, Component, ETCD};
+use crate::progress::Progress;
+use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
 use anyhow::{Context as _, bail, ensure};
 use std::cell::Cell;
 use std::path::PathBuf;

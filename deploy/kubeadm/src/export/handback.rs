@@ -3,12 +3,12 @@
 //! Only the last server restores etcd. The others join that etcd without their old data, so there
 //! is one cluster.
 
-use super::etcd::{self, Change, Etcd};
-use super::kubeadm::{API_SERVER, Component, ETCD};
-use super::progress::Progress;
-use super::settings::ENCRYPTION_FLAG;
-use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
-use super::{export, handover};
+use crate::etcd::{self, Change, Etcd};
+use crate::kubeadm::{API_SERVER, Component, ETCD};
+use crate::progress::Progress;
+use crate::settings::ENCRYPTION_FLAG;
+use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
+use crate::{export, handover};
 use anyhow::{Context as _, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use std::path::Path;
@@ -385,7 +385,7 @@ impl WayBack<'_> {
         if let Some(reason) = due(RENEWAL_WINDOW)? {
             // kubeadm would renew the kubeconfigs of its own directory, whichever is named.
             ensure!(
-                directory == Path::new(super::kubeadm::DIRECTORY),
+                directory == Path::new(crate::kubeadm::DIRECTORY),
                 "{reason}; renew it first"
             );
             let renewing = async { command::run("kubeadm", &["certs", "renew", "all"]).context(reason) };
