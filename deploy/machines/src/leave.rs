@@ -93,7 +93,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             let store = servers::store(&machine.env, server)?;
             steps.step("leaving the store", store.remove(id)).await.context(
                 "the store needs a quorum without this server. `trireme server list` shows which \
-                 servers are down, and `trireme remove` removes a lost one",
+                 servers are down, and `trireme remove --server` removes a lost one",
             )?;
         }
         tells = departure.tells_cluster;
@@ -117,7 +117,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         machine.tell_cluster(&steps).await;
     } else if !options.delete_cluster {
         println!(
-            "  the cluster isn't told; if it still lists this machine, use `trireme remove` or `kubectl delete node`"
+            "  the cluster isn't told; if it still lists this machine, use `trireme remove --server` or `kubectl delete node`"
         );
     }
     if machine.agent.is_some() || machine.server.as_ref().is_some_and(|server| !server.store_only) {

@@ -120,7 +120,7 @@ pub async fn withdraw(env: &Env, server: &Server) {
     let removing = async { remove(&StoreClient::new(env, server)?, &server.address.to_string()).await };
     if let Err(error) = removing.await {
         println!(
-            "  the cluster still counts this server ({error:#}); `trireme remove {}` on another one removes it",
+            "  the cluster still counts this server ({error:#}); `trireme remove --server {}` on another one removes it",
             server.name
         );
     }

@@ -29,7 +29,7 @@ pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
     let current = quorum::find(&Env::production(), &Pki::new(pki), &others).await?;
     if let Some(current) = current.filter(|current| current.lists(&own)) {
         bail!(
-            "the store still has a quorum: its member at {} works. `trireme remove` removes lost servers",
+            "the store still has a quorum: its member at {} works. `trireme remove --server` removes lost servers",
             current.endpoint
         );
     }

@@ -100,7 +100,7 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
     if let Some(node) = user.and_then(|user| user.strip_prefix(NODE_PREFIX)) {
         ensure!(
             !is_server(&store, node).await?,
-            "{node} is a server of the cluster; `trireme remove {node}` removes it and revokes its node's certificate"
+            "{node} is a server of the cluster; `trireme remove --server {node}` removes it and revokes its node's certificate"
         );
     }
     let list = stored::add(&store, &revoked, revocation).await?;

@@ -196,6 +196,11 @@ pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
     let Some(mut endpoints) = find(name).or(dedicated) else {
         return revocation::remove(options).await;
     };
+    // A script that cleans up silent nodes must not remove a server that is only cut off.
+    ensure!(
+        options.server,
+        "{name} is a server; if it is lost for good, add --server"
+    );
     // The machine isn't lost while its agent runs. Its Node would still look ready just after a power cut.
     let hosts = endpoints.iter().map(|endpoint| host(endpoint));
     let hosts = hosts.chain(node.as_ref().and_then(api::internal_address));
@@ -290,7 +295,7 @@ pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow:
     }
     if has_node {
         revoke_node(&notes, name).await.with_context(|| {
-            format!("failed to revoke the node's certificate; run `trireme remove {name}`")
+            format!("failed to revoke the node's certificate; run `trireme remove --server {name}`")
         })?;
         let client = client_of(&env, admin)?;
         api::delete_node(&client, name)

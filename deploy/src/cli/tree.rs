@@ -50,7 +50,7 @@ pub(super) fn visible(declared: &Command) -> Command {
         .subcommands(declared.get_subcommands().filter(stays))
         .subcommands([
             group(SERVER, "List or repair the servers of a cluster")
-                .after_help("`trireme run server --help` lists a server's flags. `trireme remove` removes a lost server.")
+                .after_help("`trireme run server --help` lists a server's flags. `trireme remove --server` removes a lost server.")
                 .subcommands(actions),
             group("kubeadm", "Migrate a cluster from kubeadm, or back to it"),
             group(

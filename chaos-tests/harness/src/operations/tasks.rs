@@ -170,11 +170,11 @@ pub fn day_two(program: &Path, pause: Duration) -> Report {
     );
     work.task(
         "remove a server that has died",
-        "trireme remove m3",
+        "trireme remove --server m3",
         false,
         || {
             third.kill();
-            first.trireme(&format!("remove {}", third.name()));
+            first.trireme(&format!("remove --server {}", third.name()));
         },
     );
     let mut report = work.stop(std::slice::from_ref(&first));

@@ -124,7 +124,7 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
     // Of the third server, only the Node is left.
     let get_node = format!("get node {gone} --ignore-not-found");
     server.kubectl_until(&get_node, |node| node.contains("NotReady"));
-    let said = server.trireme(&format!("remove {gone}"));
+    let said = server.trireme(&format!("remove --server {gone}"));
     assert!(said.contains("are revoked"), "{said}");
     assert_eq!(server.kubectl(&get_node), "");
 }

@@ -76,11 +76,13 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
     machines[1].run("sh", &["-c", damage]);
     let name = machines[2].name().to_owned();
     machines[2].kill();
-    let removed = machines[1].refuses(&format!("remove {name}"));
+    let refusal = machines[1].refuses(&format!("remove {name} --force"));
+    assert!(refusal.contains("--server"), "{refusal}");
+    let removed = machines[1].refuses(&format!("remove --server {name}"));
     assert!(removed.contains("has left the store"), "{removed}");
     assert!(removed.contains("failed to revoke"), "{removed}");
     machines[1].trireme("keys unrevoke --all");
-    machines[1].trireme(&format!("remove {name}"));
+    machines[1].trireme(&format!("remove --server {name}"));
     machines[1].kubectl("create configmap after-removal");
     // It boots, and its node stays out.
     machines[2].start("agent --config /etc/trireme/agent.yaml");

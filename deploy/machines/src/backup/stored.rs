@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 10;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the server {0} runs {1}, unlike this program, so it may not know roles and would save no backups. Finish the \
-     upgrade, run `trireme server remove {0}` if it is lost, or give the bucket a credentials file"
+     upgrade, run `trireme remove --server {0}` if it is lost, or give the bucket a credentials file"
 )]
 pub struct MixedReleases(String, String);
 

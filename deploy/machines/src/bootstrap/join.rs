@@ -447,7 +447,7 @@ impl<'a> Joining<'a> {
         if let Some(other) = members.iter().find(is_other) {
             bail!(
                 "the store has a member {} already, at {}. Give this machine another name with --name. If the other one is \
-                 gone, run `trireme remove {0}` on a server first",
+                 gone, run `trireme remove --server {0}` on a server first",
                 other.name,
                 other.peer_urls.join(", ")
             );

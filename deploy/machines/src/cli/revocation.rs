@@ -69,6 +69,9 @@ pub struct Selection {
 pub struct Remove {
     /// Name of its node, or a name or address from `trireme server list`
     pub name: String,
+    /// Allow it to be a server or a store member
+    #[arg(long)]
+    pub server: bool,
     /// Remove it even if it is running; its pods then keep running until you stop the machine
     #[arg(long)]
     pub force: bool,
