@@ -29,3 +29,4 @@ pub mod sealed;
 pub mod settings;
 pub mod shipping;
 pub mod verify;
+pub mod volumes;

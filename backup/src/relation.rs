@@ -32,7 +32,7 @@ pub enum Tie {
 pub enum Refusal {
     #[error(
         "this machine belongs to the cluster that saved the backup, and a copy here would use its volumes; choose \
-         another machine, or run `trireme leave` first"
+         another machine"
     )]
     CopyOnMember,
     #[error(

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_formats::backup_policy::S3;
-use trireme_formats::identity::ClusterId;
+use trireme_formats::identity::{ClusterId, Identity};
 use trireme_host::files;
 
 pub const MAX_SEGMENT_BYTES: u64 = 256 << 20;
@@ -108,11 +108,33 @@ fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
         .min()
 }
 
-/// Whether `cluster`, or a store without a record, is shipping its changes to the prefix.
+/// The stores whose writes are of interest.
+#[derive(Clone, Copy)]
+pub enum Writers<'a> {
+    /// Those of this cluster, and those without a record.
+    Cluster(ClusterId),
+    /// Those of the same cluster that come from another restore than this one.
+    Besides(&'a Identity),
+}
+
+impl Writers<'_> {
+    fn include(self, writer: Option<&Identity>) -> bool {
+        match self {
+            Self::Cluster(id) => writer.is_none_or(|writer| writer.id == id),
+            Self::Besides(own) => writer.is_some_and(|writer| writer.id == own.id && writer != own),
+        }
+    }
+}
+
+/// Whether one of the `writers` is shipping its changes to the prefix.
 /// It watches for a few seconds, and writes nothing.
-pub async fn is_being_written(s3: &S3, connection: &Connection, cluster: ClusterId) -> anyhow::Result<bool> {
+pub async fn is_being_written(
+    s3: &S3,
+    connection: &Connection,
+    writers: Writers<'_>,
+) -> anyhow::Result<bool> {
     let bucket = Bucket::open(s3, connection).await?;
-    let before = ends(&bucket, cluster).await?;
+    let before = ends(&bucket, writers).await?;
     if before
         .iter()
         .all(|(_, time)| *time < Timestamp::now() - MAX_CLOCK_SKEW)
@@ -122,22 +144,17 @@ pub async fn is_being_written(s3: &S3, connection: &Connection, cluster: Cluster
     let deadline = Instant::now() + MAX_CHANGE_INTERVAL.unsigned_abs();
     while Instant::now() < deadline {
         sleep(Duration::from_secs(2)).await;
-        if ends(&bucket, cluster).await? != before {
+        if ends(&bucket, writers).await? != before {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns the last revision of each store that may be of `cluster`, and its time.
-async fn ends(bucket: &Bucket, cluster: ClusterId) -> anyhow::Result<Vec<(i64, Timestamp)>> {
+/// Returns the last revision of each of the `writers`, and its time.
+async fn ends(bucket: &Bucket, writers: Writers<'_>) -> anyhow::Result<Vec<(i64, Timestamp)>> {
     let mut catalog = catalog::read(bucket).await?;
-    catalog.retain(|_, writer| {
-        writer
-            .identity
-            .as_ref()
-            .is_none_or(|identity| identity.id == cluster)
-    });
+    catalog.retain(|_, writer| writers.include(writer.identity.as_ref()));
     let mut ends = Vec::new();
     for backup in catalog.values().filter_map(|writer| writer.backups.last()) {
         let last = catalog::segments(bucket, backup, backup.revision).await?.pop();
@@ -282,7 +299,11 @@ mod tests {
             mock.objects().insert(format!("b/{}", backup.name()), Vec::new());
         };
         add(1, Timestamp::UNIX_EPOCH);
-        assert!(!is_being_written(&s3, &connection, ClusterId(7)).await.unwrap());
+        assert!(
+            !is_being_written(&s3, &connection, Writers::Cluster(ClusterId(7)))
+                .await
+                .unwrap()
+        );
         let shipping = async {
             for revision in 2..i64::MAX {
                 add(revision, Timestamp::now());
@@ -291,7 +312,7 @@ mod tests {
         };
         tokio::select! {
             () = shipping => unreachable!(),
-            found = is_being_written(&s3, &connection, ClusterId(7)) => assert!(found.unwrap()),
+            found = is_being_written(&s3, &connection, Writers::Cluster(ClusterId(7))) => assert!(found.unwrap()),
         }
     }
 
@@ -308,5 +329,25 @@ mod tests {
             (rekeyed(&all, &all[1]), rekeyed(&all, &all[4])),
             (Some(all[4].time), None)
         );
+    }
+
+    #[test]
+    fn a_former_server_watches_for_its_successor_alone() {
+        use trireme_formats::identity::Relation;
+        let own = Identity {
+            id: ClusterId(7),
+            ancestors: Vec::new(),
+        };
+        let [successor, copy] = [Relation::Successor, Relation::Copy].map(|relation| {
+            own.restored(
+                relation,
+                Some(1),
+                Timestamp::UNIX_EPOCH,
+                &support::Random::from_os(),
+            )
+        });
+        let found = [Some(&successor), Some(&copy), Some(&own), None]
+            .map(|writer| Writers::Besides(&own).include(writer));
+        assert_eq!(found, [true, false, false, false]);
     }
 }

@@ -37,6 +37,7 @@ use trireme_backup::handover;
 use trireme_backup::relation::Tie;
 use trireme_backup::replay::{self, Wanted};
 use trireme_backup::verify::rebuild_store;
+use trireme_backup::volumes;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::identity::Relation;
@@ -189,7 +190,18 @@ async fn open(
             ),
         }
     }
-    Ok((source.plan(env, options, machine.clone(), former)?, snapshot))
+    let plan = source.plan(env, options, machine.clone(), former)?;
+    if plan.amendment.relation == Relation::Copy
+        && plan.settings.agent.is_some()
+        && let Some(directory) = volumes::find_local(&snapshot, &plan.decrypted.codec)?
+    {
+        bail!(
+            "this machine has volumes of the original, such as {}, and a copy would write to them. Choose another \
+             machine, add --no-node, or add --take-over if the original is lost",
+            directory.display()
+        );
+    }
+    Ok((plan, snapshot))
 }
 
 /// Prints what a restore takes back in the running cluster of `server`.

@@ -10,11 +10,11 @@ use support::Env;
 use trireme_backup::bucket::Connection;
 use trireme_backup::record::{ClusterRecord, Field};
 use trireme_backup::relation::Tie;
-use trireme_backup::replay::is_being_written;
+use trireme_backup::replay::{Writers, is_being_written};
 use trireme_backup::settings::Settings;
 use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::Server;
-use trireme_config::identity::Relation;
+use trireme_config::identity::{Identity, Relation};
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_host::output::explain;
@@ -57,8 +57,28 @@ pub async fn check(
     }
     if !stops_original {
         remarks.extend(refuse_if_shipping(record, given.as_ref(), is_take_over).await?);
+    } else if let Some(own) = &plan.own_identity {
+        remarks.extend(refuse_if_replaced(record, own).await?);
     }
     Ok(remarks)
+}
+
+/// Fails if another restore has replaced this machine's cluster, and works. This one would end its backups.
+async fn refuse_if_replaced(record: &ClusterRecord, own: &Identity) -> anyhow::Result<Option<String>> {
+    let Some((s3, connection)) = record.schedule.as_ref().and_then(Settings::bucket) else {
+        return Ok(None);
+    };
+    match is_being_written(s3, connection, Writers::Besides(own)).await {
+        Ok(true) => bail!(
+            "the cluster was restored elsewhere, and still works: it is writing to its bucket. Stop those servers \
+             first, or rehearse on another machine"
+        ),
+        Ok(false) => Ok(None),
+        Err(error) => Ok(Some(format!(
+            "WARNING: it is unknown whether the cluster was restored elsewhere: {}",
+            explain(&error)
+        ))),
+    }
 }
 
 /// Fails if an API server of the original answers. A firewall may hide its store, and a rotation its keys.
@@ -143,7 +163,7 @@ async fn refuse_if_shipping(
     given: Option<&S3>,
     is_take_over: bool,
 ) -> anyhow::Result<Option<String>> {
-    let cluster = record.identity.id;
+    let cluster = Writers::Cluster(record.identity.id);
     let is_shipping = match (record.schedule.as_ref().and_then(Settings::bucket), given) {
         (Some((s3, connection)), _) => is_being_written(s3, connection, cluster).await,
         (None, Some(s3)) => is_being_written(s3, &Connection::read(s3)?, cluster).await,
@@ -172,7 +192,7 @@ async fn refuse_if_shipping(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trireme_config::identity::{ClusterId, Identity};
+    use trireme_config::identity::ClusterId;
 
     #[tokio::test]
     async fn an_unreadable_schedule_does_not_show_that_the_original_has_stopped() {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use trireme_backup::archive::Contents;
 use trireme_backup::record::{ClusterRecord, Field};
 use trireme_backup::relation::{self, Addresses, Tie};
-use trireme_config::identity::{ClusterId, Relation};
+use trireme_config::identity::{ClusterId, Identity, Relation};
 use trireme_config::saved::server_of;
 use trireme_config::store::StoreClient;
 use trireme_host::ip::{self, ELSEWHERE};
@@ -92,6 +92,7 @@ pub struct Source {
     pub contents: Contents,
     pub decrypted: Decrypted,
     pub tie: Tie,
+    own_identity: Option<Identity>,
     servers: Vec<IpAddr>,
     pub relation: Relation,
     reason: &'static str,
@@ -109,6 +110,8 @@ pub struct Plan {
     pub settings: Settings,
     pub amendment: Amendment,
     pub tie: Tie,
+    /// The identity in this machine's record, if that is of the backup's cluster.
+    pub own_identity: Option<Identity>,
     /// The addresses of the original's servers.
     pub servers: Vec<IpAddr>,
     /// What to tell the user.
@@ -172,12 +175,19 @@ impl Source {
             remarks.push(format!(
                 "WARNING: it replaces another cluster on this machine, {other}"
             ));
+        } else if !is_proven && !is_member && !machine.directories.parts().is_empty() {
+            remarks.push("WARNING: it replaces another cluster on this machine".to_owned());
         }
         let mut source = Self {
             record: ClusterRecord::from_snapshot(snapshot, codec, inventory.identity.clone())?,
             contents,
             decrypted,
             tie,
+            own_identity: own
+                .record
+                .as_ref()
+                .filter(|_| is_proven)
+                .map(|own| own.identity.clone()),
             servers: addresses.servers,
             relation,
             reason,
@@ -285,6 +295,7 @@ impl Source {
                 now,
             },
             tie: self.tie,
+            own_identity: self.own_identity,
             servers: self.servers,
             remarks,
         })
