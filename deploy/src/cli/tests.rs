@@ -249,7 +249,8 @@ fn every_command_and_flag_of_0_3_0_is_parsed() {
     for entry in include_str!("commands-0.3.0.txt").lines().skip(1) {
         let (path, flags) = entry.split_once(':').unwrap();
         for flag in flags.split_whitespace().chain([""]) {
-            let line = words(&format!("{path} {flag} --help").replace('=', "=1"));
+            let value = if flag.starts_with("--") { "=1" } else { " 1" };
+            let line = words(&format!("{path} {flag} --help").replace('=', value));
             assert_eq!(tree::to_original(line.clone()), line);
             match program
                 .try_get_matches_from_mut(&line)
