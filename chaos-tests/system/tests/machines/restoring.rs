@@ -124,7 +124,7 @@ fn damage_is_not_taken_for_absence(server: &mut Machine, spare: &mut Machine) {
         has(&spare.refuses(line), "trireme/revocations");
     }
     spare.start_until_ready(&format!("{RESTORE} --allow-partial"));
-    spare.says("the list of revocations is damaged", 1);
+    spare.says("WARNING: the list of revocations is damaged", 1);
     spare.trireme("keys revoked");
     assert_eq!(etcdctl(spare, &format!("get {volume}")), "");
 }

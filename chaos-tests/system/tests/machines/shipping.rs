@@ -74,7 +74,11 @@ fn backups_repair_themselves_and_no_stranger_hides_them() {
     let said = stranger.refuses(&format!("{restore} --at 2d"));
     assert!(said.contains("the oldest backup"), "{said}");
     stranger.start_until_ready(&restore);
-    stranger.says(&format!("run `trireme join {}`", stranger.address), 1);
+    let advice = stranger.says("on each worker", 1);
+    assert!(
+        advice.ends_with(&format!("`trireme join {}`", stranger.address)),
+        "{advice}"
+    );
     // The successor neither counts nor prunes the backups of the machine's former cluster.
     await_file(&stranger, Some(&disowned));
     let own = stranger.run("cat", &["/etc/trireme/scheduled-backups.json"]);

@@ -132,7 +132,7 @@ pub fn a_mount_ends_and_its_files_outlive_the_cluster(world: World) {
         ["mine", "mine"]
     );
     assert!(!Path::new(&file).exists(), "the mount has reached the host");
-    is_refused(&world, &["mount", &argument], "another `trireme node mount`");
+    is_refused(&world, &["mount", &argument], "another `trireme node mount -p");
     kill_process(Pid::from_child(&first), Signal::INT).expect("signalled");
     assert!(first.wait().expect("ended").success());
     assert_eq!(read(&world, "1", &file), "");
