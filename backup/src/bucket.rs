@@ -29,12 +29,12 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-use support::tls::{ClientTls, Trust};
 use support::{Env, Network};
 use tokio::time::timeout;
 use transport::{Transport, cause};
 use trireme_formats::backup_policy::S3;
 use trireme_host::files;
+use trireme_tls::{ClientTls, Trust};
 
 const PART: u64 = 8 << 20;
 const MAX_PARTS: u64 = 10_000;

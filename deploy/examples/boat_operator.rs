@@ -24,8 +24,8 @@ use serde_json::{Value, json};
 use std::fs::read_to_string;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{Identity, ServerTls};
 use support::{Env, Network as _, TokioNetwork};
+use trireme_tls::{Identity, ServerTls};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const CERTIFICATE: &str = "/certificate";

@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::BoxedIo;
-use support::tls::ClientTls;
+use trireme_tls::ClientTls;
 
 /// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use kubeview::core_v1::Node;
 use std::net::IpAddr;
 use std::time::Duration;
 use support::BoxedIo;
-use support::tls::{ClientTls, is_from_another_ca};
+use trireme_tls::{ClientTls, is_from_another_ca};
 
 /// Marks a user's request that is sent on with this server's certificate. API servers refuse it. A node
 /// reports its own address, and with that of an API server it would turn `nodes/proxy` into an
@@ -220,7 +220,7 @@ fn join(host: &str, port: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Backend, KubeletConfig, Protocol};
-    use support::tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
+    use trireme_tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
 
     #[tokio::test]
     async fn a_self_signed_node_is_accepted_only_if_the_server_or_the_request_says_so() {

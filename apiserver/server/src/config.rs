@@ -3,7 +3,7 @@
 use apiserver_core::admission::{DefaultTolerations, Plugins, PodSecurityConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use support::tls::{ClientTls, Identity, IdentityFiles};
+use trireme_tls::{ClientTls, Identity, IdentityFiles};
 
 /// The settings of an API server. The replicas of one cluster share all of them except the addresses and the
 /// serving certificate.

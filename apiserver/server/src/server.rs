@@ -23,10 +23,10 @@ use kuberules::built_in::Disabled;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use support::tls::{ServerTls, TlsPolicy};
 use support::{Env, Listener};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use trireme_tls::{ServerTls, TlsPolicy};
 
 /// An API server. Replicas share nothing but the store.
 pub struct ApiServer {

@@ -16,9 +16,9 @@ use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Network;
-use support::tls::ClientTls;
 use tokio::time::timeout;
 use trireme_host::output::explain;
+use trireme_tls::ClientTls;
 
 /// How long a server may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);

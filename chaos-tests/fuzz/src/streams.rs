@@ -3,9 +3,10 @@
 use crate::Target;
 use kubestream::spdy::{Role, Session};
 use std::io::Cursor;
-use support::{AnyAuthority, BoxedIo};
+use support::BoxedIo;
 use tokio::io::{copy, join, sink};
 use tokio::task::JoinSet;
+use trireme_grpc::AnyAuthority;
 
 pub const SPDY: Target = Target {
     name: "spdy",

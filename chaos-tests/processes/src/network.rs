@@ -5,8 +5,8 @@ use async_trait::async_trait;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use support::tls::ClientTls;
 use support::{BoxedIo, Env, Listener, Network, Random, TokioNetwork};
+use trireme_tls::ClientTls;
 
 /// The port on which the store listens for clients.
 const STORE: &str = "2379";

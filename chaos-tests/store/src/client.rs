@@ -69,7 +69,7 @@ impl Client {
         let env = &self.env;
         self.channels
             .entry(member)
-            .or_insert_with(|| support::grpc_channel(env, &format!("{member}:2379"), None))
+            .or_insert_with(|| trireme_grpc::grpc_channel(env, &format!("{member}:2379"), None))
             .clone()
     }
 

@@ -86,7 +86,7 @@ pub async fn observe(
 }
 
 fn connect(env: &Env, member: &str) -> Channel {
-    support::grpc_channel(env, &format!("{member}:2379"), None)
+    trireme_grpc::grpc_channel(env, &format!("{member}:2379"), None)
 }
 
 async fn status(channel: Channel) -> Result<StatusResponse, Status> {

@@ -15,11 +15,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use support::tls::ClientTls;
 use support::{Network as _, TokioNetwork};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use trireme_host::output::explain;
 use trireme_host::requests;
+use trireme_tls::ClientTls;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The request timeout is `--max-outage`, clamped to this minimum and maximum.

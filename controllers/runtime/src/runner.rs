@@ -51,7 +51,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubeclient::RequestError;
 use std::sync::Arc;
-use support::tls::TlsError;
+use trireme_tls::TlsError;
 
 /// What a controller gets for each reconciliation, in addition to its caches.
 pub struct Context {

@@ -25,8 +25,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 use trireme_host::files;
+use trireme_tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 
 pub use crate::flags::API_PORT;
 /// Upstream's default for `--cluster-signing-duration`.

@@ -22,8 +22,8 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
-use support::tls::{CertificateAuthority, ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 use trireme_host::{files, ip};
+use trireme_tls::{CertificateAuthority, ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 
 /// The name under which the binary takes these flags.
 pub const PROGRAM: &str = "kube-apiserver";

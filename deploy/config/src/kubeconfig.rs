@@ -19,8 +19,8 @@ use kubeclient::Credentials;
 use kubeconfig::{Kubeconfig, Pem};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
-use support::tls::Identity;
 use trireme_host::{files, sudo, yaml_edit};
+use trireme_tls::Identity;
 
 const IN_HOME: &str = ".kube/config";
 /// Kubeconfig keys whose values aren't strings.
@@ -182,7 +182,7 @@ pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
         ]);
         // The fabric8 client takes every key in PKCS#8 for RSA.
         let key = &entry.identity.key_pem;
-        let key = support::tls::to_sec1(key).unwrap_or_else(|| key.clone());
+        let key = trireme_tls::to_sec1(key).unwrap_or_else(|| key.clone());
         let user = mapping([
             (
                 "client-certificate-data",
@@ -261,7 +261,7 @@ fn mapping<const N: usize>(entries: [(&str, Value); N]) -> Mapping {
 mod tests {
     use super::{Entry, Source, add, remove};
     use serde_json::Value;
-    use support::tls::Identity;
+    use trireme_tls::Identity;
 
     const THEIRS: &str = "apiVersion: v1\nkind: Config\nclusters:\n- name: prod\n  cluster: {server: https://prod}\n\
                           users: []\ncontexts: null\ncurrent-context: prod\npreferences: {colors: true}\n";

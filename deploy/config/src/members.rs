@@ -17,12 +17,12 @@ use proto::etcdserverpb::{
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 pub use trireme_formats::member::{DEDICATED, KnownMember, host_and_port};
 use trireme_host::{files, ip};
+use trireme_tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
 
 /// Port on which a member serves clients.
 pub const CLIENT_PORT: u16 = 2379;
@@ -235,7 +235,7 @@ impl Members {
 
     /// Returns a channel to the member at `endpoint`.
     pub fn channel(&self, endpoint: &str) -> Channel {
-        support::grpc_channel(&self.env, endpoint, Some(self.tls.clone()))
+        trireme_grpc::grpc_channel(&self.env, endpoint, Some(self.tls.clone()))
     }
 }
 

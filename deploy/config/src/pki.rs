@@ -22,8 +22,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Random;
-use support::tls::{CertificateAuthority, CertificateRequest, Identity, IdentityFiles, Usage};
 use trireme_host::files;
+use trireme_tls::{CertificateAuthority, CertificateRequest, Identity, IdentityFiles, Usage};
 
 pub use certificate::{is_issued_by, is_key_of, names_in};
 pub use holder::{Holder, Names, OF_SERVERS, OF_STORES};
@@ -172,7 +172,7 @@ impl Pki {
                 let lacks = |endpoint: &String| !present.names.contains(endpoint);
                 let is_incomplete = lacks(&names.of_service()) || endpoints.iter().any(lacks);
                 // Without the key of its CA, an outdated certificate stays in use.
-                let is_outdated = support::tls::is_outdated(&text)
+                let is_outdated = trireme_tls::is_outdated(&text)
                     && self.authority(holder.ca()).is_ok_and(|ca| ca.is_issuer_of(&text));
                 is_outdated || present.is_due(now) || **holder == Holder::ApiServer && is_incomplete
             })
@@ -352,7 +352,7 @@ impl Pki {
                 // in a new cluster.
                 && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
-            let outdated = support::tls::is_outdated(&text) && authority.is_issuer_of(&text);
+            let outdated = trireme_tls::is_outdated(&text) && authority.is_issuer_of(&text);
             // A crash between the two writes below leaves a key that doesn't fit.
             let fits = files::read(&files.key)
                 .and_then(|key| is_key_of(&key, &text))

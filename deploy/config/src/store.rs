@@ -65,7 +65,7 @@ impl StoreClient {
         let options = server.apiserver(&members::known(&server.keys.pki)?)?;
         let tls = store_tls(&options)?;
         let member = |endpoint: String| {
-            let channel = support::grpc_channel(env, &endpoint, tls.clone());
+            let channel = trireme_grpc::grpc_channel(env, &endpoint, tls.clone());
             (endpoint, channel)
         };
         Ok(Self {

@@ -14,10 +14,10 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, Identity};
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 use trireme_config::members::host_and_port;
+use trireme_tls::{ClientTls, Identity};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -92,7 +92,7 @@ impl Etcd {
     }
 
     async fn list(&self) -> Result<Vec<Member>, Status> {
-        let channel = support::grpc_channel(&self.env, &self.options.endpoint, self.tls.clone());
+        let channel = trireme_grpc::grpc_channel(&self.env, &self.options.endpoint, self.tls.clone());
         // Before etcd 3.5, only a read makes the member catch up.
         let read = RangeRequest {
             key: "health".into(),
@@ -105,7 +105,7 @@ impl Etcd {
     }
 
     pub async fn change(&self, change: Change<'_>) -> anyhow::Result<()> {
-        let channel = support::grpc_channel(&self.env, &self.options.endpoint, self.tls.clone());
+        let channel = trireme_grpc::grpc_channel(&self.env, &self.options.endpoint, self.tls.clone());
         let mut cluster = ClusterClient::new(channel);
         match change {
             Change::AddLearner(url) => {

@@ -21,7 +21,6 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
-use support::tls::CertificateAuthority;
 use trireme_backup::archive::Contents;
 use trireme_config::api;
 use trireme_config::flags::{Cli, Command, ServerRole};
@@ -35,6 +34,7 @@ use trireme_machines::doctor::{self, Subject};
 use trireme_machines::restore::{self, Exchange, Settings};
 use trireme_machines::{systemd, unfinished};
 use trireme_roles::components;
+use trireme_tls::CertificateAuthority;
 
 /// The name of the `EncryptionConfiguration` in the PKI directory.
 /// It is copied there, because `kubeadm reset` may delete the original.

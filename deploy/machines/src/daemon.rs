@@ -22,9 +22,8 @@ use kvstore_server::{Member, MemberError};
 use nodeagent_server::CertificatePurpose;
 use prometheus::Registry;
 use std::process::ExitCode;
+use support::Env;
 use support::panics::supervise;
-use support::traces::TraceExport;
-use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
@@ -35,6 +34,7 @@ use trireme_roles::components;
 use trireme_roles::member::{self, REMOVED};
 use trireme_roles::supervisor::Supervisor;
 use trireme_roles::{balancer, clock, server_label, threads, traces};
+use trireme_telemetry::traces::TraceExport;
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
@@ -172,7 +172,7 @@ fn until_stopped_on<F>(
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    telemetry::init(telemetry::Format::Text);
+    trireme_telemetry::init(trireme_telemetry::Format::Text);
     support::panics::install_hook();
     let _inside = runtime.enter();
     // This guard must be dropped before the runtime, because sending the last spans to the

@@ -15,11 +15,11 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::ClientTls;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use trireme_tls::ClientTls;
 use x509_parser::extensions::GeneralName;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -175,9 +175,9 @@ mod tests {
     use super::UnverifiedServer;
     use crate::token::authority_hash;
     use jiff::Timestamp;
-    use support::tls::{Identity, ServerTls};
     use support::{Env, Random};
     use trireme_config::pki::{Holder, Pki};
+    use trireme_tls::{Identity, ServerTls};
 
     fn keys() -> (tempfile::TempDir, Pki) {
         let directory = tempfile::tempdir().expect("a directory");

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 use support::prometheus::{declare, describe, sample};
-use support::tls::{Identity, IdentityFiles, ServerTls};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use trireme_config::pki::Pki;
 use trireme_host::files;
+use trireme_tls::{Identity, IdentityFiles, ServerTls};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";

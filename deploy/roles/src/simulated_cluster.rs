@@ -16,7 +16,7 @@ use serde_json::json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use support::{Env, telemetry};
+use support::Env;
 use tokio_util::sync::CancellationToken;
 use trireme_config::api;
 use trireme_config::flags::{Cni, Server};
@@ -43,7 +43,7 @@ impl SimulatedCluster {
     /// # Errors
     /// Returns the error of the first component that fails.
     pub fn run(&self) -> anyhow::Result<()> {
-        telemetry::init(telemetry::Format::Text);
+        trireme_telemetry::init(trireme_telemetry::Format::Text);
         support::panics::install_hook();
         runtime::multi_threaded()?.block_on(async { self.serve(support::shutdown_signal()?).await })
     }

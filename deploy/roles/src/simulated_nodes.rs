@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
-use support::{Env, telemetry};
+use support::Env;
 use tokio::task::JoinSet;
 use trireme_config::pki::Pki;
 use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNodes, node_name};
@@ -32,7 +32,7 @@ pub fn run(options: &SimulatedNodes) -> anyhow::Result<()> {
         options.count,
         options.first_port
     );
-    telemetry::init(telemetry::Format::Text);
+    trireme_telemetry::init(trireme_telemetry::Format::Text);
     support::panics::install_hook();
     process::allow_many_open_files();
     runtime::multi_threaded()?.block_on(async {

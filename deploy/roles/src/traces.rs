@@ -4,8 +4,8 @@
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use std::path::Path;
-use support::traces::TraceExport;
 use trireme_host::files;
+use trireme_telemetry::traces::TraceExport;
 
 const MILLION: u32 = 1_000_000;
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];

@@ -6,12 +6,12 @@ use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::path::{Path, PathBuf};
 use support::Env;
-use support::tls::{ClientTls, Identity, TlsError};
 use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
+use trireme_tls::{ClientTls, Identity, TlsError};
 
 /// The maximum size of a received message. It is generous, because servers choose the size of their chunks.
 const MAX_MESSAGE: usize = 64 << 20;
@@ -62,7 +62,7 @@ impl ConnectOptions {
             (None, _) | (Some(_), "http") => None,
             (Some(cacert), _) => Some(self.tls(cacert)?),
         };
-        let channel = support::grpc_channel(env, address.trim_end_matches('/'), tls);
+        let channel = trireme_grpc::grpc_channel(env, address.trim_end_matches('/'), tls);
         let token = self.token(channel.clone()).await?;
         Ok(MaintenanceClient::with_interceptor(channel, token).max_decoding_message_size(MAX_MESSAGE))
     }

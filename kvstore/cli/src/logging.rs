@@ -1,7 +1,7 @@
 //! `--log-level`, `--log-format`, `--log-outputs`.
 
 use crate::settings::Settings;
-use support::telemetry::{Format, INFO, Logging, Output, SILENCED};
+use trireme_telemetry::{Format, INFO, Logging, Output, SILENCED};
 
 /// The log level, format and outputs. An invalid value is replaced by etcd's default.
 pub fn from_settings(settings: &Settings) -> Logging {

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::{ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
-use support::traces::TraceExport;
-use support::{Env, telemetry};
+use support::Env;
+use trireme_telemetry::traces::TraceExport;
 
 /// Go's exit code for invalid flags.
 const USAGE_EXIT: u8 = 2;
@@ -151,7 +151,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
         Err(rejection) => {
             // The error may have occurred before logging was initialized.
             // Initializing it twice has no effect.
-            telemetry::init(telemetry::Format::Etcd);
+            trireme_telemetry::init(trireme_telemetry::Format::Etcd);
             tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE
         }
@@ -165,7 +165,7 @@ fn prepare(
     env: &Env,
 ) -> Result<(MemberConfig, Option<TraceExport>), ConfigError> {
     let settings = gather(settings, rest, surroundings)?;
-    telemetry::init_with(&logging::from_settings(&settings))
+    trireme_telemetry::init_with(&logging::from_settings(&settings))
         .map_err(|error| ConfigError(error.to_string()))?;
     support::panics::install_hook();
     let options = check(settings, surroundings)?;

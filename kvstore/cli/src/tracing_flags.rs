@@ -1,7 +1,7 @@
 //! `--enable-distributed-tracing` and related flags (etcd `server/embed/config_tracing.go`).
 
 use crate::settings::Settings;
-use support::traces::{TraceError, TraceExport};
+use trireme_telemetry::traces::{TraceError, TraceExport};
 
 const MILLION: u32 = 1_000_000;
 

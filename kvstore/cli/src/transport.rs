@@ -9,7 +9,7 @@ use std::error::Error as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
-use support::tls::{
+use trireme_tls::{
     Allowed, CertificateRequest, ClientTls, IdentityFiles, ServerTls, TlsError, TlsFiles, TlsPolicy,
     TlsVersion, Trust, Usage, is_cipher_suite, self_signed,
 };

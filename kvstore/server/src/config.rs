@@ -9,7 +9,7 @@ pub use maintenance::{AutoCompaction, CompactionPace, CorruptCheck};
 use kvstore_storage::RocksOptions;
 use std::path::PathBuf;
 use std::time::Duration;
-use support::tls::{ClientTls, ServerTls};
+use trireme_tls::{ClientTls, ServerTls};
 
 /// Where a member stores its state.
 #[derive(Clone)]

@@ -16,11 +16,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use support::AnyAuthority;
 use support::shortcut::{self, Body as Incoming, Calls, Offer, Shortcuts};
-use support::tls::{PeerIdentity, handshake_failure};
-use support::traces::Span;
-use support::{CoalescedStream, Listener, Security};
+use support::{CoalescedStream, Listener};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
@@ -29,6 +26,10 @@ use tonic::server::NamedService;
 use tower::BoxError;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
+use trireme_grpc::AnyAuthority;
+use trireme_grpc::Security;
+use trireme_telemetry::traces::Span;
+use trireme_tls::{PeerIdentity, handshake_failure};
 
 /// How long an HTTP/1 client may stay idle or take to send a request's headers (as in etcd).
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -257,7 +258,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let router = Arc::new(router);
-    let mut incoming = support::incoming_with(listener, security, move |remote, error| {
+    let mut incoming = trireme_grpc::incoming_with(listener, security, move |remote, error| {
         // Log as etcd does (`server/embed/config_logging.go`, `handshakeErr` and similar functions).
         let error = handshake_failure(error);
         match endpoint {
@@ -363,7 +364,7 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
     }
 }
 
-async fn connection(stream: support::Incoming, served: Served, limits: ConnectionLimits) {
+async fn connection(stream: trireme_grpc::Incoming, served: Served, limits: ConnectionLimits) {
     let stop = served.stop.clone();
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder

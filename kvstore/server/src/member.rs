@@ -53,9 +53,10 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Listener, Security, TaskSet};
+use support::{Env, Listener, TaskSet};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
+use trireme_grpc::Security;
 
 /// How long open streams may take to end after the services were stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

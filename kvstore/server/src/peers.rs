@@ -16,9 +16,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, is_from_another_ca};
 use tokio::time::Instant;
 use tonic::transport::Channel;
+use trireme_tls::{ClientTls, is_from_another_ca};
 
 /// The maximum size of a message between members, such as an append of many entries or a chunk of a snapshot.
 pub const MAX_PEER_MESSAGE: usize = 256 << 20;
@@ -102,7 +102,7 @@ impl Peers {
         let address = member.address();
         let open = member.lanes.entry(lane).or_insert_with(|| Open {
             channel: match lane {
-                Lane::Data => support::upload_channel(&self.env, &address, self.tls.clone()),
+                Lane::Data => trireme_grpc::upload_channel(&self.env, &address, self.tls.clone()),
                 Lane::Control | Lane::Requests => self.connect(&address),
             },
             responded: Instant::now(),
@@ -119,7 +119,11 @@ impl Peers {
     /// A new connection to member `id`. A message that gets stuck on it delays no other.
     pub fn unshared(&self, id: MemberId) -> RaftClient<Channel> {
         let address = self.known.lock().entry(id).or_default().address();
-        RaftClient::new(support::upload_channel(&self.env, &address, self.tls.clone()))
+        RaftClient::new(trireme_grpc::upload_channel(
+            &self.env,
+            &address,
+            self.tls.clone(),
+        ))
     }
 
     /// The shared connection that is used to ask a member for the hash of its data.
@@ -216,7 +220,7 @@ impl Peers {
     }
 
     fn connect(&self, address: &str) -> Channel {
-        support::grpc_channel(&self.env, address, self.tls.clone())
+        trireme_grpc::grpc_channel(&self.env, address, self.tls.clone())
     }
 }
 

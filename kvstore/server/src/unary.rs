@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use support::shortcut::Body as Incoming;
-use support::traces::Span;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
+use trireme_telemetry::traces::Span;
 
 /// A call in progress.
 pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;

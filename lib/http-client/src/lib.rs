@@ -25,9 +25,9 @@ use hyper::body::{Body, Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use std::io;
-use support::tls::ClientTls;
 use support::{BoxedIo, Network};
 use tokio_util::task::AbortOnDropHandle;
+use trireme_tls::ClientTls;
 
 /// How much of a body is read. A server whose body isn't read gets a broken pipe.
 const MAX_BODY_BYTES: usize = 10 << 10;

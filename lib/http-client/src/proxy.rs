@@ -16,8 +16,8 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
-use support::tls::{ClientTls, Trust};
 use support::{BoxedIo, Network};
+use trireme_tls::{ClientTls, Trust};
 
 /// How long the proxy waits for its turn. A firewall may drop direct connections without a response.
 const FALLBACK_DELAY: Duration = Duration::from_millis(500);

@@ -179,7 +179,7 @@ fn a_location_on_another_host_inherits_the_scheme() {
 
 #[tokio::test]
 async fn a_document_is_not_fetched_without_tls() {
-    let tls = support::tls::ClientTls::without_verification(None, &[]).unwrap();
+    let tls = trireme_tls::ClientTls::without_verification(None, &[]).unwrap();
     let dial = |_| std::future::ready(Err(std::io::ErrorKind::Unsupported.into())).boxed();
     let result = follow(
         &dial,

@@ -6,8 +6,8 @@ use parking_lot::{Mutex, RwLock};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use support::tls::{ClientTls, FileChecks, Identity, IdentityFiles, TlsError};
 use tokio::time::Instant;
+use trireme_tls::{ClientTls, FileChecks, Identity, IdentityFiles, TlsError};
 
 /// How often the client certificate's files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -235,7 +235,7 @@ mod tests {
     use crate::servers::Servers;
     use jiff::Timestamp;
     use std::time::{Duration, SystemTime};
-    use support::tls::{CertificateAuthority, CertificateRequest, IdentityFiles, Usage};
+    use trireme_tls::{CertificateAuthority, CertificateRequest, IdentityFiles, Usage};
 
     /// Every certificate is replaced at some point. This must not need a restart.
     #[tokio::test(start_paused = true)]

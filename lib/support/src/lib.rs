@@ -1,4 +1,4 @@
-//! Code that all components share: the injectable environment, TLS, gRPC, telemetry and backoff.
+//! What components run on: the injectable environment, tasks and their panic boundaries.
 //!
 //! Invariants:
 //! - Components open sockets, read the wall clock and use randomness only through [`Env`].
@@ -6,14 +6,11 @@
 //! - Monotonic time is `tokio::time::Instant`, which the simulation pauses and advances.
 //! - This crate depends on no component, and contains nothing specific to Kubernetes.
 
-mod any_authority;
 mod backoff;
 mod clock;
 mod cpu_share;
 mod env;
-mod grpc;
 mod hand_over;
-mod handshakes;
 mod injected_bug;
 pub mod ip;
 mod net;
@@ -27,20 +24,12 @@ pub mod shortcut;
 pub mod sim;
 mod stopping;
 mod tasks;
-pub mod telemetry;
-pub mod tls;
-pub mod traces;
 mod write_coalescing;
 
-pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use cpu_share::CpuShare;
 pub use env::Env;
-pub use grpc::{
-    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, incoming_within,
-    upload_channel,
-};
 pub use hand_over::{Fitness, HandOver, Standstill};
 pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
@@ -48,5 +37,5 @@ pub use private_directory::private_directory;
 pub use random::Random;
 pub use shared_call::SharedCall;
 pub use stopping::shutdown_signal;
-pub use tasks::{TaskSet, spawn};
+pub use tasks::{BoxFuture, TaskSet, spawn};
 pub use write_coalescing::CoalescedStream;

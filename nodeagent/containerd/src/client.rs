@@ -34,7 +34,7 @@ impl Client {
         // containerd is never simulated, and compares a lease's expiry with the machine's clock.
         let env = Env::production();
         Self {
-            channel: support::upload_channel(&env, &format!("unix:{}", socket.display()), None),
+            channel: trireme_grpc::upload_channel(&env, &format!("unix:{}", socket.display()), None),
             env,
             lease: String::new(),
             snapshotter: None,

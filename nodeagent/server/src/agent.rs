@@ -266,7 +266,7 @@ impl NodeAgent {
             let certificates = Certificates::new(&context.config, &env, Purpose::Client);
             let client = client.clone();
             tasks.spawn(async move {
-                let replace = |identity: &support::tls::Identity| {
+                let replace = |identity: &trireme_tls::Identity| {
                     if let Err(error) =
                         connections.replace_credentials(Credentials::Certificate(identity.clone()))
                     {

@@ -34,11 +34,11 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
-use support::tls::ServerTls;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
+use trireme_tls::ServerTls;
 
 const ADDRESS_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -81,7 +81,7 @@ pub(crate) async fn serve(
             let client = context.client.clone();
             let replaced = tls.clone();
             tasks.spawn(async move {
-                let replace = |identity: &support::tls::Identity| {
+                let replace = |identity: &trireme_tls::Identity| {
                     if let Err(error) = replaced.replace(identity) {
                         tracing::error!(
                             error = &error as &dyn Error,
@@ -99,11 +99,11 @@ pub(crate) async fn serve(
     let mut on_loopback = None;
     if let Some(address) = &context.config.listen_on_loopback {
         match context.env.net.listen(address).await {
-            Ok(listener) => on_loopback = Some(support::incoming(listener, tls.clone())),
+            Ok(listener) => on_loopback = Some(trireme_grpc::incoming(listener, tls.clone())),
             Err(error) => tracing::warn!(%error, "failed to listen on {address}"),
         }
     }
-    let mut incoming = support::incoming(listener, tls);
+    let mut incoming = trireme_grpc::incoming(listener, tls);
     let endpoints = Arc::new(Endpoints {
         context,
         pods,
@@ -131,7 +131,7 @@ pub(crate) async fn serve(
     }
 }
 
-async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
+async fn connection(endpoints: Arc<Endpoints>, stream: trireme_grpc::Incoming) {
     let info = stream.info().clone();
     let service = service_fn(move |request: http::Request<_>| {
         let is_head = request.method() == Method::HEAD;

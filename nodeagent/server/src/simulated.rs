@@ -25,10 +25,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
-use support::tls::Identity;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use trireme_tls::Identity;
 
 /// The label and the taint of every simulated node.
 pub const SIMULATED_LABEL: &str = nodeagent_server_network::pod_routes::SIMULATED_LABEL;

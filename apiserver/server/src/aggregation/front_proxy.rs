@@ -21,7 +21,7 @@ use kubeview::View;
 use kubeview::core_v1::{ConfigMap, Secret};
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, Usage};
+use trireme_tls::{CertificateAuthority, CertificateRequest, Usage};
 
 const NAMESPACE: &str = "kube-system";
 const SECRET: &str = "front-proxy-ca";

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use support::Random;
-use support::tls::{CertificateAuthority, TlsError};
+use trireme_tls::{CertificateAuthority, TlsError};
 
 /// The CA that all API servers of a cluster share.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -170,7 +170,7 @@ impl Authenticators {
 mod tests {
     use super::{Anonymous, Authenticators};
     use support::Env;
-    use support::tls::CertificateAuthority;
+    use trireme_tls::CertificateAuthority;
 
     #[test]
     fn issuers_and_anonymous_access_are_configured() {

@@ -15,9 +15,9 @@ use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, Trust};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use trireme_tls::{ClientTls, Trust};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);

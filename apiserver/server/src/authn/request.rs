@@ -8,7 +8,7 @@ use crate::user::UserInfo;
 use apiserver_core::{ApiError, Reason, RequestInfo};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use support::tls::PeerIdentity;
+use trireme_tls::PeerIdentity;
 
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use jsontree::Value;
 use std::time::Duration;
-use support::traces::Span;
+use trireme_telemetry::traces::Span;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WebhookError {

@@ -36,8 +36,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
-use support::traces::Span;
 use tokio::time::Instant;
+use trireme_telemetry::traces::Span;
 
 /// While the store is unreachable, the server closes client connections, but only those of at least this age.
 /// This limits how often clients reconnect when no API server can reach the store.

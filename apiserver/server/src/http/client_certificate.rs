@@ -1,7 +1,7 @@
 //! A client certificate, as a connection or a console token names it.
 
 use jiff::Timestamp;
-use support::tls::PeerIdentity;
+use trireme_tls::PeerIdentity;
 
 /// What a revocation can say about a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]

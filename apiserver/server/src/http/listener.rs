@@ -17,10 +17,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::shortcut::{self, Calls, Offer};
-use support::tls::{PeerIdentity, ServerTls};
 use support::{CoalescedStream, Env, Listener, WallClock, panics};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use trireme_tls::{PeerIdentity, ServerTls};
 
 /// The maximum number of concurrent streams on an HTTP/2 connection, as upstream.
 const MAX_STREAMS: u32 = 250;
@@ -76,7 +76,7 @@ pub(crate) async fn serve<H: Handler>(
 ) {
     let max_handshakes = clients.as_ref().map(|clients| clients.max_handshakes());
     let is_plain = tls.is_none();
-    let mut incoming = support::incoming_within(listener, tls, max_handshakes, cancel.clone());
+    let mut incoming = trireme_grpc::incoming_within(listener, tls, max_handshakes, cancel.clone());
     let mut handshakes_are_overdue = pin!(async {
         cancel.cancelled().await;
         tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::prometheus::{declare, sample};
-use support::tls::Identity;
 use tokio::time::Instant;
+use trireme_tls::Identity;
 
 /// The state of API aggregation: the group versions that other servers serve.
 #[derive(Default)]

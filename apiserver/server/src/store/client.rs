@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use support::SharedCall;
 use support::shortcut::GrpcChannel;
-use support::traces::{self, Span};
 use support::{Env, InjectedBug};
 use tokio::sync::{OnceCell, watch};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
+use trireme_telemetry::traces::{self, Span};
 
 /// The gRPC message limit. It is large, because a range response holds a whole page of objects of
 /// up to 1.5 MiB each.

@@ -27,11 +27,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
 use support::shortcut::GrpcChannel;
-use support::tls::ClientTls;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
+use trireme_tls::ClientTls;
 
 /// The timeout of a call's first attempt. It doubles after each attempt that gets no response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -387,7 +387,7 @@ impl Endpoints {
 }
 
 fn endpoint(env: &Env, address: &str, tls: Option<ClientTls>) -> Arc<Endpoint> {
-    let channel = support::grpc_channel(env, address, tls);
+    let channel = trireme_grpc::grpc_channel(env, address, tls);
     Arc::new(Endpoint {
         address: address.to_owned(),
         calls: GrpcChannel::new(channel.clone(), env.shortcuts.clone()),

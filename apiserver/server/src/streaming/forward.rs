@@ -53,7 +53,7 @@ pub(crate) async fn proxy_request(
         let host = HeaderValue::from_str(host);
         headers.insert(HOST, host.map_err(ApiError::internal)?);
         headers.extend(add);
-        support::traces::propagate(headers);
+        trireme_telemetry::traces::propagate(headers);
     }
     let body: Body = if upgrading {
         empty()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
-use support::traces;
+use trireme_telemetry::traces;
 
 /// The size limit of a webhook's response. It is large enough for a patch that contains an object
 /// of the maximum size.

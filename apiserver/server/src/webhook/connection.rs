@@ -8,7 +8,7 @@ use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use support::BoxedIo;
-use support::tls::{ClientTls, Trust};
+use trireme_tls::{ClientTls, Trust};
 
 pub(crate) type Connection = SendRequest<Full<Bytes>>;
 

@@ -2,7 +2,7 @@
 
 use apiserver_core::ApiError;
 use std::io;
-use support::tls::TlsError;
+use trireme_tls::TlsError;
 
 /// Why a request to a webhook got no complete response.
 #[derive(Debug, thiserror::Error)]

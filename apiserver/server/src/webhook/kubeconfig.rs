@@ -15,8 +15,8 @@ use kubeconfig::{Kubeconfig, Pem, User};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use support::tls::{ClientTls, Identity, Trust};
 use support::{Backoff, Env};
+use trireme_tls::{ClientTls, Identity, Trust};
 
 /// The maximum number of idle connections.
 const IDLE: usize = 32;

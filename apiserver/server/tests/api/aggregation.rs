@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex};
-use support::tls::{ServerTls, Usage};
 use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::task::JoinHandle;
+use trireme_tls::{ServerTls, Usage};
 
 const POD: &str = "10.244.0.5:4443";
 const THINGS: &str = "/apis/things.example.com/v1/things";

@@ -15,12 +15,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 use support::{BoxedIo, Env, Network, TokioNetwork};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 
 pub const DEFAULT: &str = "/api/v1/namespaces/default";
 pub const MAPS: &str = "/api/v1/namespaces/default/configmaps";

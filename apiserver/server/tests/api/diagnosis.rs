@@ -2,7 +2,7 @@
 
 use crate::cluster::{Client, Cluster, DEFAULT, until};
 use serde_json::{Value, json};
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
 const NAMESPACE: &str = "/diagnosis?namespace=default";

@@ -3,7 +3,7 @@
 use crate::cluster::{ACCOUNTS, Client, Cluster, MAPS, PODS};
 use http::Method;
 use serde_json::{Value, json};
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const KEY: &str = "/registry/coordination.k8s.io/leases/kube-system/l";

@@ -26,7 +26,7 @@ async fn the_key_is_encrypted_in_the_store_and_is_in_no_secret() {
     until("the CA is published", async || !trusted(&client).await.is_empty()).await;
     assert_eq!(client.get("/api/v1/secrets").await.1["items"], json!([]));
 
-    let mut store = KvClient::new(support::grpc_channel(&env, &cluster.etcd().address, None));
+    let mut store = KvClient::new(trireme_grpc::grpc_channel(&env, &cluster.etcd().address, None));
     let request = RangeRequest {
         key: FrontProxyCa::KEY.into(),
         ..RangeRequest::default()

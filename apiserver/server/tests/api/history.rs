@@ -5,7 +5,7 @@ use apiserver_server::{EncryptionProviders, HistorySettings, Retention};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 

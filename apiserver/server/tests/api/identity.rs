@@ -8,9 +8,9 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::tls::{CertificateRequest, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::sync::{mpsc, oneshot};
+use trireme_tls::{CertificateRequest, ServerTls, Usage};
 
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
 

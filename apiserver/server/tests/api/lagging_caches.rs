@@ -13,9 +13,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use support::tls::Usage;
 use support::{BoxedIo, Env, Listener, Network, TokioNetwork};
 use tokio_util::sync::CancellationToken;
+use trireme_tls::Usage;
 
 /// The delay of a distant store. Concurrent gets overlap during it.
 const READ_DELAY: Duration = Duration::from_millis(20);

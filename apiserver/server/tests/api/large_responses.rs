@@ -8,8 +8,8 @@ use http_body_util::Empty;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use std::io::Read as _;
-use support::tls::{ClientTls, Usage};
 use support::{Network as _, TokioNetwork};
+use trireme_tls::{ClientTls, Usage};
 
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, until};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";

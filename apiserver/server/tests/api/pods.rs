@@ -9,9 +9,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::convert::Infallible;
-use support::tls::{CertificateAuthority, Identity, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use trireme_tls::{CertificateAuthority, Identity, ServerTls, Usage};
 
 async fn with_accounts(cluster: &Cluster) {
     cluster.client().create_named(ACCOUNTS, "default").await;
@@ -175,7 +175,7 @@ async fn agent(cluster: &Cluster, identity: &Identity) -> u16 {
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("listens");
     let port = listener.local_addr().expect("an address").port();
     let tls = ServerTls::new(identity, Some(cluster.ca.cert_pem()), true).expect("TLS");
-    let mut incoming = support::incoming(listener, Some(tls));
+    let mut incoming = trireme_grpc::incoming(listener, Some(tls));
     tokio::spawn(async move {
         while let Some(connection) = incoming.recv().await {
             let Ok(connection) = connection else { continue };

@@ -6,7 +6,7 @@ use http::Method;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 /// The reviews that every authenticated user may request about itself.
 const OPEN: [&str; 3] = [

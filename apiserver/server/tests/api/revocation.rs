@@ -4,7 +4,7 @@ use crate::cluster::{Client, Cluster, until};
 use apiserver_server::{Revocation, RevocationList, Revoked};
 use bytes::Bytes;
 use http::Method;
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 const NODES: &str = "/api/v1/nodes";
 

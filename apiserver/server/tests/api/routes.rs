@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::tls::Usage;
+use trireme_tls::Usage;
 
 pub fn rule(verbs: &[&str], resource: &str) -> Value {
     json!({"apiGroups": ["*"], "resources": [resource], "verbs": verbs})

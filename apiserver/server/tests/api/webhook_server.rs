@@ -9,8 +9,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
-use support::tls::{ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
+use trireme_tls::{ServerTls, Usage};
 
 type Reply = dyn Fn(&str, Value) -> Value + Send + Sync;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use support::Env;
-use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 use test_harness::host::output;
+use trireme_tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 
 /// The validity of certificates, which is longer than any run.
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);

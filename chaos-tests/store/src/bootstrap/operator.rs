@@ -58,7 +58,7 @@ impl Operator {
         machines: &Machines,
         story: &EventLog,
     ) -> Self {
-        let connect = |name| support::grpc_channel(&env, &format!("{name}:2379"), None);
+        let connect = |name| trireme_grpc::grpc_channel(&env, &format!("{name}:2379"), None);
         Self {
             channels: names.iter().map(|name| (*name, connect(name))).collect(),
             random,

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, Usage};
 use test_harness::paths;
+use trireme_tls::{CertificateAuthority, CertificateRequest, Usage};
 
 const IMAGE: &str = "docker.io/example/boat-operator:1";
 const GROUP: &str = "sea.example.com";

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use std::net::IpAddr;
 use std::sync::Arc;
-use support::tls::AltName;
+use trireme_tls::AltName;
 
 /// Marks a node that shares its machine with an API server.
 /// Unlike the `control-plane` label, it has no other effect.

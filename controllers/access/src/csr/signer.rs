@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequestSpec;
 use std::collections::BTreeSet;
-use support::tls::{AltName, SigningRequest, SigningRequestError};
+use trireme_tls::{AltName, SigningRequest, SigningRequestError};
 
 pub const NODES: &str = "system:nodes";
 pub const DIGITAL_SIGNATURE: &str = "digital signature";

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use std::time::Duration;
-use support::tls::{CertificateAuthority, Terms, TlsError, Usage};
+use trireme_tls::{CertificateAuthority, Terms, TlsError, Usage};
 
 /// The shortest validity that a CSR may request.
 const MIN_VALIDITY: Duration = Duration::from_secs(600);

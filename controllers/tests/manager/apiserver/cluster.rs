@@ -8,11 +8,11 @@ use std::future::Future;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use support::Env;
-use support::tls::{CertificateAuthority, CertificateRequest, Identity, Usage};
 use tempfile::TempDir;
 use test_ports::free_port;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_tls::{CertificateAuthority, CertificateRequest, Identity, Usage};
 
 /// Every condition must hold within this time; the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(120);

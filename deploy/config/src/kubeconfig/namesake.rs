@@ -86,7 +86,7 @@ mod tests {
     use super::rename_namesake;
     use crate::kubeconfig::{Entry, add, read_context};
     use kubeclient::Credentials;
-    use support::tls::Identity;
+    use trireme_tls::Identity;
 
     const THEIRS: &str = "\
 clusters:

@@ -7,7 +7,7 @@ use kubeconfig::Exec;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal as _};
 use std::process::{Command, ExitStatus, Stdio};
-use support::tls::Identity;
+use trireme_tls::Identity;
 
 /// No error quotes the plugin's output, which may hold credentials.
 #[derive(Debug, thiserror::Error)]

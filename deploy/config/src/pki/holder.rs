@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use support::tls::{CertificateRequest, Usage};
+use trireme_tls::{CertificateRequest, Usage};
 
 /// Cluster IP of the `kubernetes` Service with the default Service CIDR.
 const KUBERNETES_SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);

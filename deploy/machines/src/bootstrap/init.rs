@@ -259,7 +259,7 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     let tls = store_tls(&options)?;
     let mut last = anyhow::anyhow!("no store endpoint is given");
     for endpoint in &options.stores {
-        let client = KvClient::new(support::grpc_channel(env, endpoint, tls.clone()));
+        let client = KvClient::new(trireme_grpc::grpc_channel(env, endpoint, tls.clone()));
         let request = RangeRequest {
             key: "/registry/".into(),
             range_end: "/registry0".into(),

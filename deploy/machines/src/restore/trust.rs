@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use support::Random;
-use support::tls::CertificateAuthority;
 use trireme_config::pki::{EXTERNAL, VOUCHED, is_key_of};
 use trireme_host::files;
+use trireme_tls::CertificateAuthority;
 
 /// The contents of key files, by name.
 pub type Keys = BTreeMap<String, String>;

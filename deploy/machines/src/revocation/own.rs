@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use nodeagent_server::{REVOCATIONS, RevokedCertificates};
 use std::time::Duration;
 use support::Env;
-use support::tls::{PeerIdentity, peer_identity};
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::store::StoreClient;
 use trireme_host::files;
+use trireme_tls::{PeerIdentity, peer_identity};
 
 /// The clients of the API in a server, apart from the administrator.
 const COMPONENTS: [Holder; 3] = [

@@ -10,9 +10,9 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
 use support::Random;
-use support::tls::CertificateAuthority;
 use trireme_config::pki::{ENCRYPTION_KEY, Pki, VOUCHED, new_encryption_key};
 use trireme_host::files;
+use trireme_tls::CertificateAuthority;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 

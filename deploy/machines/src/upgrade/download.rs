@@ -4,10 +4,10 @@ use anyhow::Context as _;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, Trust};
 use tempfile::TempDir;
 use tokio::time::timeout;
 use trireme_host::files;
+use trireme_tls::{ClientTls, Trust};
 
 const LARGEST: usize = 512 << 20;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::ClientTls;
 use support::{Env, panics};
 use tokio::time::{Instant, sleep, timeout};
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
+use trireme_tls::ClientTls;
 
 /// Delay between the end of one probe and the next.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -166,9 +166,9 @@ mod tests {
     use jiff::Timestamp;
     use std::sync::Arc;
     use std::time::Duration;
-    use support::tls::CertificateAuthority;
     use support::{BlackholeNetwork, Env};
     use tokio::time::{Instant, timeout};
+    use trireme_tls::CertificateAuthority;
 
     /// Requests in flight to that machine hang until the balancer gives up on it.
     #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn channel(address: &str) -> Channel {
-    support::grpc_channel(&Env::production(), address, None)
+    trireme_grpc::grpc_channel(&Env::production(), address, None)
 }
 
 /// Waits until the store at `address` answers linearizable reads.

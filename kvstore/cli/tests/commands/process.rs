@@ -8,8 +8,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
-use support::tls::{CertificateAuthority, CertificateRequest, Usage};
 use test_ports::free_port;
+use trireme_tls::{CertificateAuthority, CertificateRequest, Usage};
 
 fn url(scheme: &str, port: u16) -> String {
     format!("{scheme}://127.0.0.1:{port}")

@@ -62,7 +62,7 @@ impl Cluster {
             let listener = TcpListener::bind(&delayed).await.unwrap();
             links.spawn(link::serve(listener, peer.clone(), cell.round_trip / 2));
             members.push(Member {
-                channel: support::grpc_channel(&Env::production(), &client, None),
+                channel: trireme_grpc::grpc_channel(&Env::production(), &client, None),
                 client,
                 peer,
                 delayed,

@@ -1,8 +1,8 @@
 //! The credentials that a request carries.
 
 use std::sync::Arc;
-use support::tls::PeerIdentity;
 use tonic::Request;
+use trireme_tls::PeerIdentity;
 
 /// The metadata keys that can carry a token: etcd's own, and HTTP's.
 const TOKEN: [&str; 2] = ["token", "authorization"];
@@ -39,8 +39,8 @@ impl Origin {
 mod tests {
     use super::Origin;
     use std::sync::Arc;
-    use support::tls::PeerIdentity;
     use tonic::Request;
+    use trireme_tls::PeerIdentity;
 
     #[test]
     fn a_token_comes_in_either_of_two_fields_and_the_gateway_lends_no_certificate() {

@@ -10,10 +10,10 @@ use proto::etcdserverpb::{
     HashKvRequest, LeaseGrantRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest,
 };
 use std::time::{Duration, Instant};
-use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, ServerTls, Usage};
 use support::{SystemClock, WallClock as _};
 use test_ports::free_address;
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_tls::{CertificateAuthority, CertificateRequest, ClientTls, ServerTls, Usage};
 
 struct Cluster {
     _dir: tempfile::TempDir,

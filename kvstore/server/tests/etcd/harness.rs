@@ -145,7 +145,7 @@ pub fn runtime() -> Runtime {
 }
 
 pub fn channel(address: &str) -> Channel {
-    support::grpc_channel(&Env::production(), address, None)
+    trireme_grpc::grpc_channel(&Env::production(), address, None)
 }
 
 pub fn kv(address: &str) -> KvClient<Channel> {

@@ -49,7 +49,7 @@ fn config(name: &str, disk: &MemoryDisk) -> MemberConfig {
 }
 
 fn kv(env: &Env, host: &str) -> KvClient<tonic::transport::Channel> {
-    KvClient::new(support::grpc_channel(env, &format!("{host}:2379"), None))
+    KvClient::new(trireme_grpc::grpc_channel(env, &format!("{host}:2379"), None))
 }
 
 /// Writes its own keys one after the other through any member, and notes what was acknowledged.
@@ -79,7 +79,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
 
 async fn leader(env: &Env) -> Option<String> {
     for host in NAMES {
-        let channel = support::grpc_channel(env, &format!("{host}:2379"), None);
+        let channel = trireme_grpc::grpc_channel(env, &format!("{host}:2379"), None);
         let mut client = MaintenanceClient::new(channel);
         let status = tokio::time::timeout(Duration::from_millis(200), client.status(StatusRequest {})).await;
         if let Ok(Ok(status)) = status {

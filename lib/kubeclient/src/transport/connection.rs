@@ -158,7 +158,7 @@ pub(super) async fn connect_http2(
 ) -> io::Result<Connection> {
     let credentials = &settings.credentials;
     let began = Instant::now();
-    let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
+    let stream = trireme_grpc::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (interval, timeout) = match settings.is_one_of_many {
         true => LARGE_CLUSTER_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
@@ -213,7 +213,7 @@ pub(super) async fn connect_http1(
     server: &str,
     credentials: &ActiveCredentials,
 ) -> io::Result<http1::SendRequest<Full<Bytes>>> {
-    let stream = support::connect(env, server, credentials.http1_tls.as_ref(), CONNECT_TIMEOUT).await?;
+    let stream = trireme_grpc::connect(env, server, credentials.http1_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (sender, driver) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;

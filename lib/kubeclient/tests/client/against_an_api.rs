@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::telemetry::{self, Logging, Output};
 use support::{Env, Random};
 use test_api::{Api as Objects, Faults, Server};
 use tokio_util::sync::CancellationToken;
+use trireme_telemetry::{Logging, Output};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -234,7 +234,7 @@ async fn an_unreadable_object_is_never_absent_and_is_logged_only_by_name() {
         outputs: vec![Output::File(log.path().to_owned())],
         ..Logging::default()
     };
-    telemetry::init_with(&logging).unwrap();
+    trireme_telemetry::init_with(&logging).unwrap();
     let env = env();
     let objects = Objects::with_events(&env);
     let server = serve(&objects, &env).await;

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::sim::{Trace, sim_env};
-use support::telemetry::{self, Logging, Output};
 use test_api::{Api as Objects, Faults, Server};
 use tokio::time::{sleep, timeout};
+use trireme_telemetry::{Logging, Output};
 
 /// Names, and the time of one way in milliseconds.
 const SERVERS: [(&str, u64); 3] = [("far", 150), ("near", 1), ("middle", 40)];
@@ -209,7 +209,7 @@ fn a_client_that_reaches_no_server_says_why_now_and_then() {
         outputs: vec![Output::File(log.path().to_owned())],
         ..Logging::default()
     };
-    telemetry::init_with(&logging).expect("a log");
+    trireme_telemetry::init_with(&logging).expect("a log");
     simulate(1, async |client, servers| {
         servers.lock().expect("no panic").clear();
         let end = tokio::time::Instant::now() + Duration::from_secs(80);

@@ -1,7 +1,4 @@
-use super::{Panicked, contain, install_hook, metrics, spawn, supervise};
-use crate::telemetry;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::Command;
+use super::{Panicked, metrics, spawn, supervise};
 
 #[tokio::test]
 async fn a_panic_ends_one_task_and_is_counted() {
@@ -25,32 +22,4 @@ async fn a_loop_starts_again_after_a_panic() {
         }
     });
     assert_eq!(looping.await, 2);
-}
-
-#[test]
-fn only_a_panic_outside_of_all_units_ends_the_process_and_no_value_is_logged() {
-    const CHILD: &str = "TRIREME_TEST_PANICS";
-    const SIGABRT: i32 = 6;
-    if std::env::var_os(CHILD).is_some() {
-        telemetry::init(telemetry::Format::Text);
-        install_hook();
-        let password = String::from("hunter2é");
-        contain("request", || &password[..8]).unwrap_err();
-        contain("request", || &password[..80]).unwrap_err();
-        let vital = std::thread::spawn(move || panic!("failed to apply: {password}"));
-        vital.join().unwrap_err();
-        return;
-    }
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", std::thread::current().name().unwrap()])
-        .env(CHILD, "1")
-        .output()
-        .unwrap();
-    let log = String::from_utf8_lossy(&child.stderr);
-    assert_eq!(child.status.signal(), Some(SIGABRT), "{log}");
-    assert_eq!(log.matches("the request panicked").count(), 2, "{log}");
-    assert!(
-        log.contains("failed to apply") && !log.contains("hunter2"),
-        "{log}"
-    );
 }

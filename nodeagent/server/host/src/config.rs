@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-use support::tls::Identity;
+use trireme_tls::Identity;
 
 const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));
 /// The addresses of a /24, without those of the network, the bridge and broadcasts.

@@ -66,7 +66,7 @@ pub(crate) fn unix_channel(socket: &Path) -> Channel {
 
 /// Builds a request with a timeout. It carries the current trace, if there is one.
 pub(crate) fn request<T>(message: T, timeout: Duration) -> Request<T> {
-    let mut request = support::traces::request(message);
+    let mut request = trireme_telemetry::traces::request(message);
     request.set_timeout(timeout);
     request
 }

@@ -10,11 +10,12 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use support::{AnyAuthority, panics};
+use support::panics;
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
+use trireme_grpc::AnyAuthority;
 
 /// The size limit for one request's headers. gRPC headers normally take a few hundred bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;

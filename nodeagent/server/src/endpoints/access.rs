@@ -17,8 +17,8 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
-use support::tls::PeerIdentity;
 use tokio::time::Instant;
+use trireme_tls::PeerIdentity;
 
 /// How long review results are cached. The values are the kubelet's.
 const TOKEN_TTL: Duration = Duration::from_secs(120);

@@ -10,9 +10,9 @@ use kube::Api;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use support::tls::PeerIdentity;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
+use trireme_tls::PeerIdentity;
 
 /// The name of the ConfigMap in `kube-system`, and of its key.
 pub const REVOCATIONS: &str = "trireme-revocations";

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use nodeagent_server_pods::pod::provisioned::{self, RemovalError, VolumeFiles};
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
-use support::tls::PeerIdentity;
+use trireme_tls::PeerIdentity;
 
 /// The query parameters in their original order. Names may repeat.
 pub(super) struct Query(Vec<(String, String)>);

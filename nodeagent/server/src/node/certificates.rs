@@ -23,9 +23,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use support::tls::{Identity, is_outdated};
 use support::{Backoff, Env};
 use tokio::time::{Instant, sleep, timeout};
+use trireme_tls::{Identity, is_outdated};
 use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 

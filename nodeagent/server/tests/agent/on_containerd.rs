@@ -142,7 +142,7 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        support::telemetry::init(support::telemetry::Format::Text);
+        trireme_telemetry::init(trireme_telemetry::Format::Text);
         let api = Api::with_events(&Env::production());
         let server = Server::start(&api, &Env::production(), Faults::NONE).await;
         let name = std::env::var(INSIDE).expect("the namespace's name");

@@ -6,10 +6,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, ClientTls, ServerTls};
 use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
+use trireme_tls::{CertificateAuthority, ClientTls, ServerTls};
 
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
@@ -115,7 +115,7 @@ fn server_tls() -> ServerTls {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_never_begins_its_handshake_is_disconnected() {
     let (listener, [mut client]) = Pipes::new();
-    let _incoming = support::incoming(Box::new(listener), Some(server_tls()));
+    let _incoming = trireme_grpc::incoming(Box::new(listener), Some(server_tls()));
     let end = timeout(DEADLINE, client.read_to_end(&mut Vec::new())).await;
     assert!(matches!(end, Ok(Ok(0))), "{end:?}");
 }
@@ -123,7 +123,7 @@ async fn a_client_that_never_begins_its_handshake_is_disconnected() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_beyond_the_limit_displaces_the_oldest() {
     let (listener, mut clients) = Pipes::new::<3>();
-    let _incoming = support::incoming_within(
+    let _incoming = trireme_grpc::incoming_within(
         Box::new(listener),
         Some(server_tls()),
         Some(2),

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::SendRequest;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use support::tls::{ClientTls, Identity};
+use trireme_tls::{ClientTls, Identity};
 
 /// Names the administrator's kubeconfig of a throw-away kube-apiserver, which is then tested in
 /// place of ours.

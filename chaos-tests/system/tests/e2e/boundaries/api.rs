@@ -34,7 +34,7 @@ impl Api {
         let config = ClientConfig {
             servers: vec![setting(".clusters[0].cluster.server").replace("https://", "")],
             ca_pem: Some(pem(".clusters[0].cluster.certificate-authority-data")),
-            credentials: Credentials::Certificate(support::tls::Identity {
+            credentials: Credentials::Certificate(trireme_tls::Identity {
                 cert_pem: pem(".users[0].user.client-certificate-data"),
                 key_pem: pem(".users[0].user.client-key-data"),
             }),

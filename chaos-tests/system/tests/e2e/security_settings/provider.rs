@@ -13,9 +13,9 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
+use trireme_tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
 
 /// The only token that the webhook knows. It belongs to the user `robot`.
 pub const ROBOT_TOKEN: &str = "token-of-robot";

@@ -6,7 +6,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestStatus};
 use serde_json::json;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, TlsError, peer_identity};
+use trireme_tls::{CertificateAuthority, TlsError, peer_identity};
 use x509_parser::parse_x509_certificate;
 
 const HOUR: Duration = Duration::from_secs(3600);

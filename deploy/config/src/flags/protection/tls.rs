@@ -4,7 +4,7 @@ use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
 use kvstore_cli::UNSOUND_SUITES;
 use serde::Serialize;
-use support::tls::{TlsPolicy, TlsVersion, is_cipher_suite};
+use trireme_tls::{TlsPolicy, TlsVersion, is_cipher_suite};
 
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]

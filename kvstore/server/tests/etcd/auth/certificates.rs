@@ -5,8 +5,8 @@ use crate::harness::{Node, PATIENCE};
 use kvstore_server::MemberConfig;
 use proto::etcdserverpb::RangeRequest;
 use std::time::{Duration, Instant};
-use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, ServerTls, Usage};
 use support::{Env, SystemClock, WallClock as _};
+use trireme_tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, ServerTls, Usage};
 
 struct Pki(CertificateAuthority);
 
@@ -40,7 +40,7 @@ impl Pki {
         let identity = self.issue(name, Usage::Client);
         let tls = ClientTls::new(self.0.cert_pem(), Some(&identity)).unwrap();
         Client {
-            channel: support::grpc_channel(&Env::production(), address, Some(tls)),
+            channel: trireme_grpc::grpc_channel(&Env::production(), address, Some(tls)),
             token: None,
         }
     }

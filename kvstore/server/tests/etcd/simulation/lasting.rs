@@ -99,7 +99,7 @@ async fn write(env: &Env, hosts: &[&str]) -> Result<u64, String> {
 
 async fn leader(env: &Env, hosts: &[&'static str]) -> Result<&'static str, String> {
     for host in hosts {
-        let channel = support::grpc_channel(env, &format!("{host}:2379"), None);
+        let channel = trireme_grpc::grpc_channel(env, &format!("{host}:2379"), None);
         let status = MaintenanceClient::new(channel).status(StatusRequest {}).await;
         let status = status.map_err(|error| error.to_string())?.into_inner();
         if status.leader == status.header.unwrap().member_id {

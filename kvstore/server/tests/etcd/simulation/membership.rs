@@ -85,7 +85,7 @@ struct Operator {
 
 impl Operator {
     fn channel(&self, seat: &str) -> Channel {
-        support::grpc_channel(&self.env, &format!("{seat}:2379"), None)
+        trireme_grpc::grpc_channel(&self.env, &format!("{seat}:2379"), None)
     }
 
     fn order(&self, order: Order, words: String) {

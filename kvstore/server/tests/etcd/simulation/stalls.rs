@@ -36,11 +36,11 @@ struct Host {
 
 impl Host {
     fn channel(&self) -> Channel {
-        support::grpc_channel(&self.env, &format!("{}:2379", self.name), None)
+        trireme_grpc::grpc_channel(&self.env, &format!("{}:2379", self.name), None)
     }
 
     fn peer_channel(&self) -> Channel {
-        support::grpc_channel(&self.env, &format!("{}:2380", self.name), None)
+        trireme_grpc::grpc_channel(&self.env, &format!("{}:2380", self.name), None)
     }
 
     async fn put(&self) -> Result<(), Status> {

@@ -10,8 +10,8 @@ use nodeagent_core::{Action, PodModel, PodObservation, ResizeStep, StopCause};
 use nodeagent_server_host::metrics::{METRICS, observe_since};
 use nodeagent_server_runtime::context::Context;
 use std::sync::Arc;
-use support::traces::Span;
 use tokio::time::Instant;
+use trireme_telemetry::traces::Span;
 
 /// The input of an action: the pod as it was when the plan was made.
 pub(super) struct Step {

@@ -498,7 +498,7 @@ impl Runtime for CriRuntime {
             timeout: i64::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
         };
         let request = match timeout.is_zero() {
-            true => support::traces::request(message),
+            true => trireme_telemetry::traces::request(message),
             false => request(message, timeout + REQUEST_TIMEOUT),
         };
         let response = self.runtime().exec_sync(request).await?.into_inner();

@@ -131,7 +131,7 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
 }
 
 /// Makes a CA for the node, and returns a certificate of it.
-fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> support::tls::Identity {
+fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> trireme_tls::Identity {
     let [ca_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
     let ca = rcgen::CertificateParams::default();
     let mut own = rcgen::CertificateParams::default();
@@ -139,7 +139,7 @@ fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> support::tls
     own.distinguished_name
         .push(rcgen::DnType::CommonName, "system:node:n");
     own.use_authority_key_identifier_extension = has_key_identifier;
-    support::tls::Identity {
+    trireme_tls::Identity {
         cert_pem: own
             .signed_by(&key, &rcgen::Issuer::new(ca, ca_key))
             .expect("signed")

@@ -45,7 +45,7 @@ pub async fn behind_tls(url: &str, dir: &Path) -> String {
     let ca = rcgen::CertifiedIssuer::self_signed(params, key()).expect("a CA");
     let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]);
     let key = key();
-    let identity = support::tls::Identity {
+    let identity = trireme_tls::Identity {
         cert_pem: params
             .expect("a name")
             .signed_by(&key, &ca)
@@ -68,8 +68,8 @@ pub async fn behind_tls(url: &str, dir: &Path) -> String {
         .listen(address)
         .await
         .expect("a port");
-    let tls = support::tls::ServerTls::new(&identity, Some(&ca), true).expect("TLS");
-    let mut incoming = support::incoming(listener, Some(tls));
+    let tls = trireme_tls::ServerTls::new(&identity, Some(&ca), true).expect("TLS");
+    let mut incoming = trireme_grpc::incoming(listener, Some(tls));
     let plain = url.trim_start_matches("http://").to_owned();
     tokio::spawn(async move {
         while let Some(accepted) = incoming.recv().await {

@@ -34,7 +34,7 @@ pub(super) fn issued_at(certificate: &X509Certificate<'_>) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
-    use crate::tls::{CertificateAuthority, CertificateRequest, Usage, peer_identity, self_signed};
+    use crate::{CertificateAuthority, CertificateRequest, Usage, peer_identity, self_signed};
     use jiff::Timestamp;
     use std::time::Duration;
 

@@ -12,7 +12,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs one check at a time. Callers that wait together share the next one.
 #[derive(Default)]
 pub struct FileChecks {
-    shared: crate::SharedCall<()>,
+    shared: support::SharedCall<()>,
     /// The check's thread holds this, because it may outlast its caller.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// When the running check is overdue.

@@ -8,8 +8,6 @@ use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
 use super::version1::readable;
 use super::{Identity, Subject, TlsError};
-use crate::BoxedIo;
-use crate::tasks::BoxFuture;
 use jiff::Timestamp;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -20,6 +18,8 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
+use support::BoxFuture;
+use support::BoxedIo;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -327,7 +327,7 @@ fn server_config(
 
 #[cfg(test)]
 mod tests {
-    use crate::tls::{
+    use crate::{
         CertificateAuthority, CertificateRequest, ClientTls, Identity, PeerIdentity, ServerTls, Usage,
         is_from_another_ca,
     };

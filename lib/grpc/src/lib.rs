@@ -1,8 +1,11 @@
 //! gRPC client channels and server connections over the injected network, with or without TLS.
 
-use crate::handshakes::Handshakes;
-use crate::tls::{ClientTls, PeerIdentity, ServerTls};
-use crate::{BoxedIo, Env, Listener};
+mod any_authority;
+mod handshakes;
+
+pub use any_authority::AnyAuthority;
+
+use handshakes::Handshakes;
 use hyper_util::rt::TokioIo;
 use std::io;
 use std::net::SocketAddr;
@@ -10,12 +13,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use support::{BoxedIo, Env, Listener};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
+use trireme_tls::{ClientTls, PeerIdentity, ServerTls};
 
 /// How long connecting may take, TLS handshake included, before it counts as failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +51,7 @@ pub fn upload_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Chann
 
 /// Like [`grpc_channel`], for a trace collector. It sends no pings, because grpc-go closes connections on
 /// which pings are frequent.
-pub(crate) fn collector_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
+pub fn collector_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
     endpoint(address)
         .timeout(COLLECTOR_TIMEOUT)
         .connect_with_connector_lazy(connector(env, address, tls))
@@ -272,7 +277,7 @@ fn accept(
             let security = security.clone();
             let rejected = rejected.clone();
             let handshake = handshakes.begin();
-            crate::panics::spawn("TLS handshake", async move {
+            support::panics::spawn("TLS handshake", async move {
                 let accepted = match security {
                     Security::Plain => Ok((stream, None)),
                     _ => handshake.run(security.secure(stream)).await,

@@ -1,8 +1,8 @@
 //! Certificates that the program `openssl` has made.
 
 use super::{TempDir, connected, files, issue, new_ca, request};
-use crate::tls::version1::Version1;
-use crate::tls::{
+use crate::version1::Version1;
+use crate::{
     CertificateAuthority, ClientTls, Identity, ServerTls, SigningRequest, Terms, TlsPolicy, TlsVersion,
     Usage, is_outdated, peer_identity, self_signed, to_sec1,
 };
@@ -152,7 +152,7 @@ async fn a_version_1_certificate_is_useless_without_its_key() {
     let ann = directory.version_1("ann", "ca", "");
     let eve = directory.version_1("eve", "ca", "");
     for (holder, accepted) in [(&ann, true), (&eve, false)] {
-        let (_, key) = crate::tls::pem_text::parse(holder).expect("PEM");
+        let (_, key) = crate::pem_text::parse(holder).expect("PEM");
         let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a key");
         let presented = CertifiedKey::new(vec![der(&ann).into()], key);
         let mut config = Arc::unwrap_or_clone(client(holder).config());

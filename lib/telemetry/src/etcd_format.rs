@@ -146,7 +146,7 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let path = "ca.crt".to_owned();
             let source = io::Error::other("no disk");
-            let error: &dyn std::error::Error = &crate::tls::TlsError::File { path, source };
+            let error: &dyn std::error::Error = &trireme_tls::TlsError::File { path, source };
             tracing::warn!(name = "m\"1", count = 3, error, "ready to serve client requests");
         });
         let text = String::from_utf8(lines.0.lock().expect("not poisoned").clone()).expect("text");

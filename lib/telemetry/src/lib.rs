@@ -1,9 +1,12 @@
-//! Logging: one line for each event, filtered by `TRIREME_LOG` (default [`INFO`]).
+//! Logs and [`traces`]. The log has one line for each event, filtered by `TRIREME_LOG` (default [`INFO`]).
 
 mod etcd_format;
 mod outputs;
 mod parts;
 mod spool;
+#[cfg(test)]
+mod tests;
+pub mod traces;
 
 use etcd_format::EtcdFormat;
 use outputs::Outputs;

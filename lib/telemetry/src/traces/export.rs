@@ -2,8 +2,6 @@
 //! OpenTelemetry's specification.
 
 use super::TRACER;
-use crate::tls::{ClientTls, TlsError, Trust};
-use crate::{Env, grpc};
 use http::Uri;
 use http::uri::Scheme;
 use opentelemetry::KeyValue;
@@ -13,6 +11,8 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use std::path::PathBuf;
 use std::time::Duration;
+use support::Env;
+use trireme_tls::{ClientTls, TlsError, Trust};
 
 /// How long a process waits at exit for the collector to receive the last spans.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ impl TraceExport {
         let tls = if tls { Some(collector_tls()?) } else { None };
         let exporter = SpanExporter::builder()
             .with_tonic()
-            .with_channel(grpc::collector_channel(env, &address, tls))
+            .with_channel(trireme_grpc::collector_channel(env, &address, tls))
             .build()
             .map_err(TraceError::Exporter)?;
         let mut provider = SdkTracerProvider::builder()
