@@ -10,7 +10,7 @@ mod role_changes;
 pub use cluster::{ClusterStatus, Progress};
 pub use inspection::Inspection;
 
-use crate::election::{Contact, Voters};
+use crate::election::{Contact, Quality, Voters};
 use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{LocalError, LocalProposals};
 use crate::peers::Peers;
@@ -240,7 +240,10 @@ impl Consensus {
                 .filter(|id| *id != self.id && responds(id))
                 .filter_map(|id| Some((metrics.replication.as_ref()?.get(&id)?.as_ref()?.index, id)))
                 .collect();
-            by_log.into_iter().rev().map(|(_, id)| id).collect()
+            let mut best = Vec::from_iter(by_log.into_iter().rev().map(|(_, id)| id));
+            let lossy = self.contact.links.lock().with(Quality::Lossy);
+            best.sort_by_key(|id| lossy.contains(id));
+            best
         })
     }
 

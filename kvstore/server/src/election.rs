@@ -16,6 +16,7 @@
 
 mod contact;
 mod followers;
+mod links;
 mod pace;
 mod quorum;
 mod rounds;
@@ -24,6 +25,7 @@ mod voter;
 
 pub use contact::{Contact, PROBE_INTERVAL};
 pub use followers::Read;
+pub use links::{Quality, Sample};
 pub use quorum::Voters;
 pub use rounds::Round;
 pub use samples::Peak;

@@ -17,8 +17,8 @@ use crate::late_service::LateService;
 use crate::leadership;
 use crate::member_error::MemberError;
 use crate::membership::{
-    Changes, IdentityStore, MembershipService, Rules, avoid_leading_if_unreachable, bootstrap_or_join,
-    probe_peers, reconcile,
+    Changes, IdentityStore, MembershipService, Rules, avoid_leading_if_lossy, avoid_leading_if_unreachable,
+    bootstrap_or_join, probe_peers, reconcile,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
@@ -339,6 +339,9 @@ impl OpenMember {
         let missed = Arc::clone(&self.identity_store.missed_probes);
         tasks.spawn(
             avoid_leading_if_unreachable(shared.consensus.clone(), missed, stop_tasks.clone()).map(Ok),
+        );
+        tasks.spawn(
+            avoid_leading_if_lossy(shared.consensus.clone(), self.env.clone(), stop_tasks.clone()).map(Ok),
         );
         let log_keeper = LogKeeper {
             raft: shared.consensus.raft().clone(),

@@ -22,9 +22,18 @@ pub enum Degraded {
     Stuck(&'static str),
     #[error("all its threads are blocked")]
     Blocked,
+    #[error("its machine's link loses packets")]
+    LossyLink,
+    #[error("its machine forwards no Services")]
+    NoServiceProxy,
 }
 
 impl Degraded {
+    /// Whether this is a lasting fault of the machine, from which the candidate can't recover by itself.
+    pub(crate) fn is_of_machine(&self) -> bool {
+        matches!(self, Self::LossyLink | Self::NoServiceProxy)
+    }
+
     /// Returns `Stuck` if a loop with pending work has made no progress for too long.
     pub fn for_stalled_loop(name: &'static str, stalled_for: Duration) -> Option<Self> {
         (stalled_for >= STUCK_THRESHOLD).then_some(Self::Stuck(name))

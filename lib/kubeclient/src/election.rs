@@ -140,7 +140,7 @@ impl LeaderElection {
             identity: format!("{}_{}", config.identity, env.random.uuid()),
             config,
             env: env.clone(),
-            candidacy: Arc::new(Mutex::new(Candidacy::new(Arc::new(|_| None)))),
+            candidacy: Arc::new(Mutex::new(Candidacy::new(Arc::new(|_| None), env))),
         }
     }
 
@@ -150,7 +150,7 @@ impl LeaderElection {
     #[must_use]
     pub fn with_check(self, check: impl Fn(Duration) -> Option<Degraded> + Send + Sync + 'static) -> Self {
         Self {
-            candidacy: Arc::new(Mutex::new(Candidacy::new(Arc::new(check)))),
+            candidacy: Arc::new(Mutex::new(Candidacy::new(Arc::new(check), &self.env))),
             ..self
         }
     }

@@ -1,6 +1,7 @@
 //! The state of elections, shared by the tasks that send and receive Raft's messages.
 
 use super::followers::{Followers, Read};
+use super::links::Links;
 use super::pace::Pace;
 use super::quorum::Voters;
 use super::rounds::{Round, Rounds};
@@ -33,6 +34,7 @@ pub struct Contact {
     pub injected_bug: InjectedBug,
     pub rounds: Mutex<Rounds>,
     pub hand_over: Mutex<HandOver>,
+    pub links: Mutex<Links>,
     lease_reads: bool,
     started: Instant,
     state: Mutex<State>,
@@ -96,6 +98,7 @@ impl Contact {
             heartbeat: config.heartbeat,
             injected_bug,
             rounds: Mutex::default(),
+            links: Mutex::default(),
             hand_over: Mutex::new(HandOver::new(config.stall_timeout())),
             // An early vote can only harm a leader that relies on promises.
             lease_reads: config.lease_reads
@@ -169,6 +172,7 @@ impl Contact {
 
     /// Forgets the measurements of members that have left.
     pub fn retain(&self, is_member: impl Fn(MemberId) -> bool) {
+        self.links.lock().retain(&is_member);
         let mut state = self.state.lock();
         state.probed.retain(|id, _| is_member(*id));
         state.pace.retain(is_member);
@@ -301,7 +305,8 @@ impl Contact {
     pub fn may_campaign(&self) -> bool {
         let vacancy = self.silence();
         let election = self.failover_time();
-        let is_in_turn = self.hand_over.lock().may_campaign(vacancy, election);
+        let defers = self.links.lock().is_own_lossy && vacancy < election * 2;
+        let is_in_turn = !defers && self.hand_over.lock().may_campaign(vacancy, election);
         is_in_turn && self.may_lead() && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 

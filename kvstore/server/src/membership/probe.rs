@@ -12,7 +12,7 @@
 use super::identity_store::IdentityStore;
 use crate::budget::HEADROOM_HEADER;
 use crate::consensus::Consensus;
-use crate::election::PROBE_INTERVAL;
+use crate::election::{PROBE_INTERVAL, Sample};
 use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
@@ -32,6 +32,10 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBES_PER_CHECK: u32 = 10;
 /// A probe gets this much more time than other requests, because it has to measure unexpectedly slow links.
 const PROBE_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
+/// How often a waiting probe checks whether this member's own timers are late.
+const LAG_INTERVAL: Duration = Duration::from_millis(50);
+/// If more than this was sent to a member since the last probe, the next may wait in the link's queue.
+const BUSY_BYTES: u64 = 100_000;
 
 /// How the probing of a member has ended.
 enum End {
@@ -76,10 +80,14 @@ pub async fn probe_peers(
 
 async fn probe(consensus: &Consensus, id: MemberId) -> End {
     let mut successes = 0_u32;
+    let mut sent_before = 0;
+    let links = &consensus.contact().links;
     while let Some(node) = consensus.members().remove(&id) {
         consensus.peers().learn(id, &node.peer_urls);
         let asked = Instant::now();
-        let Ok(description) = describe(consensus, id, Lane::Control).await else {
+        let (response, lag) = with_lag(describe(consensus, id, Lane::Control)).await;
+        let Ok(description) = response else {
+            links.lock().record(id, Sample::Failed);
             successes = 0;
             consensus.store().budget.set_peer_limit(id, None);
             tokio::time::sleep(TICK_INTERVAL).await;
@@ -100,7 +108,17 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
         // Don't measure the first probe, because it includes a handshake.
         if successes > 0 {
             consensus.contact().record_round_trip(id, took);
-            consensus.store().metrics.peers.for_member(id).responded(took);
+            let metrics = consensus.store().metrics.peers.for_member(id);
+            metrics.responded(took);
+            let sent = metrics.sent_bytes.get();
+            let is_busy = lag * 4 > took || sent.saturating_sub(sent_before) > BUSY_BYTES;
+            sent_before = sent;
+            let sample = if is_busy && took > LAG_INTERVAL {
+                Sample::Busy
+            } else {
+                Sample::RoundTrip(took)
+            };
+            links.lock().record(id, sample);
         }
         if successes % PROBES_PER_CHECK == 1 {
             // The results don't matter: a failed call causes its connection to be replaced.
@@ -115,6 +133,20 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
         successes = successes.wrapping_add(1);
     }
     End::Left(id)
+}
+
+/// Also returns by how much timers were late in total while `call` ran.
+async fn with_lag<T>(call: impl Future<Output = T>) -> (T, Duration) {
+    let mut call = std::pin::pin!(call);
+    let mut lag = Duration::ZERO;
+    loop {
+        let due = Instant::now() + LAG_INTERVAL;
+        let outcome = tokio::time::timeout_at(due, call.as_mut()).await;
+        lag += due.elapsed();
+        if let Ok(outcome) = outcome {
+            return (outcome, lag);
+        }
+    }
 }
 
 /// Whether the response comes from a cluster that was recovered later than ours.

@@ -5,7 +5,7 @@ use super::gate::{Inside, RaftGate};
 use super::snapshot_receiver::{ReceivedSnapshot, SnapshotReceiver, disk_full};
 use super::state_machine::SnapshotData;
 use super::types::{Runtime, TypeConfig};
-use crate::election::Candidate;
+use crate::election::{Candidate, Quality};
 use crate::metrics::Metrics;
 use crate::stall::Work;
 use futures::stream::BoxStream;
@@ -244,7 +244,9 @@ impl raft_server::Raft for RaftService {
             Some(_) => self.gate.admit(message.vote, message.to)?,
             None => self.gate.receive(message.to)?,
         };
+        let steady = contact.links.lock().with(Quality::Steady);
         Ok(Response::new(raftpb::InspectResponse {
+            steady_peers: steady.iter().map(|id| id.0).collect(),
             follows: contact.follows(),
             applied: store.applied.get(),
             standstill_ms: store.stalls.recent_standstill_ms(),

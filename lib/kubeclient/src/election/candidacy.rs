@@ -5,7 +5,7 @@
 
 use crate::degraded::{Check, Degraded, STUCK_THRESHOLD};
 use std::time::Duration;
-use support::{Fitness, HandOver, Standstill};
+use support::{Env, Fitness, HandOver, Standstill};
 use tokio::time::Instant;
 
 /// How long a leader is degraded before it offers the Lease.
@@ -15,6 +15,7 @@ const DEGRADED_GRACE_PERIOD: Duration = Duration::from_secs(15);
 const ELECTION_DURATION: Duration = Duration::from_secs(1);
 
 pub(super) struct Candidacy {
+    env: Env,
     check: Check,
     rule: HandOver,
     standstill: Standstill,
@@ -32,8 +33,9 @@ pub(super) struct Report {
 }
 
 impl Candidacy {
-    pub(super) fn new(check: Check) -> Self {
+    pub(super) fn new(check: Check, env: &Env) -> Self {
         Self {
+            env: env.clone(),
             check,
             rule: HandOver::new(DEGRADED_GRACE_PERIOD),
             standstill: Standstill::default(),
@@ -43,12 +45,20 @@ impl Candidacy {
     }
 
     pub(super) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
-        (self.check)(led_for)
+        let is_lossy = self
+            .env
+            .shortcuts
+            .as_ref()
+            .is_some_and(|process| process.has_lossy_link());
+        (self.check)(led_for).or(is_lossy.then_some(Degraded::LossyLink))
     }
 
     /// Returns the report for a leader's next renewal.
     pub(super) fn report(&mut self, degraded: Option<Degraded>, now: Instant) -> Report {
-        let standstill = self.standstill.observe(0, degraded.is_some(), now);
+        let mut standstill = self.standstill.observe(0, degraded.is_some(), now);
+        if degraded.as_ref().is_some_and(Degraded::is_of_machine) {
+            standstill += DEGRADED_GRACE_PERIOD;
+        }
         let any_standby = [((), Fitness::Untried)];
         let offers_lease = self.rule.successor(standstill, any_standby, now).is_some();
         self.offered_for = degraded.clone().filter(|_| offers_lease);
@@ -82,6 +92,37 @@ impl Candidacy {
 
     /// Whether this candidate may take a Lease that has been free for `vacancy`.
     pub(super) fn may_campaign(&self, vacancy: Duration) -> bool {
-        self.rule.may_campaign(vacancy, ELECTION_DURATION)
+        let defers = self
+            .degraded(Duration::ZERO)
+            .is_some_and(|reason| reason.is_of_machine());
+        self.rule.may_campaign(vacancy, ELECTION_DURATION) && (!defers || vacancy >= ELECTION_DURATION * 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Candidacy, Degraded, Duration, ELECTION_DURATION, Env, Fitness, Instant};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_candidate_behind_a_lossy_link_leads_only_if_no_other_does() {
+        let mut env = Env::production();
+        let process = Arc::clone(
+            env.shortcuts
+                .insert(support::shortcut::Shortcuts::new(env.random.fork())),
+        );
+        let mut candidacy = Candidacy::new(Arc::new(|_| None), &env);
+        let now = Instant::now();
+        process.set_lossy_link(true);
+        assert_eq!(candidacy.fitness(true, now), Fitness::Stalled);
+        assert!(!candidacy.may_campaign(ELECTION_DURATION));
+        assert!(candidacy.may_campaign(ELECTION_DURATION * 2));
+        let degraded = candidacy.degraded(Duration::ZERO);
+        assert!(candidacy.report(degraded.clone(), now).offers_lease);
+        assert_eq!(candidacy.stand_by(now), Some(Degraded::LossyLink));
+        assert!(!candidacy.report(degraded, now).offers_lease, "it backs off");
+        process.set_lossy_link(false);
+        assert_eq!(candidacy.fitness(false, now), Fitness::Untried);
+        assert!(candidacy.may_campaign(Duration::ZERO));
     }
 }
