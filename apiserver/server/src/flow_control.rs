@@ -54,6 +54,16 @@ impl QueueSet {
         }
     }
 
+    /// Forgets the counts of deleted objects.
+    fn prune_counts(&mut self, schemas: &[Value], levels: &[Value]) {
+        let has = |all: &[Value], name: &str| {
+            all.iter()
+                .any(|one| one["metadata"]["name"].as_str() == Some(name))
+        };
+        self.counts
+            .retain(|(level, schema, _), _| has(levels, level) && has(schemas, schema));
+    }
+
     fn count(&mut self, flow: &Flow, what: &'static str) {
         let key = (flow.level.clone(), flow.schema.clone(), what);
         *self.counts.entry(key).or_default() += 1;
@@ -214,6 +224,7 @@ impl FlowController {
             {
                 // The defaults apply until the start-up objects have been created.
                 if !schema_objects.is_empty() && !level_objects.is_empty() {
+                    self.queues.lock().prune_counts(&schema_objects, &level_objects);
                     *self.schemas.write() = FlowSchemas::new(schema_objects, &level_objects);
                     self.queues.lock().levels.configure(&level_objects);
                 }

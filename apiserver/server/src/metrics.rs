@@ -3,7 +3,7 @@
 
 pub(crate) mod delays;
 
-use apiserver_core::{Registry, RequestInfo};
+use apiserver_core::{GroupVersionResource, Registry, RequestInfo};
 use delays::Delays;
 use jiff::SignedDuration;
 use jsontree::Value;
@@ -37,6 +37,9 @@ const LIFETIME_BUCKETS: [f64; 14] = [
     15_552_000.0,
     31_104_000.0,
 ];
+
+/// The series are pruned whenever there are so many more.
+const PRUNE_INTERVAL: usize = 64;
 
 /// Additional text for `/metrics`, generated for each scrape.
 pub type MoreMetrics = Arc<dyn Fn() -> String + Send + Sync>;
@@ -198,16 +201,25 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration, delays: Delays) {
+    /// Returns whether it is time to [`prune`](Self::prune), so that a server that nobody scrapes does so too.
+    pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration, delays: Delays) -> bool {
         let mut requests = self.requests.lock();
         // Look the label up first, so that it is copied only for its first request.
-        match requests.get_mut(label) {
-            Some(series) => series.observe(label, code, took, delays),
-            None => {
-                let series = requests.entry(label.clone()).or_insert_with(Series::new);
-                series.observe(label, code, took, delays);
-            }
+        if let Some(series) = requests.get_mut(label) {
+            series.observe(label, code, took, delays);
+            return false;
         }
+        let series = requests.entry(label.clone()).or_insert_with(Series::new);
+        series.observe(label, code, took, delays);
+        requests.len().is_multiple_of(PRUNE_INTERVAL)
+    }
+
+    /// Forgets the series of resources that are no longer served.
+    pub(crate) fn prune(&self, registry: &Registry) {
+        self.requests.lock().retain(|label, _| {
+            let resource = GroupVersionResource::new(&label.group, &label.version, &label.resource);
+            label.resource.is_empty() || registry.get(&resource).is_some()
+        });
     }
 
     /// Records the remaining lifetime of the client certificate of a request.
@@ -337,8 +349,15 @@ mod tests {
             Duration::from_millis(30),
             delays::Delays::default(),
         );
+        let deleted = Label {
+            resource: "widgets".to_owned(),
+            ..Label::default()
+        };
+        metrics.observe(&deleted, 200, Duration::ZERO, delays::Delays::default());
+        metrics.prune(&registry);
         let mut text = String::new();
         metrics.write(&mut text);
+        assert!(!text.contains("widgets"), "{text}");
         let labels = "verb=\"LIST\",group=\"apps\",version=\"v1\",resource=\"deployments\",subresource=\"\",\
                       scope=\"namespace\",component=\"apiserver\"";
         for line in [

@@ -176,12 +176,15 @@ impl HandlerChain {
         headers
             .entry(CACHE_CONTROL)
             .or_insert(HeaderValue::from_static("no-cache, private"));
-        self.metrics.observe(
+        let has_grown = self.metrics.observe(
             &request_state.label,
             response.status().as_u16(),
             started.elapsed(),
             delays,
         );
+        if has_grown {
+            self.prune_metrics();
+        }
         if span.is_recording() {
             describe(&span, &request_state, &method, &path, response.status());
         }
@@ -451,6 +454,14 @@ impl HandlerChain {
         Record::begin(self.audit.as_ref()?, &self.state.env, &audited)
     }
 
+    fn prune_metrics(&self) {
+        self.metrics.prune(&self.state.registry());
+        self.state
+            .webhooks
+            .metrics
+            .prune(&self.state.configurations.names());
+    }
+
     async fn health_or_metrics(&self, info: &RequestInfo, query: &str) -> Option<Response> {
         if info.is_resource_request {
             return None;
@@ -458,6 +469,7 @@ impl HandlerChain {
         match info.path.as_str() {
             "/metrics" => {
                 let mut text = String::new();
+                self.prune_metrics();
                 self.metrics.write(&mut text);
                 write_build_info(&mut text, &crate::discovery::version());
                 self.state.aggregation.availability.write_metrics(&mut text);

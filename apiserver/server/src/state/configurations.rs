@@ -9,6 +9,7 @@ use apiserver_core::admission::policy::validating::ValidatingPolicy;
 use apiserver_core::admission::webhook::Webhook;
 use jsontree::Value;
 use parking_lot::RwLock;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 const GROUP: &str = "admissionregistration.k8s.io";
@@ -64,6 +65,22 @@ impl Configurations {
     /// Whether any validating webhook or policy exists.
     pub(crate) fn may_validate(&self) -> bool {
         self.any([1, 4])
+    }
+
+    /// The names of all webhooks, and of the bindings of validating policies.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        let webhooks = [self.mutating_webhooks(), self.validating_webhooks()];
+        let webhooks = webhooks
+            .iter()
+            .flat_map(|all| all.iter())
+            .map(|webhook| webhook.name.clone());
+        let bindings = self
+            .cache(5)
+            .into_iter()
+            .flat_map(|cache| cache.list(&Filter::default()).0);
+        webhooks
+            .chain(bindings.map(|entry| String::from(&*entry.name)))
+            .collect()
     }
 
     fn cache(&self, index: usize) -> Option<&WatchCache> {

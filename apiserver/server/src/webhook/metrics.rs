@@ -3,7 +3,7 @@
 
 use crate::metrics::delays;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use support::prometheus::{Histogram, declare, sample};
 
@@ -90,6 +90,20 @@ impl Metrics {
         );
     }
 
+    /// Forgets the series of all webhooks and policy bindings but those with these names.
+    pub(crate) fn prune(&self, names: &BTreeSet<String>) {
+        let exists = |labels: &str| {
+            let name = labels.split(',').find_map(|label| {
+                label
+                    .strip_prefix("name=")
+                    .or(label.strip_prefix("policy_binding="))
+            });
+            name.is_some_and(|name| names.contains(name.trim_matches('"')))
+        };
+        self.counters.lock().retain(|(_, labels), _| exists(labels));
+        self.durations.lock().retain(|labels, _| exists(labels));
+    }
+
     fn count(&self, name: &'static str, labels: String) {
         let mut counters = self.counters.lock();
         *counters.entry((name, labels)).or_default() += 1;
@@ -139,8 +153,16 @@ mod tests {
         ] {
             metrics.called(&call);
         }
+        metrics.called(&Called {
+            webhook: "deleted",
+            ..call(true, true, 500)
+        });
+        metrics.policy("p", "deleted", "deny");
+        metrics.policy("p", "kept", "deny");
+        metrics.prune(&["w", "kept"].map(str::to_owned).into());
         let mut text = String::new();
         metrics.render(&mut text);
+        assert!(text.contains("kept") && !text.contains("deleted"), "{text}");
         for line in [
             "apiserver_admission_webhook_rejection_count{name=\"w\",operation=\"CREATE\",type=\"admit\",error_type=\"no_error\",rejection_code=\"403\"} 1",
             "apiserver_admission_webhook_fail_open_count{name=\"w\",type=\"admit\"} 1",
