@@ -2,14 +2,17 @@
 
 mod access;
 mod batch;
+mod configuration;
 mod container;
 mod dns;
 mod extensions;
 mod general;
+mod images;
 mod ingress;
 mod limits;
 mod network_policy;
 mod node;
+mod placement;
 mod pod;
 mod refusals;
 mod replacements;
@@ -173,6 +176,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
     }
     if checks_references {
         found.extend(service_names::examine(context, object));
+        found.extend(configuration::examine(context, object));
     }
     if Kind::of(object) == kind::NODE {
         found.extend(volume_directories::orphans(context, object));

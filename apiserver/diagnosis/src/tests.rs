@@ -212,6 +212,11 @@ fn broken_pods_get_their_cause() {
 }
 
 #[test]
+fn causes_and_remedies_agree_with_the_other_objects() {
+    check(include_str!("tests/facts.yaml"));
+}
+
+#[test]
 fn other_broken_objects_get_their_cause() {
     check(include_str!("tests/objects.yaml"));
 }

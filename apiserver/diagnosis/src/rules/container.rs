@@ -1,19 +1,21 @@
 //! Why a container doesn't run. The reasons are those of the kubelet (`pkg/kubelet/container/sync_result.go`,
 //! `pkg/kubelet/images/types.go`, 1.36).
 
+use super::{images, service};
 use crate::context::{Context, GRACE_PERIOD, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::report::{Log, Reference};
-use crate::words::{Meaning, count, explain, meaning, scalar, span};
+use crate::words::{Meaning, count, explain, list, meaning, scalar, span};
 use jsontree::Value;
 use kubeview::View;
-use kubeview::core_v1::{Container, ContainerStatus, Pod};
+use kubeview::core_v1::{Container, ContainerStatus, Pod, Probe};
 
 /// A container that has run for this many seconds has recovered.
 /// The kubelet resets its back-off after the same time.
 const RECOVERY_PERIOD: i64 = 600;
 const FORBIDDEN_USER: &str = "runAsNonRoot forbids its user";
+const NO_COMMAND: &str = "its command doesn't exist";
 const LOW_LIMIT: &str = "its memory limit is too low";
 
 #[rustfmt::skip]
@@ -52,7 +54,7 @@ pub(super) const STARTS: &[Meaning] = &[
     ("networknotready|setup network|cni ", "the node's pod network doesn't work", "Repair the network plugin; run `trireme doctor` on the node."),
     ("oom-killed|memory limit too low|cannot allocate memory", LOW_LIMIT, "Raise resources.limits.memory. The runtime itself needs a few Mi for the start."),
     ("failedcreatepodsandbox", "the node can't create its sandbox", "Check the pod's sysctls and limits, and run `trireme doctor` on the node."),
-    ("executable file not found|no such file or directory|no command specified", "its command doesn't exist", "Check the container's command against its image."),
+    ("executable file not found|no such file or directory|no command specified", NO_COMMAND, "Check the container's command against its image."),
     ("permission denied|is a directory", "its command isn't executable", "Check the file's permissions, and the container's user."),
 ];
 
@@ -60,6 +62,11 @@ pub(super) const STARTS: &[Meaning] = &[
 pub(super) const PROBES: &[Meaning] = &[
     ("connection refused", "nothing listens on its port", "Correct the probe's port, let the program listen on all addresses, or give it more time with a startup probe."),
     ("statuscode: 404", "its path doesn't exist", "Correct the probe's port or path."),
+    ("statuscode: 401|statuscode: 403", "its path demands credentials", "Probe a path that is open, or set httpHeaders."),
+    ("statuscode: 400|http response to https|malformed http|tls handshake", "the program doesn't accept the request",
+        "Correct the probe's scheme (HTTP or HTTPS), or set the Host header that the program expects."),
+    ("statuscode: 5", "the program reports an error", "Read in its log what it lacks, such as a database."),
+    ("executable file not found|command not found|: not found", "its command isn't in the image", "Use a command that the image has, with each argument as an item of its own, or an httpGet probe."),
     ("timeout|timed out|deadline exceeded", "it times out", "Raise timeoutSeconds, or give the container more CPU."),
 ];
 
@@ -76,13 +83,7 @@ pub(super) fn examine(
         | "ErrImageNeverPull"
         | "InvalidImageName"
         | "ImageInspectError"
-        | "RegistryUnavailable" => pull(
-            context,
-            pod,
-            container.image(),
-            waiting.reason(),
-            waiting.message(),
-        ),
+        | "RegistryUnavailable" => pull(context, pod, container, waiting.reason(), waiting.message()),
         reason if reason.ends_with("Error") => start(pod, container, reason, waiting.message()),
         _ => crash(context, pod, container, status)?,
     };
@@ -105,9 +106,84 @@ fn start(pod: &Value, container: Container<'_>, reason: &str, message: &str) -> 
     let text = format!("{reason}: {message}");
     let otherwise = "Check the container's command, mounts and settings against its image.";
     let (cause, remedy) = explain(&opening, STARTS, &text, otherwise);
-    Finding::failing("start", &cause, remedy)
+    let mistake = means(&text, NO_COMMAND)
+        .then(|| lost_command(container))
+        .flatten();
+    Finding::failing("start", &cause, mistake.as_deref().unwrap_or(remedy))
         .evidence(&text)
         .all_evidence(low_limit(container, &text))
+}
+
+/// Returns the remedy if the spec shows why the container's command isn't found.
+fn lost_command(container: Container<'_>) -> Option<String> {
+    let program = container.command().iter().chain(container.args()).next()?;
+    if program.contains(' ') {
+        return Some("Make each argument an item of its own, or run the line with `sh -c`.".to_owned());
+    }
+    if program.starts_with('-') {
+        return Some(
+            "Name the program before its flags: command replaces the image's ENTRYPOINT, and args its CMD."
+                .to_owned(),
+        );
+    }
+    let mut paths = container.volume_mounts().iter().map(|mount| mount.mount_path());
+    let path = paths.find(|path| program.starts_with(&format!("{}/", path.trim_end_matches('/'))))?;
+    Some(format!(
+        "The volume at {path} hides the image's files there. Mount it elsewhere, or mount one file with subPath."
+    ))
+}
+
+/// Describes a probe whose port the container doesn't declare.
+pub(super) fn undeclared_port(pod: &Value, container: Container<'_>, probe: Probe<'_>) -> Option<String> {
+    let port = probe.http_get().port().or(probe.tcp_socket().port())?;
+    let declared = Vec::from_iter(container.ports().iter().map(|one| one.container_port()));
+    match service::number(port, pod) {
+        None => Some(format!(
+            "The probe uses the port {}, but no port has that name",
+            scalar(port)
+        )),
+        Some(port) => (!declared.is_empty() && !declared.contains(&port)).then(|| {
+            format!(
+                "The probe uses port {port}, but the container declares {}",
+                list(declared)
+            )
+        }),
+    }
+}
+
+/// Describes the settings that often make a program exit.
+fn obstacles(pod: &Value, container: Container<'_>) -> impl Iterator<Item = String> {
+    let spec = Pod::new(pod).spec();
+    let ports = |one: Container<'_>| {
+        Vec::from_iter(
+            one.ports()
+                .iter()
+                .take(16)
+                .map(|port| format!("{}/{}", port.container_port(), port.protocol())),
+        )
+    };
+    let own = ports(container);
+    let mut others = spec
+        .containers()
+        .iter()
+        .filter(|other| other.name() != container.name());
+    let clash = others.find_map(|other| {
+        let port = ports(other).into_iter().find(|port| own.contains(port))?;
+        Some(format!(
+            "Container {} has the port {port} too, and only one in a pod can listen there",
+            other.name()
+        ))
+    });
+    let words = Vec::from_iter(container.command().iter().chain(container.args()).take(4));
+    let split = match words[..] {
+        [shell, "-c", script, _] if shell.ends_with("sh") && !script.contains([' ', '$']) => Some(format!(
+            "Its shell runs only `{script}`: the whole script must be one item after -c"
+        )),
+        _ => None,
+    };
+    let read_only = (container.security_context().read_only_root_filesystem() == Some(true))
+        .then(|| "It has readOnlyRootFilesystem, so it can write only to volumes".to_owned());
+    [clash, split, read_only].into_iter().flatten()
 }
 
 fn means(message: &str, why: &str) -> bool {
@@ -130,7 +206,14 @@ pub(super) fn low_limit(container: Container<'_>, message: &str) -> Option<Strin
     })
 }
 
-fn pull(context: &Context<'_>, pod: &Value, image: &str, reason: &str, message: &str) -> Finding {
+fn pull(
+    context: &Context<'_>,
+    pod: &Value,
+    container: Container<'_>,
+    reason: &str,
+    message: &str,
+) -> Finding {
+    let image = container.image();
     let events = context.events(pod);
     let mut messages = events.iter().map(|event| event.message.as_str());
     let reported = messages.find(|text| text.starts_with("Failed to pull") && text.contains(image));
@@ -155,19 +238,10 @@ fn pull(context: &Context<'_>, pod: &Value, image: &str, reason: &str, message: 
         &text,
         "Check the image's name, and that the node can reach its registry.",
     );
-    let mut secrets = Pod::new(pod)
-        .spec()
-        .image_pull_secrets()
-        .iter()
-        .map(|secret| secret.name());
-    let missing =
-        secrets.find(|name| context.is_absent(&kind::SECRET.named(metadata(pod).namespace(), name)));
-    let finding = match missing {
-        Some(name) => Finding::failing(
-            "pull",
-            &format!("{cause} Its pull secret {name} doesn't exist."),
-            &format!("Create that Secret in the pod's namespace, or correct imagePullSecrets. {remedy}"),
-        ),
+    let finding = match images::explain(context, pod, container) {
+        Some((fact, first)) => {
+            Finding::failing("pull", &format!("{cause} {fact}"), &format!("{first} {remedy}"))
+        }
         None => Finding::failing("pull", &cause, remedy),
     };
     finding.evidence(error)
@@ -255,7 +329,14 @@ fn crash(
             failure,
             "Correct the probe's port, path or command, or give the program more time.",
         );
-        Finding::failing("crash", &cause, remedy).evidence(failure)
+        let probe = if probe == "startup" {
+            container.startup_probe()
+        } else {
+            container.liveness_probe()
+        };
+        Finding::failing("crash", &cause, remedy)
+            .evidence(failure)
+            .all_evidence(undeclared_port(pod, container, probe))
     } else {
         let role = if is_init { "Init container" } else { "Container" };
         let cause = format!("{role} {name} exited with code {}{when}.", end.exit_code());
@@ -268,6 +349,7 @@ fn crash(
             known.map_or(after_exit(end.exit_code()), |(_, remedy)| remedy),
         )
         .evidence(end.message())
+        .all_evidence(obstacles(pod, container))
         .suspect(Some(account).filter(|account| !matches!(account.name.as_str(), "" | "default")))
     };
     finding.problem.log = Some(Log {

@@ -9,7 +9,10 @@ use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Secret, Service};
 use kubeview::networking_v1::{Ingress, IngressServiceBackend};
+use std::collections::BTreeMap;
 
+/// So many Ingresses of the namespace are searched for the same route.
+const NEIGHBOURS: usize = 16;
 /// A certificate is a problem this many seconds before it expires.
 const EXPIRY_THRESHOLD: i64 = 2 * 86_400;
 
@@ -24,10 +27,61 @@ pub(super) fn examine(context: &Context<'_>, ingress: &Value) -> Vec<Finding> {
         .tls()
         .iter()
         .find_map(|tls| certificate(context, namespace, tls.secret_name()));
-    [port, tls, unserved(context, ingress)]
-        .into_iter()
-        .flatten()
+    [
+        port,
+        tls,
+        unserved(context, ingress).or_else(|| duplicate(context, ingress)),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// The Service of each host, path and path type. Annotations can tell equal routes apart, as for a canary.
+fn routes(ingress: &Value) -> BTreeMap<(&str, &str, Option<&str>), &str> {
+    let is_qualified = |key: &str| {
+        ["canary", "entrypoints", "conditions", "ingress.class"]
+            .iter()
+            .any(|word| key.contains(word))
+    };
+    if metadata(ingress).annotations().keys().any(is_qualified) {
+        return BTreeMap::new();
+    }
+    let rules = Ingress::new(ingress).spec().rules().iter();
+    let paths = rules.flat_map(|rule| rule.http().paths().iter().map(move |path| (rule.host(), path)));
+    paths
+        .map(|(host, path)| {
+            (
+                (host, path.path(), path.path_type()),
+                path.backend().service().name(),
+            )
+        })
         .collect()
+}
+
+fn duplicate(context: &Context<'_>, ingress: &Value) -> Option<Finding> {
+    let own = routes(ingress);
+    let mut earlier = context.all(kind::INGRESS, metadata(ingress).namespace())?;
+    earlier.retain(|other| other.name.as_str() < metadata(ingress).name());
+    context.read(earlier).take(NEIGHBOURS).find_map(|other| {
+        // Controllers that give each Ingress its own address keep them apart.
+        if other["spec"]["ingressClassName"] != ingress["spec"]["ingressClassName"]
+            || other["status"] != ingress["status"]
+        {
+            return None;
+        }
+        let ((host, path, _), service) = routes(&other)
+            .into_iter()
+            .find(|(route, service)| own.get(route).is_some_and(|own| own != service))?;
+        let cause = format!(
+            "The Ingress {} routes {host}{path} too, and only one gets the requests.",
+            metadata(&other).name()
+        );
+        Some(
+            Finding::warning("ingress", &cause, "Give each its own host or path.")
+                .evidence(&format!("That one leads to the Service {service}")),
+        )
+    })
 }
 
 fn wrong_port(context: &Context<'_>, namespace: &str, backend: IngressServiceBackend<'_>) -> Option<Finding> {

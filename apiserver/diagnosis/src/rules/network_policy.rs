@@ -4,7 +4,7 @@
 use super::service::{number, workload_for};
 use crate::context::{APPLY_WINDOW, Context, metadata, selector, selects, workload_of};
 use crate::finding::Finding;
-use crate::kind;
+use crate::kind::{self, Kind};
 use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::{labelled, list};
@@ -111,6 +111,87 @@ pub(super) fn blocked(context: &Context<'_>, service: &Value, pod: &Value) -> Op
             ))
             .see(Some(first)),
     )
+}
+
+/// Whether a rule of a policy in `namespace` includes this pod, or may.
+fn admits<'a>(
+    context: &Context<'_>,
+    namespace: &str,
+    peers: List<'a, NetworkPolicyPeer<'a>>,
+    pod: &Value,
+) -> bool {
+    let home = metadata(pod).namespace();
+    peers.is_empty()
+        || peers.iter().any(|peer| {
+            let is_in_namespace = match peer.namespace_selector().present() {
+                None => peer.ip_block().is_set() || home == namespace,
+                Some(wanted) => context
+                    .find(&kind::NAMESPACE.named("", home))
+                    .is_none_or(|found| selects(&selector(wanted), metadata(&found))),
+            };
+            is_in_namespace
+                && (!peer.pod_selector().is_set() || selects(&selector(peer.pod_selector()), metadata(pod)))
+        })
+}
+
+/// Reports a workload that names a Service which policies keep it from. Without a `port`, any one suffices.
+pub(super) fn between(
+    context: &Context<'_>,
+    workload: &Value,
+    service: &Value,
+    port: Option<i64>,
+) -> Option<Finding> {
+    let has_policies = |object: &Value| {
+        context
+            .all(kind::NETWORK_POLICY, metadata(object).namespace())
+            .is_some_and(|all| !all.is_empty())
+    };
+    if !has_policies(workload) && !has_policies(service) {
+        return None;
+    }
+    let pod_of = |object: &Value| {
+        if Kind::of(object) == kind::POD {
+            return Some(object.clone());
+        }
+        let selector = pod_selector(object)?;
+        context.pods(metadata(object).namespace(), &selector)?.next()
+    };
+    let client = pod_of(workload).filter(|pod| !Pod::new(pod).spec().host_network())?;
+    // A program often gets its own address, to tell it to others.
+    let server = pod_of(service).filter(|pod| workload_of(pod) != workload_of(&client))?;
+    let ports = Service::new(service).spec().ports().iter().take(SAMPLE);
+    let ports = ports.filter(|one| port.is_none_or(|port| port == one.port()));
+    let targets =
+        Vec::from_iter(ports.filter_map(|one| Some((one.protocol(), number(one.target_port()?, &server)?))));
+    let first = targets.first()?.1;
+    let sides = [("Egress", &client, &server), ("Ingress", &server, &client)];
+    sides.into_iter().find_map(|(direction, isolated, peer)| {
+        let mut policies = Vec::new();
+        for policy in isolating(context, isolated, direction) {
+            let spec = NetworkPolicy::new(&policy).spec();
+            let rules = match direction {
+                "Egress" => Vec::from_iter(spec.egress().iter().map(|rule| (rule.ports(), rule.to()))),
+                _ => Vec::from_iter(spec.ingress().iter().map(|rule| (rule.ports(), rule.from()))),
+            };
+            let allows = rules.into_iter().any(|(ports, peers)| {
+                targets.iter().any(|(protocol, port)| covers(ports, protocol, *port, Some(&server)))
+                    && admits(context, metadata(isolated).namespace(), peers, peer)
+            });
+            if allows || context.age(&policy) < APPLY_WINDOW {
+                return None;
+            }
+            policies.push(Reference::to(&policy));
+        }
+        let policy = policies.first()?.clone();
+        let cause = format!("It addresses the {}, but NetworkPolicies block that.", Reference::to(service));
+        let remedy = format!(
+            "Allow the {} and port {first} in an {} rule. A podSelector alone matches only in the policy's namespace.",
+            workload_of(peer),
+            direction.to_lowercase()
+        );
+        let finding = Finding::warning(RULE, &cause, &remedy).evidence(&format!("The {} is isolated by the {}", workload_of(isolated), list(policies)));
+        Some(finding.see(Some(policy)))
+    })
 }
 
 pub(super) fn examine(context: &Context<'_>, policy: &Value) -> Option<Finding> {

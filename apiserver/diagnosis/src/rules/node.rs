@@ -35,7 +35,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .or_else(|| unreachable(context, node))
             .or_else(|| all_cordoned(context, node))?,
         "Unknown" => {
-            let cause = format!("It stopped reporting {} ago.", span(context.lasted(node, ready)));
+            let cause = format!("It stopped reporting {} ago.", silence(context, node));
             let mut finding =
                 Finding::failing("node", &cause, &check_or_remove(node)).evidence(ready.message());
             finding.silent_in = Some(
@@ -61,6 +61,16 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .evidence("It has no condition Ready"),
     };
     Some(finding.of_cluster())
+}
+
+/// The time since the node's last heartbeat. Its condition changes later, or much later without a quorum.
+fn silence(context: &Context<'_>, node: &Value) -> String {
+    let noticed = context.lasted(node, condition(node, "Ready"));
+    let lease = context.find(&kind::LEASE.named("kube-node-lease", metadata(node).name()));
+    let renewed = lease.and_then(|lease| context.since(lease["spec"]["renewTime"].as_str()));
+    renewed
+        .filter(|renewed| *renewed >= noticed)
+        .map_or_else(|| format!("at least {}", span(noticed)), span)
 }
 
 /// Returns the remedy for a node that doesn't report.

@@ -1,7 +1,7 @@
 //! Why a pod doesn't run or isn't ready.
 
 use super::container::{self, PROBES, STARTS};
-use super::scheduling;
+use super::{images, scheduling};
 use crate::context::{
     APPLY_WINDOW, Context, GRACE_PERIOD, LONG_GRACE_PERIOD, condition, conditions, controller_of, holds,
 };
@@ -17,6 +17,8 @@ use kubeview::core_v1::{Container, ContainerStatus, Pod};
 
 /// For this many seconds, a pod that its node has evicted or rejected matters although it has been replaced.
 const EVICTION_RETENTION: i64 = 600;
+/// Parts of the names of containers that serve another one.
+const HELPERS: [&str; 6] = ["proxy", "sidecar", "envoy", "agent", "exporter", "fluent"];
 
 #[rustfmt::skip]
 const FAILURES: &[Meaning] = &[
@@ -196,6 +198,9 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         .map(|event| format!("{}: {}", event.reason, event.message))
         .or(waiting.map(str::to_owned))
     else {
+        if let Some(finding) = running_hook(context, pod, waited) {
+            return Some(finding);
+        }
         let finding = Finding::warning("start", &format!("{start}."), otherwise)
             .evidence(&format!("It has been on its node for {}", span(waited)));
         return (waited >= LONG_GRACE_PERIOD).then(|| finding.vague().suspect([node_of(pod)]));
@@ -207,6 +212,87 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
             .all_evidence(containers(pod).filter_map(|(one, _)| container::low_limit(one, &text)))
             .suspect(claims(pod)),
     )
+}
+
+/// Containers start in order, and one counts as being created until its postStart hook has ended.
+fn running_hook(context: &Context<'_>, pod: &Value, waited: i64) -> Option<Finding> {
+    let is_waiting = |name: &str| {
+        containers(pod).any(|(one, status)| one.name() == name && status.state().waiting().is_set())
+    };
+    let spec = Pod::new(pod).spec();
+    let next = spec
+        .init_containers()
+        .iter()
+        .chain(spec.containers())
+        .take(16)
+        .find(|one| is_waiting(one.name()))?;
+    let hook = next.lifecycle().post_start().present()?;
+    let waited = if holds(pod, "Initialized") {
+        waited.min(context.lasted(pod, condition(pod, "Initialized")))
+    } else {
+        waited
+    };
+    let has_image = images::is_on_node(context, pod, next.image());
+    let patience = if has_image {
+        GRACE_PERIOD
+    } else {
+        LONG_GRACE_PERIOD
+    };
+    if condition(pod, "PodReadyToStartContainers").status() == "False"
+        || waited < patience.saturating_add(hook.sleep().seconds())
+    {
+        return None;
+    }
+    let doubt = if has_image {
+        ""
+    } else {
+        ", or its image is still on its way"
+    };
+    let cause = format!(
+        "The postStart hook of container {} hasn't ended{doubt}.",
+        next.name()
+    );
+    let remedy = "Let the hook return, and do lasting work in the container's command. Later containers wait for it too.";
+    Some(Finding::warning("start", &cause, remedy).evidence(&format!("It has waited for {}", span(waited))))
+}
+
+/// Reports a pod whose work is done, but which can't complete. Containers may also share the work, so
+/// one that doesn't look like a helper gets more time, and counts only if it isn't the first.
+fn lingering_sidecar(context: &Context<'_>, pod: &Value) -> Option<Finding> {
+    let all = Pod::new(pod).spec().containers();
+    let regular = || containers(pod).filter(|(one, _)| all.iter().any(|other| other.name() == one.name()));
+    let ends = regular().filter_map(|(one, status)| {
+        Some((
+            context.since(status.state().terminated().finished_at())?,
+            one.name(),
+        ))
+    });
+    let (ended, main) = ends.min()?;
+    let running = Vec::from_iter(
+        regular()
+            .filter(|(_, status)| status.state().running().is_set())
+            .map(|(one, _)| one),
+    );
+    let is_helper = |one: &Container<'_>| {
+        !one.ports().is_empty()
+            || HELPERS
+                .iter()
+                .any(|word| one.name().contains(word) || images::program(one.image()).contains(word))
+    };
+    let first = all.iter().next()?.name();
+    let is_overdue = match running.iter().all(is_helper) {
+        true => ended >= GRACE_PERIOD,
+        false => ended >= LONG_GRACE_PERIOD && running.iter().all(|one| one.name() != first),
+    };
+    let cause = format!(
+        "It can't complete: container {main} has ended, but {} runs on.",
+        running.first()?.name()
+    );
+    let remedy = "If that is a helper, make it a native sidecar: move it to initContainers, with `restartPolicy: Always`.";
+    is_overdue.then(|| {
+        Finding::warning("sidecar", &cause, remedy)
+            .evidence(&format!("Container {main} ended {} ago", span(ended)))
+    })
 }
 
 fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
@@ -230,8 +316,7 @@ fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
                 "Check the controller that sets this condition, or remove the gate.",
             )
         } else if containers(pod).any(|(_, status)| !status.ready() && status.state().terminated().is_set()) {
-            // Some of its containers have done their work.
-            return None;
+            return lingering_sidecar(context, pod);
         } else {
             Finding::warning(
                 "unready",
@@ -274,6 +359,7 @@ fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     );
     let finding = Finding::failing("unready", &cause, remedy)
         .evidence(&failure)
+        .all_evidence(container::undeclared_port(pod, container, probe))
         .evidence(&format!("Services have sent it no traffic for {}", span(waited)));
     Some(with_log(finding, pod, container))
 }

@@ -1,5 +1,6 @@
 //! Why a pod has no node, and what the reasons of the scheduler's plugins mean for the user.
 
+use super::{placement, storage};
 use crate::context::{APPLY_WINDOW, Context, GRACE_PERIOD, condition, holds, metadata, selector};
 use crate::finding::Finding;
 use crate::kind;
@@ -129,7 +130,15 @@ fn refused(context: &Context<'_>, pod: &Value, message: &str) -> Finding {
         remedy = "If it is meant for the tainted nodes, add a toleration. Otherwise, label a node to match, or correct \
                   nodeSelector and nodeAffinity.";
     }
-    let mut finding = Finding::failing(RULE, &cause, remedy).evidence(reasons);
+    let checked = placement::examine(context, pod, reasons);
+    let mut finding = checked
+        .unwrap_or_else(|| Finding::failing(RULE, &cause, remedy))
+        .evidence(reasons);
+    if has("persistent volumes to bind")
+        && let Some(claim) = unbound_claim(context, pod).and_then(|claim| context.find(&claim))
+    {
+        finding = finding.all_evidence(storage::misfits(context, &claim));
+    }
     if has("Insufficient") {
         finding = finding.all_evidence(spec.all_containers().map(|container| {
             let requests = container

@@ -1,6 +1,6 @@
 //! Why a Service gets no traffic to its pods.
 
-use super::{dns, network_policy, pod, refusals, workload};
+use super::{dns, images, network_policy, pod, refusals, workload};
 use crate::context::{
     APPLY_WINDOW, Context, GRACE_PERIOD, condition, holds, is_deleted, metadata, selects, workload_of,
 };
@@ -33,7 +33,10 @@ pub(super) fn examine(context: &Context<'_>, service: &Value) -> Vec<Finding> {
         return Vec::from_iter(external_name(context, service));
     }
     let traffic = match serves(context, &Reference::to(service)) {
-        Some(true) => unreachable_pods(context, service).or_else(|| unmatched_ports(context, service)),
+        Some(true) => unreachable_pods(context, service)
+            .or_else(|| unmatched_ports(context, service))
+            .or_else(|| mixed_pods(context, service))
+            .or_else(|| only_local(context, service)),
         Some(false) => no_endpoints(context, service),
         None => None,
     };
@@ -207,6 +210,78 @@ fn unmatched_ports(context: &Context<'_>, service: &Value) -> Option<Finding> {
     })
 }
 
+/// Reports a selector that matches different programs. Versions of one program share their repository.
+fn mixed_pods(context: &Context<'_>, service: &Value) -> Option<Finding> {
+    let spec = Service::new(service).spec();
+    // Peers find each other through a headless Service, and a port's name selects the pods that have it.
+    if spec.cluster_ip() == "None"
+        || spec
+            .ports()
+            .iter()
+            .all(|port| port.target_port().and_then(Value::as_i64).is_none())
+    {
+        return None;
+    }
+    let programs = |pod: &Value| {
+        let containers = Pod::new(pod).spec().containers().iter();
+        BTreeSet::from_iter(containers.map(|one| images::program(one.image()).to_owned()))
+    };
+    let selector = pod_selector(service)?;
+    // The pods are sorted by name, so those of one workload are neighbours.
+    let pods = context
+        .source
+        .select(kind::POD, metadata(service).namespace(), &selector)?;
+    let [first, last] = [pods.first()?, pods.last()?].map(|pod| {
+        context
+            .find(pod)
+            .filter(|pod| holds(pod, "Ready") && !is_deleted(pod))
+    });
+    let (first, last) = first.zip(last)?;
+    let [one, other] = [&first, &last].map(workload_of);
+    (one != other && programs(&first).is_disjoint(&programs(&last))).then(|| {
+        Finding::warning(
+            "endpoints",
+            &format!("Its selector matches different programs: the {one} and the {other}."),
+            "Add a label to the selector that only the intended pods have.",
+        )
+        .evidence(&format!("Its selector is {selector}"))
+        .explains_nothing()
+    })
+}
+
+/// Reports `internalTrafficPolicy: Local` if pods of the namespace run on a node without an endpoint.
+fn only_local(context: &Context<'_>, service: &Value) -> Option<Finding> {
+    if service["spec"]["internalTrafficPolicy"] != "Local" {
+        return None;
+    }
+    let namespace = metadata(service).namespace();
+    let node = |pod: &Value| Pod::new(pod).spec().node_name().to_owned();
+    let selector = pod_selector(service)?;
+    let mut served = BTreeSet::new();
+    for pod in context.pods(namespace, &selector)? {
+        if workload_of(&pod).kind() == kind::DAEMON_SET {
+            return None;
+        }
+        served.insert(node(&pod));
+    }
+    let all = Selector::default();
+    let mut others = context.pods(namespace, &all)?.take(NEIGHBOURS);
+    let client = others.find(|pod| holds(pod, "Ready") && !served.contains(&node(pod)))?;
+    let finding = Finding::warning(
+        "endpoints",
+        &format!(
+            "It drops connections from the node {}, because its internalTrafficPolicy is Local.",
+            node(&client)
+        ),
+        "Set internalTrafficPolicy to Cluster, or run one of its pods on each node.",
+    );
+    Some(
+        finding
+            .evidence(&format!("Its pods run on {}", list(served)))
+            .explains_nothing(),
+    )
+}
+
 /// Reports a port only if it fails for each of the sampled pods, because they differ during a rollout.
 fn ports(context: &Context<'_>, service: &Value) -> Option<Finding> {
     let selector = pod_selector(service)?;
@@ -240,7 +315,10 @@ pub(super) fn number(port: &Value, pod: &Value) -> Option<i64> {
 }
 
 fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Finding> {
-    let target = port.target_port()?;
+    // The clients of a headless Service choose the port themselves.
+    let target = port
+        .target_port()
+        .filter(|_| Service::new(service).spec().cluster_ip() != "None")?;
     let containers = Pod::new(pod).spec().containers().iter().take(SAMPLE);
     let probes = containers.flat_map(|one| [one.readiness_probe(), one.liveness_probe()]);
     let probed = probes.filter_map(|probe| {
@@ -313,20 +391,30 @@ fn load_balancer(context: &Context<'_>, service: &Value) -> Option<Finding> {
         return None;
     }
     let warning = context.events(service).into_iter().find(|event| event.is_warning);
+    let own = condition(service, "trireme.io/NodeAddresses");
     let (why, remedy) = match view.spec().load_balancer_class() {
         None if context.runs(Part::LoadBalancer) == Some(false) => (
             ": the built-in one is off, and no other has served it".to_owned(),
             "Check your load balancer's controller, or run `trireme addons enable load-balancer`.",
         ),
-        _ if warning
-            .as_ref()
-            .is_some_and(|event| event.reason == "PortConflict") =>
+        _ if own.reason() == "PortConflict"
+            || warning
+                .as_ref()
+                .is_some_and(|event| event.reason == "PortConflict") =>
         {
             (
                 ": its port is taken".to_owned(),
                 "Choose another port, or free this one.",
             )
         }
+        None if own.reason() == "AddressRequested" => (
+            ": it asks for one that the built-in load balancer doesn't have".to_owned(),
+            "Remove that request, ask for the virtual IP, or install a load balancer such as MetalLB.",
+        ),
+        _ if own.reason() == "NoNode" => (
+            format!(": {}", own.message()),
+            "Correct that, or use another load balancer.",
+        ),
         Some(class) => (
             format!(": no controller has served its class {class}"),
             "Install that controller, or create the Service without loadBalancerClass.",
@@ -347,6 +435,11 @@ fn load_balancer(context: &Context<'_>, service: &Value) -> Option<Finding> {
             remedy,
         )
         .evidence(&evidence)
+        .evidence(if evidence.contains(own.message()) {
+            ""
+        } else {
+            own.message()
+        })
         .explains_nothing(),
     )
 }

@@ -33,15 +33,7 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
     let reported = context.reported(claim, &["ProvisioningFailed", "FailedBinding", "VolumeMismatch"]);
     let failing = |cause: &str, remedy: &str| Finding::failing("claim", cause, remedy).evidence(&reported);
     let name = spec.storage_class_name().unwrap_or("");
-    let misfits = || {
-        Vec::from_iter(
-            context
-                .visible(kind::VOLUME, "")
-                .take(SAMPLE)
-                .filter_map(|one| misfit(view, PersistentVolume::new(&one)))
-                .take(3),
-        )
-    };
+    let misfits = || misfits(context, claim);
     let unmatched = |cause: &str| {
         failing(
             cause,
@@ -132,6 +124,13 @@ fn wants_disabled_class(context: &Context<'_>, class: Option<&str>) -> bool {
     class.is_none_or(|class| class == DEFAULT_CLASS)
         && context.runs(Part::DefaultStorageClass) == Some(false)
         && context.is_absent(&kind::STORAGE_CLASS.named("", DEFAULT_CLASS))
+}
+
+pub(super) fn misfits(context: &Context<'_>, claim: &Value) -> Vec<String> {
+    let volumes = context.visible(kind::VOLUME, "").take(SAMPLE);
+    let reasons =
+        volumes.filter_map(|one| misfit(PersistentVolumeClaim::new(claim), PersistentVolume::new(&one)));
+    reasons.take(3).collect()
 }
 
 /// Says why a volume that might have been meant for the claim doesn't fit.

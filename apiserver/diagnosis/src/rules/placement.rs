@@ -1,0 +1,146 @@
+//! Checks the scheduler's reasons against the nodes and volumes, where the usual remedy wouldn't work.
+
+use crate::context::{Context, holds, is_deleted, metadata, workload_of};
+use crate::finding::Finding;
+use crate::kind;
+use crate::references::{claims, pod_selector};
+use crate::report::Reference;
+use crate::words::{list, scalar};
+use jsontree::Value;
+use kuberules::selector::{Operator, Selector};
+use kubeview::View;
+use kubeview::apps_v1::Deployment;
+use kubeview::core_v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+
+const RULE: &str = "unschedulable";
+/// The sizes of the nodes are compared only in clusters of up to so many.
+const MAX_NODES: usize = 32;
+
+pub(super) fn examine(context: &Context<'_>, pod: &Value, reasons: &str) -> Option<Finding> {
+    pinned_volume(context, pod)
+        .or_else(|| oversized(context, pod, reasons))
+        .or_else(|| surge(context, pod, reasons))
+}
+
+/// The nodes at which a claim's volume can be used, if that is limited and known, and their selector.
+fn homes(context: &Context<'_>, claim: &Reference) -> Option<(Vec<Reference>, Selector)> {
+    let claim = context.find(claim)?;
+    let volume =
+        context.find(&kind::VOLUME.named("", PersistentVolumeClaim::new(&claim).spec().volume_name()))?;
+    let terms = PersistentVolume::new(&volume)
+        .spec()
+        .node_affinity()
+        .required()
+        .node_selector_terms();
+    let [term] = Vec::from_iter(terms.iter().take(2))[..] else {
+        return None;
+    };
+    let mut selector = Selector::default();
+    for one in term.match_expressions() {
+        if one.operator() != "In" {
+            return None;
+        }
+        selector.add(one.key(), Operator::from_name(one.operator()), one.values());
+    }
+    Some((context.source.select(kind::NODE, "", &selector)?, selector))
+}
+
+fn pinned_volume(context: &Context<'_>, pod: &Value) -> Option<Finding> {
+    let pinned = Vec::from_iter(
+        claims(pod)
+            .into_iter()
+            .filter_map(|claim| Some((homes(context, &claim)?, claim))),
+    );
+    let stranded = Vec::from_iter(pinned.iter().filter(|((nodes, _), _)| nodes.is_empty()));
+    if let Some(((_, selector), first)) = stranded.first() {
+        let remedy = format!(
+            "Let that node join again with its disk. If the data is lost for good, delete the PersistentVolumeClaim {} \
+             and then the pod {}; a StatefulSet creates both again, with an empty volume.",
+            list(stranded.iter().map(|(_, claim)| &claim.name)),
+            metadata(pod).name()
+        );
+        let finding = Finding::failing(
+            RULE,
+            "No node can run it: its volume is on a node that isn't in the cluster.",
+            &remedy,
+        );
+        return Some(
+            finding
+                .evidence(&format!("The volume needs a node with {selector}"))
+                .part(&first.name)
+                .see(Some(first.clone())),
+        );
+    }
+    pinned.iter().find_map(|((nodes, _), _)| {
+        let [home] = &nodes[..] else { return None };
+        let node = context.find(home)?;
+        let cause = |state: &str| {
+            format!(
+                "No node can run it: its volume is on the node {}, which {state}.",
+                home.name
+            )
+        };
+        if !holds(&node, "Ready") {
+            return Some(
+                Finding::failing(RULE, &cause("isn't ready"), "Repair the node.").suspect([home.clone()]),
+            );
+        }
+        let is_cordoned = Node::new(&node).spec().unschedulable();
+        is_cordoned.then(|| Finding::failing(RULE, &cause("is cordoned"), "Uncordon that node."))
+    })
+}
+
+/// Reports a request that not even an empty node could meet.
+fn oversized(context: &Context<'_>, pod: &Value, reasons: &str) -> Option<Finding> {
+    let nodes = reasons
+        .contains("Insufficient")
+        .then(|| context.all(kind::NODE, ""))??;
+    let nodes = Vec::from_iter(context.read(Some(nodes).filter(|nodes| nodes.len() <= MAX_NODES)?));
+    let mut requests = Pod::new(pod)
+        .spec()
+        .all_containers()
+        .flat_map(|one| one.resources().requests().iter());
+    requests.find_map(|(name, wanted)| {
+        let wanted = reasons.contains(&format!("Insufficient {name}")).then(|| scalar(wanted))?;
+        let sizes = nodes.iter().filter_map(|node| Node::new(node).status().allocatable().get(name));
+        let (why, remedy) = match sizes.map(scalar).filter(|size| size != "0").max_by_key(|size| quantity::milli(size)) {
+            Some(most) if quantity::milli(&most) < quantity::milli(&wanted) => (
+                format!("none has room for its requests. It asks for {name} {wanted}, and the largest node has {most}"),
+                "Lower its requests and check their units, or add a larger node. A limit without a request is also the request.",
+            ),
+            None if name.contains('/') || name.starts_with("hugepages-") => (
+                format!("none offers {name}"),
+                "Install the device plugin or reserve the huge pages on a node, or remove the request.",
+            ),
+            _ => return None,
+        };
+        Some(Finding::failing(RULE, &format!("No node can run it: {why}."), remedy))
+    })
+}
+
+/// Reports a rolling update whose new pod waits for the place of an old one, which waits for the new one.
+fn surge(context: &Context<'_>, pod: &Value, reasons: &str) -> Option<Finding> {
+    let conflicts = [
+        ("anti-affinity", "its podAntiAffinity"),
+        ("free ports", "its hostPort"),
+        ("ReadWriteOncePod", "its ReadWriteOncePod claim"),
+    ];
+    let (_, conflict) = conflicts
+        .into_iter()
+        .find(|(phrase, _)| reasons.contains(phrase))?;
+    let owner = context.find(&Some(workload_of(pod)).filter(|owner| owner.kind() == kind::DEPLOYMENT)?)?;
+    let view = Deployment::new(&owner);
+    let revision = metadata(pod).labels().get("pod-template-hash");
+    let selector = pod_selector(&owner)?;
+    let has_old = context
+        .pods(metadata(pod).namespace(), &selector)?
+        .take(MAX_NODES)
+        .any(|other| metadata(&other).labels().get("pod-template-hash") != revision && !is_deleted(&other));
+    (has_old && view.status().ready_replicas() >= view.spec().replicas().unwrap_or(1)).then(|| {
+        Finding::failing(
+            RULE,
+            &format!("No node can run it: {conflict} conflicts with running pods, and the rollout stops no old pod before a new one is ready."),
+            "Set strategy.rollingUpdate.maxUnavailable to 1, or use the strategy Recreate.",
+        )
+    })
+}
