@@ -44,6 +44,7 @@ mod sandbox;
 pub mod server_data;
 pub mod servers;
 pub mod setup;
+mod stranded_claims;
 pub mod systemd;
 pub mod token;
 pub mod tokens;

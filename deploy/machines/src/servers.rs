@@ -302,6 +302,7 @@ pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow:
             .await
             .context("failed to remove the server's Node object")?;
         println!("node {name} is removed");
+        crate::stranded_claims::report(&client, name).await;
     }
     // The record goes last, because a repeated command finds the server only through it.
     for machine in &machines {

@@ -46,6 +46,7 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let deleted = api::delete_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;
     println!("node {name} is removed");
+    crate::stranded_claims::report(&client, name).await;
     // After a restore, the Node is all that is left of a former server.
     if [SERVER_LABEL, CONTROL_PLANE]
         .iter()
