@@ -19,6 +19,8 @@ pub struct Config {
     pub node_cidr_mask_size: u8,
     /// The address at which the nodes serve DNS. With `None`, no Service `kube-dns` is created.
     pub cluster_dns: Option<std::net::IpAddr>,
+    /// The servers' virtual IP, with the API's port. LoadBalancer Services get its other ports.
+    pub virtual_ip: Option<std::net::SocketAddr>,
     /// The content of `--root-ca-file`, which is published in every namespace.
     pub root_ca_pem: Option<String>,
     /// `--cluster-signing-*`: the CA for CSRs. `None` disables the signing controller.
@@ -43,6 +45,7 @@ impl Config {
             cluster_cidr: None,
             node_cidr_mask_size: 24,
             cluster_dns: None,
+            virtual_ip: None,
             root_ca_pem: None,
             signing: None,
             api_server_names: Vec::new(),

@@ -121,7 +121,9 @@ pub(crate) fn controllers(
         AutoscalingController::new(informers, &monitor)
     });
     enabled.add("service-cidr-controller", ServiceCidrController::new);
-    enabled.add("service-lb-controller", LoadBalancerController::new);
+    enabled.add("service-lb-controller", |informers| {
+        LoadBalancerController::new(informers, config.virtual_ip)
+    });
     if let Some(address) = config.cluster_dns {
         enabled.add("dns-service-controller", |informers| {
             DnsServiceController::new(informers, address)

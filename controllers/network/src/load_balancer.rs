@@ -1,5 +1,5 @@
-//! Gives Services of type LoadBalancer the addresses of nodes, for clusters without an external
-//! load balancer.
+//! Gives Services of type LoadBalancer the virtual IP and the addresses of nodes, for clusters without an
+//! external load balancer.
 //!
 //! Each node's service proxy serves the Service's ports at the node's address, so clients reach the Service
 //! as they would through a cloud load balancer.
@@ -32,12 +32,14 @@ use kuberules::built_in::{NAMESPACE, Part};
 use plan::{Observed, claimed_ports, depends_on, is_balanced, node_matters, plan};
 use ports::{Port, host_ports, service_ports};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The name and the only value of the index of balanced Services.
 const BALANCED: &str = "balanced";
 
 pub struct LoadBalancerController {
+    virtual_ip: Option<SocketAddr>,
     services: Cache<Service>,
     namespaces: Cache<Namespace>,
     nodes: Cache<Node>,
@@ -50,11 +52,12 @@ pub struct LoadBalancerController {
 }
 
 impl LoadBalancerController {
-    pub fn new(informers: &Informers) -> Self {
+    pub fn new(informers: &Informers, virtual_ip: Option<SocketAddr>) -> Self {
         let services = informers.of::<Service>();
         let pods = informers.of::<Pod>();
         let slices = informers.of::<EndpointSlice>();
         Self {
+            virtual_ip,
             balanced: services.index(BALANCED, |service| {
                 Vec::from_iter(is_balanced(service).then(|| BALANCED.to_owned()))
             }),
@@ -177,6 +180,7 @@ impl Controller for LoadBalancerController {
             pods: with_ports(&self.pods_by_port, service_ports(&service))
                 .into_values()
                 .collect(),
+            virtual_ip: self.virtual_ip,
             now: context.now,
             service,
         })

@@ -227,6 +227,7 @@ pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<(SchedulerCon
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {
     let node = options.monitoring.config()?;
+    let virtual_ip = options.virtual_ip;
     let threshold = options.monitoring.unscheduled_pod_threshold;
     let options = &options.client;
     let pki = Pki::new(&options.keys.pki);
@@ -235,6 +236,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     let mut config = controllers::Config::new(client, &candidate(options));
     options.network.check()?;
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
+    config.virtual_ip = virtual_ip;
     config.cluster_dns = Some(options.network.dns()?.into());
     config.node = node;
     config.unscheduled_pod_threshold = threshold.map_or(config.unscheduled_pod_threshold, usize::from);

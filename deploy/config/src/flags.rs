@@ -452,6 +452,8 @@ pub struct Controllers {
     pub client: ApiClient,
     #[command(flatten)]
     pub monitoring: NodeMonitoring,
+    #[arg(skip)]
+    pub virtual_ip: Option<std::net::SocketAddr>,
 }
 
 /// Serialized, it is a configuration file of the role.
@@ -590,7 +592,7 @@ pub enum ServerAction {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct VirtualIp {
-    /// Virtual IP of the API: an unused IPv4 address in the servers' subnet, which fails over between them
+    /// Virtual IP of the API and of Services: an unused IPv4 address in the servers' subnet, which fails over between them
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_ip: Option<Ipv4Addr>,

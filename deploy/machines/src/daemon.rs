@@ -255,11 +255,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         });
         if options.virtual_ip.virtual_ip.is_some() {
             supervisor.start("virtual IP", |stop| {
-                once(
-                    ready,
-                    stop.clone(),
-                    trireme_roles::virtual_ip::run(options.clone(), stop),
-                )
+                trireme_roles::virtual_ip::run(options.clone(), ready, stop)
             });
         }
     }

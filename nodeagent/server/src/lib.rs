@@ -43,6 +43,7 @@ pub use nodeagent_server_host::{known_servers, programs};
 pub use nodeagent_server_network::dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use nodeagent_server_network::nftables::{Interference, Nft, RulesetSink};
 pub use nodeagent_server_network::pod_routes::{PodRoutesConfig, keep_pod_routes};
+pub use nodeagent_server_network::virtual_ip;
 pub use nodeagent_server_runtime::runtime::external::{reach_runtime, remove_pods};
 pub use nodeagent_server_runtime::runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Node, 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The `spec.loadBalancerClass` with which a Service selects this load balancer even if others are installed.
@@ -30,6 +30,9 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 /// The maximum number of addresses of a Service. Clients only try one or two, and each address needs a rule
 /// for each port on every node.
 const MAX_ADDRESSES: usize = 16;
+/// The TCP ports of SSH, the store and the agent. No Service gets them at the virtual IP, because a server
+/// reports no port while its program restarts, or if it has no agent.
+const SERVER_PORTS: [u16; 4] = [22, 2379, 2380, 10250];
 
 pub struct Observed {
     pub service: Arc<Service>,
@@ -40,6 +43,8 @@ pub struct Observed {
     pub slices: Vec<Arc<EndpointSlice>>,
     /// The pods that use one of its ports on their node.
     pub pods: Vec<Arc<Pod>>,
+    /// The servers' virtual IP, with the API's port.
+    pub virtual_ip: Option<SocketAddr>,
     pub now: Timestamp,
 }
 
@@ -72,16 +77,19 @@ fn mark(service: &Service) -> Option<&Condition> {
 pub fn node_matters(old: &Node, new: &Node) -> bool {
     let seen = |node: &Node| {
         let ports = node.metadata.annotation(HOST_PORTS).map(str::to_owned);
-        (address(node), ports, is_eligible(node), is_tainted_server(node))
+        let roles = [is_eligible, is_tainted_server, is_server, is_excluded].map(|is| is(node));
+        (address(node), ports, roles)
     };
     seen(old) != seen(new)
 }
 
 /// Whether a change of this node can affect the Service.
-/// One that has all its addresses depends only on their nodes.
+/// One that has all its addresses depends only on their nodes, and on the servers.
 pub fn depends_on(service: &Service, node: &Node) -> bool {
     let current = addresses(service);
-    current.len() < MAX_ADDRESSES || address(node).is_some_and(|address| current.contains(&address))
+    current.len() < MAX_ADDRESSES
+        || is_server(node)
+        || address(node).is_some_and(|address| current.contains(&address))
 }
 
 /// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced
@@ -114,13 +122,18 @@ pub fn plan(observed: &Observed) -> Plan {
         let marked = write(service, &[], Some(condition("False", reason, text.clone())));
         return vec![marked, Action::record(service, true, reason, text)].into();
     }
-    let (chosen, conflicts) = choose(observed, &current);
+    let (listed, conflicts) = choose(observed, &current);
+    let mut chosen = listed.clone();
+    chosen.sort();
     let (status, reason, message) = if !chosen.is_empty() {
         let was_emptied = current.is_empty() && mark(service).is_some_and(|mark| mark.status == "True");
         let reason = if was_emptied { REASSIGNED } else { "Assigned" };
         ("True", reason, served_message(&chosen))
     } else if !conflicts.is_empty() {
         ("False", "PortConflict", conflicts.join("; "))
+    } else if asks_for_virtual_ip(observed) {
+        let text = "the virtual IP needs externalTrafficPolicy Cluster, IPv4, and a server that is a node";
+        ("False", "NoNode", text.to_owned())
     } else {
         let text = "no node is ready to serve the Service".to_owned();
         ("False", "NoNode", text)
@@ -131,7 +144,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     }
     let condition = condition(status, reason, message);
-    let mut plan = Plan::from(vec![write(service, &chosen, Some(condition))]);
+    let mut plan = Plan::from(vec![write(service, &listed, Some(condition))]);
     if !conflicts.is_empty() {
         let text = format!("Ports of the load balancer are taken: {}", conflicts.join("; "));
         plan.push(Action::record(service, true, "PortConflict", text));
@@ -155,7 +168,10 @@ fn left_to_others(service: &Service, observed: &Observed) -> Option<(&'static st
     let is_old = |mark: &Condition| {
         observed.now.as_second() - mark.last_transition_time.0.as_second() > CONTEST_SECONDS
     };
-    let is_of_node = |wanted: IpAddr| observed.nodes.iter().any(|node| address(node) == Some(wanted));
+    let is_of_node = |wanted: IpAddr| {
+        observed.virtual_ip.is_some_and(|own| own.ip() == wanted)
+            || observed.nodes.iter().any(|node| address(node) == Some(wanted))
+    };
     match mark(service).map(|mark| mark.reason.as_str()) {
         Some(REASSIGNED) if mark(service).is_some_and(is_old) => None,
         Some(REASSIGNED | CONTESTED) => Some((
@@ -214,7 +230,8 @@ fn write(service: &Service, addresses: &[IpAddr], condition: Option<Condition>) 
     Action::update_status(&updated)
 }
 
-/// Chooses the node addresses for the Service. Also returns a message for each port conflict.
+/// Chooses the addresses for the Service. The virtual IP comes first, because many clients use only the first.
+/// Also returns a message for each port conflict.
 fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>) {
     let service = observed.service.as_ref();
     let ports = service_ports(service);
@@ -234,11 +251,16 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .nodes
         .iter()
         .any(|node| is_eligible(node) && !is_tainted_server(node));
+    // If no node is ready, the fault is probably in the control plane, and their kernels still forward.
+    let is_outage = !observed.nodes.iter().any(|node| node_state::is_ready(node));
+    let is_kept = |node: &Node| {
+        is_outage && !is_excluded(node) && address(node).is_some_and(|own| current.contains(&own))
+    };
     let mut nodes: Vec<&Node> = observed
         .nodes
         .iter()
         .map(AsRef::as_ref)
-        .filter(|node| is_eligible(node))
+        .filter(|node| (is_eligible(node) || is_kept(node)) && !asks_for_virtual_ip(observed))
         .filter(|node| match &serving {
             Some(serving) => serving.contains(node.metadata.name()),
             // A server gets its taint when the first worker joins. Clients may be using its address by then.
@@ -270,7 +292,62 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     free.truncate(MAX_ADDRESSES);
     free.sort();
     conflicts.truncate(MAX_ADDRESSES);
+    if let Some(api) = observed.virtual_ip.filter(|_| suits_virtual_ip(observed)) {
+        let reserved = SERVER_PORTS.into_iter().chain([api.port()]);
+        let mut reserved = reserved.map(|port| ("tcp".to_owned(), i32::from(port)));
+        let conflict = reserved
+            .find(|port| ports.contains(port))
+            .map(|port| (port, "the servers".to_owned()))
+            .or_else(|| servers(observed).find_map(|server| taken.first(server, &ports)))
+            .or_else(|| external.get(&api.ip()).cloned());
+        match conflict {
+            Some((port, who)) => {
+                conflicts.push(format!("port {} of the virtual IP by {who}", format_port(&port)))
+            }
+            None => free.insert(0, api.ip()),
+        }
+    }
     (free, conflicts)
+}
+
+/// Whether the Service wants the virtual IP and no other address.
+fn asks_for_virtual_ip(observed: &Observed) -> bool {
+    let spec = observed.service.spec.as_ref();
+    let wanted = spec.and_then(|spec| spec.load_balancer_ip.as_ref()?.parse::<IpAddr>().ok());
+    observed.virtual_ip.is_some_and(|own| Some(own.ip()) == wanted)
+}
+
+/// Whether a server can forward the Service at the virtual IP. Readiness doesn't count, because the
+/// address moves by itself. With the policy `Local`, a holder without an endpoint would drop the traffic.
+fn suits_virtual_ip(observed: &Observed) -> bool {
+    let families = observed
+        .service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.ip_families.as_ref());
+    let forwards = |server: &Node| {
+        server.metadata.annotation(HOST_PORTS).is_some()
+            && (!is_excluded(server) || asks_for_virtual_ip(observed))
+    };
+    !is_local(&observed.service)
+        && families.is_none_or(|families| families.iter().any(|family| family == "IPv4"))
+        && servers(observed).any(forwards)
+}
+
+fn servers(observed: &Observed) -> impl Iterator<Item = &Node> {
+    observed
+        .nodes
+        .iter()
+        .map(Arc::as_ref)
+        .filter(|node| is_server(node))
+}
+
+fn is_server(node: &Node) -> bool {
+    node.metadata.label(CONTROL_PLANE).is_some()
+}
+
+fn is_excluded(node: &Node) -> bool {
+    node.metadata.label(EXCLUDED).is_some()
 }
 
 /// Finds a port in `ports` that another Service holds, as a NodePort or as a LoadBalancer with precedence.
@@ -385,7 +462,7 @@ fn local_nodes<'a>(observed: &'a Observed, current: &[IpAddr]) -> Option<BTreeSe
 fn is_eligible(node: &Node) -> bool {
     node_state::is_ready(node)
         && !node.metadata.is_terminating()
-        && node.metadata.label(EXCLUDED).is_none()
+        && !is_excluded(node)
         && node.metadata.annotation(HOST_PORTS).is_some()
 }
 

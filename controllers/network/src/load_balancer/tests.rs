@@ -33,6 +33,7 @@ fn observed(service: &Arc<Service>) -> Observed {
         ],
         slices: Vec::new(),
         pods: Vec::new(),
+        virtual_ip: Some(([10, 0, 0, 100], 8443).into()),
         now: now(),
     }
 }
@@ -79,6 +80,8 @@ fn a_service_gets_the_addresses_of_all_ready_nodes_once() {
     // The node and its address disappear.
     world.nodes.remove(0);
     assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
+    world.nodes[0] = node("n2", "10.0.0.2", json!({"status": {"conditions": []}}));
+    assert_eq!(given(&plan(&world)), ["10.0.0.2"], "no node is ready");
     world.nodes.clear();
     assert!(given(&plan(&world)).is_empty());
 }
@@ -335,4 +338,42 @@ fn a_tainted_server_gets_no_new_service() {
     world.service = new;
     world.nodes.pop();
     assert_eq!(given(&plan(&world)), ["10.0.0.1"], "no worker is left");
+}
+
+/// Plans with a server that isn't ready, and has reported only one port.
+fn with_server(service: &Arc<Service>) -> Plan {
+    let mut world = observed(service);
+    let server = json!({"status": {"conditions": []}, "metadata": {
+        "labels": {"node-role.kubernetes.io/control-plane": ""},
+        "annotations": {"trireme.io/host-ports": "tcp/2222"}}});
+    world.nodes[0] = node("n1", "10.0.0.1", server);
+    plan(&world)
+}
+
+#[test]
+fn the_virtual_ip_comes_first_where_it_works() {
+    for (spec, expected) in [
+        (json!({}), &["10.0.0.100", "10.0.0.2"][..]),
+        (json!({"loadBalancerIP": "10.0.0.100"}), &["10.0.0.100"]),
+        (json!({"externalTrafficPolicy": "Local"}), &["10.0.0.2"]),
+        (json!({"ipFamilies": ["IPv6"]}), &["10.0.0.2"]),
+    ] {
+        let first = with_server(&service("web", 80, json!({"spec": spec})));
+        assert_eq!(given(&first), expected);
+        assert_eq!(with_server(&after(&first)), Plan::nothing());
+        assert!(given(&withdraw(&after(&first))).is_empty());
+    }
+}
+
+#[test]
+fn no_service_gets_a_port_of_the_servers_at_the_virtual_ip() {
+    for port in [22, 2222, 2379, 8443, 10250] {
+        let refused = with_server(&service(
+            "web",
+            port,
+            json!({"spec": {"loadBalancerIP": "10.0.0.100"}}),
+        ));
+        assert!(given(&refused).is_empty(), "{port}");
+        assert!(story(&refused)[1].contains(&format!("port {port}/TCP of the virtual IP")));
+    }
 }

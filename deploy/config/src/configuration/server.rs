@@ -131,9 +131,12 @@ impl Server {
 
     /// Returns `host:port` of this server's API server.
     pub fn api_address(&self) -> String {
+        SocketAddr::new(self.address, self.api_port()).to_string()
+    }
+
+    fn api_port(&self) -> u16 {
         let port = self.listen.first().and_then(|listen| listen.rsplit_once(':'));
-        let port = port.and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT);
-        SocketAddr::new(self.address, port).to_string()
+        port.and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT)
     }
 
     pub fn scheduler(&self) -> Scheduler {
@@ -145,6 +148,7 @@ impl Server {
 
     pub fn controllers(&self) -> Controllers {
         Controllers {
+            virtual_ip: self.virtual_ip.virtual_ip.map(|ip| (ip, self.api_port()).into()),
             client: self.api_client(),
             monitoring: self.monitoring.clone(),
         }

@@ -8,3 +8,4 @@ pub mod network_rules;
 pub mod nftables;
 pub mod pod_routes;
 pub mod service_proxy;
+pub mod virtual_ip;

@@ -1,15 +1,20 @@
 //! Assigns and announces the virtual IP on a real network interface.
 
-use super::{Address, arp};
+use super::{Address, Neighbours, Proxy, arp};
+use crate::nftables::Nft;
 use anyhow::{Context as _, bail, ensure};
 use ipnet::IpNet;
 use netlink::{Change, Verb, call};
-use pnet_datalink::{Channel, Config, DataLinkReceiver, DataLinkSender, MacAddr, NetworkInterface};
+use pnet_datalink::{
+    Channel, ChannelType, Config, DataLinkReceiver, DataLinkSender, MacAddr, NetworkInterface,
+};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::IntoRawFd as _;
 use std::time::{Duration, Instant};
+use support::Env;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::spawn_blocking;
 
 /// The kernel removes the address after this time without a renewal.
@@ -19,6 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PROBES: usize = 3;
 /// How long a probe waits for a reply.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Each frame is sent so many times, because a link may lose some.
+const COPIES: usize = 3;
+/// Where the agent's proxy, or kube-proxy, reports its health.
+const PROXY_HEALTH: &str = "127.0.0.1:10256";
+const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 pub struct Machine {
@@ -26,6 +36,37 @@ pub struct Machine {
 }
 
 impl Address for Machine {
+    fn ip(&self) -> Ipv4Addr {
+        self.address
+    }
+
+    async fn probe(&self) -> io::Result<Neighbours> {
+        let machine = *self;
+        let heard = tokio::time::timeout(TIMEOUT, spawn_blocking(move || machine.ask())).await???;
+        Ok(match heard {
+            Some((_, address)) if address == self.address => Neighbours::Owner,
+            Some(_) => Neighbours::Others,
+            None => Neighbours::Silence,
+        })
+    }
+
+    async fn proxy(&self, env: &Env) -> Proxy {
+        let is_live = async {
+            let mut stream = env.net.connect(PROXY_HEALTH).await?;
+            stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await?;
+            let mut status = [0; "HTTP/1.1 200".len()];
+            stream.read_exact(&mut status).await?;
+            io::Result::Ok(status.ends_with(b"200"))
+        };
+        if matches!(tokio::time::timeout(PROXY_TIMEOUT, is_live).await, Ok(Ok(true))) {
+            return Proxy::Working;
+        }
+        match Nft::default().has_table(nodeagent_core::PROXY_TABLE).await {
+            Ok(false) => Proxy::Absent,
+            Ok(true) | Err(_) => Proxy::Stale,
+        }
+    }
+
     fn check_link(&self) -> io::Result<()> {
         self.link().map(drop)
     }
@@ -72,6 +113,28 @@ impl Machine {
         IpAddr::V4(self.address).into()
     }
 
+    /// Sends a probe. Returns the machine that has the address, or else any other that was heard.
+    fn ask(self) -> io::Result<Option<(arp::Mac, Ipv4Addr)>> {
+        let (link, mac) = self.link()?;
+        // Linux responds on each of its devices in the same network.
+        let own = Vec::from_iter(
+            pnet_datalink::interfaces()
+                .into_iter()
+                .filter_map(|link| link.mac),
+        );
+        let (mut sender, mut receiver) = open(&link)?;
+        send(sender.as_mut(), &arp::probe(mac, self.address))?;
+        let sent_at = Instant::now();
+        let mut heard = None;
+        while sent_at.elapsed() < PROBE_TIMEOUT && heard.is_none_or(|(_, address)| address != self.address) {
+            let from = receiver.next().ok().and_then(arp::sender);
+            heard = from
+                .filter(|(mac, _)| !own.contains(&MacAddr::from(*mac)))
+                .or(heard);
+        }
+        Ok(heard)
+    }
+
     /// Finds the interface whose subnet contains the address.
     fn link(self) -> io::Result<(NetworkInterface, arp::Mac)> {
         let address = IpAddr::V4(self.address);
@@ -100,24 +163,20 @@ impl Machine {
 /// Checks that `address` is unused and in one of this machine's subnets.
 pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
     let check = || {
-        let (link, mac) = Machine { address }.link()?;
+        let machine = Machine { address };
+        let (link, _) = machine.link()?;
         let nets = subnets(&link).filter_map(|(own, length)| IpNet::new(own, length).ok());
         let mut edges = nets.flat_map(|net| [net.network(), net.broadcast()]);
         ensure!(
             !edges.any(|edge| edge == address),
             "a subnet's network or broadcast address isn't the address of a host"
         );
-        let (mut sender, mut receiver) = open(&link)?;
         for _ in 0..PROBES {
-            send(sender.as_mut(), &arp::probe(mac, address))?;
-            let sent_at = Instant::now();
-            while sent_at.elapsed() < PROBE_TIMEOUT {
-                if let Some(owner) = receiver.next().ok().and_then(|frame| arp::owner(frame, address)) {
-                    bail!(
-                        "the machine with the MAC address {} already has it: choose an unused IP address",
-                        MacAddr::from(owner)
-                    );
-                }
+            if let Some((owner, _)) = machine.ask()?.filter(|(_, heard)| *heard == address) {
+                bail!(
+                    "the machine with the MAC address {} already has it: choose an unused IP address",
+                    MacAddr::from(owner)
+                );
             }
         }
         Ok(())
@@ -136,8 +195,10 @@ fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn
     let socket = net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     let config = Config {
         socket_fd: Some(socket.into_raw_fd()),
+        // With a raw socket, this only filters. Other traffic would crowd out the replies.
+        channel_type: ChannelType::Layer3(arp::ETHER_TYPE),
         promiscuous: false,
-        read_timeout: Some(PROBE_TIMEOUT),
+        read_timeout: Some(PROBE_TIMEOUT / 4),
         write_timeout: Some(PROBE_TIMEOUT),
         ..Config::default()
     };
@@ -148,7 +209,9 @@ fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn
 }
 
 fn send(sender: &mut dyn DataLinkSender, frame: &[u8]) -> io::Result<()> {
-    sender
-        .send_to(frame, None)
-        .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
+    (0..COPIES).try_for_each(|_| {
+        sender
+            .send_to(frame, None)
+            .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
+    })
 }

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 pub type Mac = [u8; 6];
 
+pub const ETHER_TYPE: u16 = 0x0806;
 /// The EtherType for ARP, followed by the hardware and protocol types and their address lengths.
 const ARP: [u8; 8] = [8, 6, 0, 1, 8, 0, 6, 4];
 const REQUEST: [u8; 2] = [0, 1];
@@ -18,10 +19,11 @@ pub fn probe(mac: Mac, address: Ipv4Addr) -> Vec<u8> {
     request(mac, Ipv4Addr::UNSPECIFIED, address)
 }
 
-/// Returns the sender's MAC address if `frame` is an ARP frame from `address`.
-pub fn owner(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
-    let is_owner = frame.get(12..20)? == ARP && frame.get(28..32)? == address.octets();
-    frame.get(22..28).filter(|_| is_owner)?.try_into().ok()
+/// Returns the sender's addresses if `frame` is an ARP frame.
+pub fn sender(frame: &[u8]) -> Option<(Mac, Ipv4Addr)> {
+    let mac = frame.get(22..28)?.try_into().ok()?;
+    let address: [u8; 4] = frame.get(28..32)?.try_into().ok()?;
+    (frame.get(12..20)? == ARP).then(|| (mac, address.into()))
 }
 
 fn request(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
