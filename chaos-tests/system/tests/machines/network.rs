@@ -100,7 +100,13 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
     servers[second].kill();
     is_served();
     tell("the virtual IP answers after its server was killed after", began);
-    holder(servers, Some(second));
+    let third = holder(servers, Some(second));
+
+    // The last server has no quorum. It stands in, because it has a service proxy's table.
+    let last = 3 - second - third;
+    servers[last].run("nft", &["add table ip trireme-proxy"]);
+    servers[third].kill();
+    assert_eq!(holder(servers, Some(third)), last);
 }
 
 fn a_host_port_survives_lost_rules_and_routes(server: &Machine, node: &Machine) {
