@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SANDBOX: &str = "xtask/src/test/sandbox.sh";
-/// The beginnings of the names of those variables that tests get from the user.
-const INHERITED: [&str; 6] = ["TRIREME_", "NEXTEST_", "RUST_", "CI", "TERM", "NO_COLOR"];
+/// The variables that tests get from the user. They appear on sudo's command line, which is logged.
+const INHERITED: [&str; 3] = ["CI", "TERM", "NO_COLOR"];
+const INHERITED_PREFIXES: [&str; 3] = ["TRIREME_", "NEXTEST_", "RUST_"];
+const SECRET_WORDS: [&str; 4] = ["TOKEN", "PASS", "SECRET", "KEY"];
 /// The sandbox keeps the data of clusters below this directory.
 const CLUSTERS: &str = "/var/tmp";
 /// The disk space that the clusters of the tests take at one time.
@@ -34,13 +36,8 @@ impl Sandbox {
         let privilege = Privilege::find()?;
         require_disk_space()?;
         setup::system_tests()?;
-        let is_inherited = |name: &OsString| {
-            INHERITED
-                .iter()
-                .any(|start| name.to_string_lossy().starts_with(start))
-        };
         let variables = std::env::vars_os()
-            .filter(|(name, _)| is_inherited(name))
+            .filter(|(name, _)| is_inherited(&name.to_string_lossy()))
             .collect();
         let sandbox = Self { privilege, variables }
             .with("TRIREME_CONTAINERD_2", tools::CONTAINERD_2.directory()?)
@@ -109,6 +106,11 @@ impl Sandbox {
     }
 }
 
+fn is_inherited(name: &str) -> bool {
+    let has_prefix = INHERITED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    INHERITED.contains(&name) || has_prefix && !SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
 /// Runs the tests of the system tier that take real time, or those of them whose names contain one of `names`.
 pub fn real_time(root: &Path, names: &[&str]) -> anyhow::Result<()> {
     let sandbox = Sandbox::prepare(root)?.with("NEXTEST_TEST_THREADS", super::threads()?.to_string());
@@ -161,4 +163,13 @@ fn require_disk_space() -> anyhow::Result<()> {
          {EVICTION_PERCENT}% free. `debug/incremental` in cargo's target directory can be deleted"
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_secret_reaches_the_command_line_of_sudo() {
+        let names = ["CI", "TRIREME_SEEDS", "CI_JOB_JWT", "TRIREME_TOKEN"];
+        assert_eq!(names.map(super::is_inherited), [true, true, false, false]);
+    }
 }
