@@ -46,7 +46,10 @@ const TEST_EXCEPTIONS: &[(&str, &str)] = &[
 /// A crate and the workspace crates that it may use.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
-    ("support", &["proto"]),
+    ("support", &[]),
+    ("trireme-tls", &["support"]),
+    ("trireme-grpc", &["support"]),
+    ("trireme-telemetry", &["support"]),
     ("kubeschema", &["jsontree", "duration"]),
     ("jsontree", &[]),
     ("kubekinds", &[]),
@@ -353,6 +356,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("ioctls", &[]),
 ];
+/// A crate that may use `support` may use these too.
+const WITH_SUPPORT: &[&str] = &["trireme-tls", "trireme-grpc", "trireme-telemetry"];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &["apiserver-tests", "kvstore-tests"];
 /// Crates that provide sockets, clocks, threads, disks or random numbers. Core crates must not use them.
@@ -436,7 +441,12 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
             continue;
         };
         for used in dependencies(package) {
-            if members.contains_key(used) && !allowed.contains(&used) {
+            let listed = if WITH_SUPPORT.contains(&used) {
+                "support"
+            } else {
+                used
+            };
+            if members.contains_key(used) && !allowed.contains(&listed) {
                 wrong.push(format!("{name} must not know {used}"));
             }
             if name.ends_with("-core") && EFFECTS.contains(&used) {

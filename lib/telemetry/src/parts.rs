@@ -7,7 +7,17 @@ const PARTS: [(&str, &str); 3] = [
         "access network nodes resources runtime storage workloads",
     ),
     ("nodeagent_server", "host network pods runtime"),
-    ("trireme", "config host local machines roles"),
+    (
+        "trireme",
+        "backup client config host kubeadm local machines roles",
+    ),
+];
+
+/// Modules of released versions that are crates of their own.
+const MOVED: [(&str, &str); 3] = [
+    ("support::tls", "trireme_tls"),
+    ("support::grpc", "trireme_grpc"),
+    ("support::traces", "trireme_telemetry::traces"),
 ];
 
 /// Repeats each directive for a component's module for the component's parts.
@@ -26,6 +36,14 @@ pub(super) fn widen(filter: &str) -> String {
             );
         }
     }
+    for directive in filter.split(',') {
+        for (old, new) in MOVED {
+            if let Some(level) = directive.strip_prefix("support=") {
+                directives.insert(0, format!("{new}={level}"));
+            }
+            directives.extend(directive.strip_prefix(old).map(|rest| format!("{new}{rest}")));
+        }
+    }
     directives.push(filter.to_owned());
     directives.join(",")
 }
@@ -37,7 +55,8 @@ mod tests {
     #[test]
     fn a_module_is_selected_by_the_name_of_its_component() {
         let filter = super::widen(
-            "info,controllers_nodes::runner=warn,nodeagent_server::pod::worker=debug,controllers::runner=off",
+            "info,controllers_nodes::runner=warn,nodeagent_server::pod::worker=debug,controllers::runner=off,\
+             support::grpc=off,support=debug",
         );
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
         tracing::subscriber::with_default(subscriber, || {
@@ -45,6 +64,8 @@ mod tests {
             assert!(!enabled!(target: "nodeagent_server_pods::pod::manager", Level::DEBUG));
             assert!(!enabled!(target: "controllers_runtime::runner", Level::ERROR));
             assert!(enabled!(target: "controllers_nodes::runner", Level::WARN));
+            assert!(enabled!(target: "trireme_tls::reload", Level::DEBUG));
+            assert!(!enabled!(target: "trireme_grpc", Level::ERROR));
         });
     }
 }
