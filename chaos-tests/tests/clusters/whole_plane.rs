@@ -70,6 +70,11 @@ fn agents_survive_an_api_server_that_refuses_connections() {
 
 #[test]
 fn a_stacked_control_plane_of_three_keeps_its_promises() {
+    kept("--seed 1 --topology ha-stacked-3 --trouble-ms 3000 --fault-pace-ms 1000 --tenants volumes");
+}
+
+#[test]
+fn tenants_within_budgets_survive_faults() {
     kept(concat!(
         "--seed 1 --topology ha-stacked-3 --nodes 3 --trouble-ms 5000 --fault-pace-ms 1000 --budgets",
         " --tenants definitions,services,drains"
