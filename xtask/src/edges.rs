@@ -59,13 +59,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("trireme-host", &["disk", "duration", "support", "yaml"]),
     ("duration", &[]),
+    ("url-syntax", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
-    ("http-client", &["support"]),
+    ("http-client", &["url-syntax", "support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
@@ -106,6 +107,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "kvstore-cli",
         &[
+            "url-syntax",
             "disk",
             "duration",
             "support",
@@ -114,7 +116,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("kubecel", &["jsontree", "duration", "quantity"]),
+    ("kubecel", &["url-syntax", "jsontree", "duration", "quantity"]),
     (
         "diagnosis-core",
         &["jsontree", "cron", "kuberules", "kubeview", "quantity"],
@@ -122,6 +124,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-objects-core",
         &[
+            "url-syntax",
             "jsontree",
             "kubecel",
             "kubeschema",
@@ -134,6 +137,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-strategies-core",
         &[
+            "url-syntax",
             "jsontree",
             "cron",
             "kubecel",

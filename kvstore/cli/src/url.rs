@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use url_syntax::{Reference, check_port};
 
 /// The scheme of a URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,12 +26,8 @@ pub struct Url {
 /// Why a URL is invalid. The messages are those of etcd and of Go's `net/url`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    #[error("parse {0:?}: missing protocol scheme")]
-    MissingScheme(String),
-    #[error("parse {0:?}: first path segment in URL cannot contain colon")]
-    Colon(String),
-    #[error("parse {url:?}: invalid port {port:?} after host")]
-    Port { url: String, port: String },
+    #[error("parse {0:?}: {1}")]
+    Syntax(String, url_syntax::UrlError),
     #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
     #[error("URL address does not have the form \"host:port\": {0}")]
@@ -45,33 +42,28 @@ pub enum UrlError {
 
 impl Url {
     pub fn parse(text: &str) -> Result<Self, UrlError> {
-        let (scheme, rest) = split_scheme(text)?;
-        let scheme = match scheme.to_ascii_lowercase().as_str() {
+        let syntax = |why| UrlError::Syntax(text.to_owned(), why);
+        let url = Reference::split(text).map_err(syntax)?;
+        let scheme = match url.scheme.unwrap_or_default().to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
             "unix" => Scheme::Unix,
             "unixs" => Scheme::Unixs,
             _ => return Err(UrlError::Scheme(text.to_owned())),
         };
-        let authority = rest.strip_prefix("//");
         let host = match scheme {
-            Scheme::Unix | Scheme::Unixs => authority.unwrap_or(rest).to_owned(),
+            Scheme::Unix | Scheme::Unixs => {
+                // A socket's path may have any character.
+                let (_, rest) = text.split_once(':').unwrap_or_default();
+                rest.strip_prefix("//").unwrap_or(rest).to_owned()
+            }
             Scheme::Http | Scheme::Https => {
-                let authority = authority.unwrap_or_default();
-                let (host, path) = match authority.find('/') {
-                    Some(slash) => authority.split_at(slash),
-                    None => (authority, ""),
-                };
-                if let Some(port) = invalid_port(host) {
-                    return Err(UrlError::Port {
-                        url: text.to_owned(),
-                        port: port.to_owned(),
-                    });
-                }
+                let host = url.authority.unwrap_or_default();
+                check_port(host).map_err(syntax)?;
                 if split_host_port(host).is_none() {
                     return Err(UrlError::Address(text.to_owned()));
                 }
-                if !path.is_empty() {
+                if !url.path.is_empty() || url.query.is_some() || url.fragment.is_some() {
                     return Err(UrlError::Path(text.to_owned()));
                 }
                 host.to_owned()
@@ -179,31 +171,6 @@ pub fn texts(urls: &[Url]) -> Vec<String> {
 /// The URLs, separated by commas.
 pub fn join(urls: &[Url]) -> String {
     texts(urls).join(",")
-}
-
-/// The scheme, and what follows its colon.
-fn split_scheme(text: &str) -> Result<(&str, &str), UrlError> {
-    for (at, character) in text.char_indices() {
-        match character {
-            'a'..='z' | 'A'..='Z' => {}
-            '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return Err(UrlError::MissingScheme(text.to_owned())),
-            ':' => return Ok((&text[..at], &text[at + 1..])),
-            _ => break,
-        }
-    }
-    let segment = text.split('/').next().unwrap_or_default();
-    if segment.contains(':') {
-        return Err(UrlError::Colon(text.to_owned()));
-    }
-    Ok(("", text))
-}
-
-/// Returns the port of `host`, including the colon, if that port contains a character other than a digit.
-fn invalid_port(host: &str) -> Option<&str> {
-    let rest = &host[host.rfind(']').map_or(0, |bracket| bracket + 1)..];
-    let port = &rest[rest.rfind(':')?..];
-    port[1..].contains(|c: char| !c.is_ascii_digit()).then_some(port)
 }
 
 /// Splits `host:port` like Go's `net.SplitHostPort`, and removes the host's brackets. Returns `None` if it is

@@ -46,7 +46,6 @@ pub use decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 pub use device::{Attribute, Device, DeviceError, SELECTOR_BUDGET, device_env, is_version};
 pub use env::Env;
 pub use error::{CompileError, EvalError};
-pub use library::{UrlError, parse_url};
 pub use pattern::{OutOfSteps, Pattern, PatternError, Steps};
 pub use program::{Program, Run};
 pub use time::{Time, is_date, is_date_time, parse_duration};

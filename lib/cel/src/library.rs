@@ -23,7 +23,6 @@ mod versions;
 pub(crate) use format_text::{check as check_format, is_printable};
 pub(crate) use maps::{insert, insert_all};
 pub(crate) use strings::search;
-pub use urls::{UrlError, parse as parse_url};
 
 use crate::types::Type;
 use crate::value::{Outcome, Value};

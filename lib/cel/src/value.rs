@@ -111,16 +111,6 @@ pub struct Url {
     pub(crate) query: String,
 }
 
-impl Url {
-    pub fn scheme(&self) -> &str {
-        &self.scheme
-    }
-
-    pub fn host(&self) -> &str {
-        &self.host
-    }
-}
-
 /// A named string format with its validation function.
 #[derive(Debug)]
 pub struct Format {

@@ -5,6 +5,7 @@ use http::Uri;
 use http::uri::Authority;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::fmt;
+use url_syntax::Reference;
 
 const NOT_IN_QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>');
 const NOT_IN_PATH: &AsciiSet = &NOT_IN_QUERY
@@ -31,15 +32,6 @@ pub struct Url {
     query: Option<String>,
 }
 
-/// The parts of a URL that may be relative.
-#[derive(Default)]
-struct Reference<'a> {
-    scheme: Option<&'a str>,
-    authority: Option<&'a str>,
-    path: &'a str,
-    query: Option<&'a str>,
-}
-
 impl Url {
     /// Returns the URL of an `HTTPGetAction`. Its `path` may have a query.
     /// If it doesn't parse, all of it is the path.
@@ -63,7 +55,7 @@ impl Url {
     /// When the text isn't an absolute HTTP or HTTPS URL.
     pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
         let parse = || {
-            let (host, _) = host_and_port(Reference::parse(text)?.authority?)?;
+            let (host, _) = host_and_port(Reference::parse(text).ok()?.authority?)?;
             Self::of_action(false, &host, 0, "/").redirected(text).ok()?
         };
         parse().ok_or_else(|| InvalidUrl(text.to_owned()))
@@ -81,7 +73,7 @@ impl Url {
     /// Resolves a redirect's `location`. Returns `None` if it leads to another host.
     pub(super) fn redirected(&self, location: &str) -> Result<Option<Self>, InvalidUrl> {
         let invalid = || InvalidUrl(location.to_owned());
-        let reference = Reference::parse(location).ok_or_else(invalid)?;
+        let reference = Reference::parse(location).map_err(|_| invalid())?;
         let (host, port) = match (reference.authority, reference.scheme) {
             (None, None) => (self.host.clone(), self.port),
             (None | Some(""), _) => return Ok(None),
@@ -152,37 +144,7 @@ impl fmt::Display for Url {
 }
 
 pub(super) fn is_absolute(text: &str) -> bool {
-    Reference::parse(text).is_some_and(|reference| reference.scheme.is_some())
-}
-
-impl<'a> Reference<'a> {
-    fn parse(text: &'a str) -> Option<Self> {
-        let text = text.split('#').next()?;
-        let (rest, query) = text
-            .split_once('?')
-            .map_or((text, None), |(rest, query)| (rest, Some(query)));
-        let (scheme, rest) = match rest.split_once(':') {
-            Some((scheme, rest)) if !scheme.contains('/') => (Some(scheme), rest),
-            _ => (None, rest),
-        };
-        let (authority, path) = match rest.strip_prefix("//") {
-            Some(rest) if scheme.is_some() || !rest.starts_with('/') => {
-                let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                (Some(authority), path)
-            }
-            _ => (None, rest),
-        };
-        let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-        let is_valid = path.split('%').skip(1).all(is_escape)
-            && !text.contains(|c: char| c.is_ascii_control())
-            && scheme.is_none_or(|scheme| scheme.starts_with(|c: char| c.is_ascii_alphabetic()));
-        is_valid.then_some(Self {
-            scheme,
-            authority,
-            path,
-            query,
-        })
-    }
+    Reference::parse(text).is_ok_and(|reference| reference.scheme.is_some())
 }
 
 fn host_and_port(authority: &str) -> Option<(String, Option<u16>)> {

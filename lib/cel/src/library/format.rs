@@ -1,12 +1,13 @@
 //! Named string formats, such as `format.dns1123Label()`. Follows Kubernetes' `library/format.go`.
 
-use super::{Function, urls};
+use super::Function;
 use crate::error::EvalError;
 use crate::time;
 use crate::value::{Format, Outcome, Value};
 use base64::Engine as _;
 use regex::Regex;
 use std::sync::OnceLock;
+use url_syntax::Reference;
 
 const fn format(name: &'static str, pattern_size: u64, check: fn(&str) -> Vec<String>) -> Format {
     Format {
@@ -29,7 +30,7 @@ static FORMATS: [Format; 13] = [
     }),
     format("qualifiedName", 60, qualified),
     format("labelValue", 40, |text| name(text, &LABEL_VALUE)),
-    format("uri", 1100, |text| match urls::parse(text) {
+    format("uri", 1100, |text| match Reference::parse_request(text) {
         Ok(_) => Vec::new(),
         Err(why) => vec![format!("parse {text:?}: {why}")],
     }),

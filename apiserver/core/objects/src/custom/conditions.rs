@@ -118,7 +118,7 @@ impl Approval {
             (Self::Missing, demand(""))
         } else if annotation.starts_with("unapproved") {
             (Self::Bypassed, format!("not approved: {}", quote(annotation)))
-        } else if kubecel::parse_url(annotation).is_ok_and(|url| !url.host().is_empty()) {
+        } else if url_syntax::Reference::parse_request(annotation).is_ok_and(|url| !url.host().is_empty()) {
             (Self::Approved, format!("approved in {annotation}"))
         } else {
             (

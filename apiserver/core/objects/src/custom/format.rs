@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
 
-use kubecel::{Pattern, Steps, is_date, is_date_time, parse_duration, parse_url};
+use kubecel::{Pattern, Steps, is_date, is_date_time, parse_duration};
 
 use crate::names;
 
@@ -57,7 +57,7 @@ fn check_of(format: &str) -> Option<fn(&str) -> bool> {
         "password" => |_| true,
         "rgbcolor" => is_rgb_color,
         "ssn" => matching!(r"^\d{3}[- ]\d{2}[- ]\d{4}$"),
-        "uri" => |text| parse_url(text).is_ok(),
+        "uri" => |text| url_syntax::Reference::parse_request(text).is_ok(),
         "uuid" => |text| is_uuid(text, None),
         "uuid3" => |text| is_uuid(text, Some(b'3')),
         "uuid4" => |text| is_uuid(text, Some(b'4')),

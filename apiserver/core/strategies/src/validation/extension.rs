@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath, quote};
 use apiserver_objects_core::names;
 use jsontree::Value;
-use kubecel::{Url, UrlError, parse_url};
 use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,
 };
 use kubeview::{List, View};
+use url_syntax::{Reference, UrlError};
 
 use super::{admission_policy, check};
 
@@ -170,9 +170,9 @@ pub(super) fn client_config(client: WebhookClientConfig<'_>, path: &FieldPath) -
 
 fn url(text: &str, path: &FieldPath) -> ErrorList {
     const FORM: &str = "; desired format: https://host[/path]";
-    let url = match parse_url(text) {
+    let url = match Reference::parse_request(text) {
         Ok(url) => url,
-        Err(UrlError::Empty | UrlError::Relative) => Url::default(),
+        Err(UrlError::Empty | UrlError::Relative) => Reference::split(text).unwrap_or_default(),
         Err(why) => {
             let why = format!("url must be a valid URL: parse {}: {why}{FORM}", quote(text));
             return vec![FieldError::required(path, why)];
@@ -180,27 +180,20 @@ fn url(text: &str, path: &FieldPath) -> ErrorList {
     };
     let mut errors = ErrorList::new();
     let mut fail = |part: &str, why: &str| errors.push(FieldError::invalid(path, part, why));
-    if url.scheme() != "https" {
-        fail(
-            url.scheme(),
-            &format!("'https' is the only allowed URL scheme{FORM}"),
-        );
+    let scheme = url.scheme.unwrap_or_default().to_ascii_lowercase();
+    if scheme != "https" {
+        fail(&scheme, &format!("'https' is the only allowed URL scheme{FORM}"));
     }
     if url.host().is_empty() {
         fail("", &format!("host must be specified{FORM}"));
     }
-    let (rest, fragment) = text.split_once('#').unwrap_or((text, ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let authority = rest
-        .split_once("://")
-        .and_then(|(_, rest)| rest.split('/').next());
-    if let Some((user, _)) = authority.and_then(|authority| authority.rsplit_once('@')) {
+    if let Some(user) = url.user() {
         fail(user, "user information is not permitted in the URL");
     }
-    if !fragment.is_empty() {
+    if let Some(fragment) = url.fragment.filter(|fragment| !fragment.is_empty()) {
         fail(fragment, "fragments are not permitted in the URL");
     }
-    if !query.is_empty() {
+    if let Some(query) = url.query.filter(|query| !query.is_empty()) {
         fail(query, "query parameters are not permitted in the URL");
     }
     errors
