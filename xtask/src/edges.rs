@@ -116,7 +116,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("kubecel", &["url-syntax", "jsontree", "duration", "quantity"]),
+    (
+        "kubecel",
+        &["kuberules", "url-syntax", "jsontree", "duration", "quantity"],
+    ),
     (
         "diagnosis-core",
         &["jsontree", "cron", "kuberules", "kubeview", "quantity"],

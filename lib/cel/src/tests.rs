@@ -262,6 +262,7 @@ fn numbers_times_and_quantities_behave_as_upstream() {
         "sign(quantity('-2k')) == -1 && quantity('2Gi').isInteger() && quantity('1.5k').asInteger() == 1500",
         "!quantity('1.5Gi').isInteger() && !quantity('1000m').isInteger()",
         "quantity('-2k').sub(quantity('100Ei')).asApproximateFloat() < -9.2e18",
+        "format.labelValue().validate('aaaaaaaa'.replace('a', 'aaaaaaaa')).value() == ['must be no more than 63 bytes']",
         "url('https://h/a b/ä').getEscapedPath() == '/a%20b/%C3%A4'",
         "'a-ä'.findAll(r'[\\w-.]+') == ['a-'] && 'a.b'.matches('^' + r'\\Qa.\\E')",
     ]);

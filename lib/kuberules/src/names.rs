@@ -160,7 +160,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
         }
         _ => {
             why.push(format!(
-                "a qualified name {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
+                "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
                 example(QUALIFIED)
             ));
             return why;
@@ -404,7 +404,7 @@ mod tests {
         for text in ["a/b/c", "//", "X/b/"] {
             let why = qualified_name(text);
             assert_eq!(why.len(), 1, "{text}");
-            assert!(why[0].starts_with("a qualified name "), "{text}");
+            assert!(why[0].starts_with("a valid label key "), "{text}");
         }
     }
 

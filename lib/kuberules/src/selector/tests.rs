@@ -46,7 +46,7 @@ fn parse_errors_read_as_upstream() {
         ("a in b", "found 'b' expected: '('"),
         ("a in (b", "found '', expected: ',' or ')'"),
         ("a=b/c", "values[0][a]: Invalid value: \"b/c\": a valid label"),
-        ("a_/b/c=1", "key: Invalid value: \"a_/b/c\": a qualified name"),
+        ("a_/b/c=1", "key: Invalid value: \"a_/b/c\": a valid label key"),
         ("a>b", "values[0]: Invalid value: \"b\": for 'Gt', 'Lt' operators"),
     ] {
         let expected = format!("unable to parse requirement: {expected}");
