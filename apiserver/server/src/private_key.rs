@@ -2,12 +2,7 @@
 //! which ring requires.
 
 use rcgen::KeyPair;
-use yasna::models::ObjectIdentifier;
-
-const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
-const EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
-const P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
-const P384: &[u64] = &[1, 3, 132, 0, 34];
+use trireme_tls::{KeyKind, to_pkcs8};
 
 /// Why a key can't be used. It never quotes the key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,28 +34,11 @@ pub(crate) fn of_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> {
     let der = block.contents();
     let key = match block.tag() {
         "PRIVATE KEY" => KeyPair::try_from(der),
-        "RSA PRIVATE KEY" => KeyPair::try_from(pkcs8(RSA, None, der)),
+        "RSA PRIVATE KEY" => KeyPair::try_from(to_pkcs8(KeyKind::Rsa, der)),
         // A key is valid for only one curve.
-        "EC PRIVATE KEY" => KeyPair::try_from(pkcs8(EC, Some(P256), der))
-            .or_else(|_| KeyPair::try_from(pkcs8(EC, Some(P384), der))),
+        "EC PRIVATE KEY" => KeyPair::try_from(to_pkcs8(KeyKind::P256, der))
+            .or_else(|_| KeyPair::try_from(to_pkcs8(KeyKind::P384, der))),
         _ => return None,
     };
     Some(key.map_err(|_| KeyError::Unsupported))
-}
-
-/// Wraps a key in a `PrivateKeyInfo` (RFC 5208, section 5).
-fn pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
-    yasna::construct_der(|writer| {
-        writer.write_sequence(|writer| {
-            writer.next().write_u8(0);
-            writer.next().write_sequence(|writer| {
-                writer.next().write_oid(&ObjectIdentifier::from_slice(algorithm));
-                match curve {
-                    Some(curve) => writer.next().write_oid(&ObjectIdentifier::from_slice(curve)),
-                    None => writer.next().write_null(),
-                }
-            });
-            writer.next().write_bytes(key);
-        });
-    })
 }

@@ -6,10 +6,11 @@ use super::token_options::{AuthError, JwtOptions};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use ring::rand::SystemRandom;
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, EcdsaSigningAlgorithm,
-    Ed25519KeyPair, KeyPair as _, RsaKeyPair,
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
+    KeyPair as _, RsaKeyPair,
 };
 use std::path::Path;
+use trireme_tls::{KeyKind, to_pkcs8};
 
 /// Why a key can't be read, or can't sign.
 #[derive(Debug, thiserror::Error)]
@@ -107,13 +108,16 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
     let der = part.contents();
     match algorithm {
         Algorithm::ES256 | Algorithm::ES384 => {
-            let curve = Curve::for_algorithm(algorithm);
+            let (kind, signing) = match algorithm {
+                Algorithm::ES384 => (KeyKind::P384, &ECDSA_P384_SHA384_FIXED_SIGNING),
+                _ => (KeyKind::P256, &ECDSA_P256_SHA256_FIXED_SIGNING),
+            };
             let der = if part.tag() == "EC PRIVATE KEY" {
-                curve.pkcs8(der)
+                to_pkcs8(kind, der)
             } else {
                 der.to_vec()
             };
-            let pair = EcdsaKeyPair::from_pkcs8(curve.signing, &der, &SystemRandom::new())?;
+            let pair = EcdsaKeyPair::from_pkcs8(signing, &der, &SystemRandom::new())?;
             let public = DecodingKey::from_ec_der(pair.public_key().as_ref());
             Ok((EncodingKey::from_ec_der(&der), public))
         }
@@ -132,54 +136,4 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
             Ok((signing, DecodingKey::from_rsa_der(pair.public().as_ref())))
         }
     }
-}
-
-/// An elliptic curve and its identifier in PKCS#8.
-struct Curve {
-    signing: &'static EcdsaSigningAlgorithm,
-    /// The `AlgorithmIdentifier` of a key on this curve, in DER.
-    identifier: &'static [u8],
-}
-
-impl Curve {
-    fn for_algorithm(algorithm: Algorithm) -> Self {
-        if algorithm == Algorithm::ES384 {
-            Self {
-                signing: &ECDSA_P384_SHA384_FIXED_SIGNING,
-                identifier: &[
-                    0x30, 0x10, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x05, 0x2b, 0x81,
-                    0x04, 0x00, 0x22,
-                ],
-            }
-        } else {
-            Self {
-                signing: &ECDSA_P256_SHA256_FIXED_SIGNING,
-                identifier: &[
-                    0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86,
-                    0x48, 0xce, 0x3d, 0x03, 0x01, 0x07,
-                ],
-            }
-        }
-    }
-
-    /// A SEC 1 key (RFC 5915) wrapped as PKCS#8 (RFC 5208).
-    fn pkcs8(&self, sec1: &[u8]) -> Vec<u8> {
-        const VERSION: &[u8] = &[0x02, 0x01, 0x00];
-        let key = der(0x04, sec1);
-        der(0x30, &[VERSION, self.identifier, &key].concat())
-    }
-}
-
-/// Encodes a DER value of less than 64 KiB.
-fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-    let mut out = vec![tag];
-    let length = u16::try_from(content.len()).unwrap_or(u16::MAX);
-    let [high, low] = length.to_be_bytes();
-    match length {
-        0..0x80 => out.push(low),
-        0x80..0x100 => out.extend([0x81, low]),
-        _ => out.extend([0x82, high, low]),
-    }
-    out.extend_from_slice(content);
-    out
 }
