@@ -13,7 +13,7 @@ mod sight;
 mod survey;
 
 pub(crate) use denials::note_denial;
-pub use plane::store_problems;
+pub use plane::{CertificateExpiries, store_problems};
 
 use crate::access::check_permission;
 use crate::cache::{Filter, key_of};
@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::prometheus::{declare, sample};
 use survey::{Subject, Survey};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 /// The shortest pause between the diagnoses for metrics, and how long a result is served.
@@ -64,9 +64,9 @@ pub(crate) fn is_asked(info: &RequestInfo, user: &UserInfo) -> bool {
 }
 
 impl Diagnosis {
-    pub(crate) fn new(more_metrics: Option<crate::metrics::MoreMetrics>) -> Self {
+    pub(crate) fn new(certificates: Option<watch::Receiver<CertificateExpiries>>) -> Self {
         Self {
-            plane: plane::Plane::new(more_metrics),
+            plane: plane::Plane::new(certificates),
             turns: Turns::new(OF_PARTY),
             scraped: Notify::new(),
             counts: Mutex::default(),

@@ -97,7 +97,7 @@ pub use config::{
     ApiServerConfig, Budgets, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
     TokenSettings,
 };
-pub use diagnosis::store_problems;
+pub use diagnosis::{CertificateExpiries, store_problems};
 pub use history::HistorySettings;
 pub use metrics::MoreMetrics;
 pub use migration::{Migration, Translation, Untranslatable};

@@ -8,6 +8,7 @@ use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
 use crate::clients::Clients;
 use crate::config::{AdmissionSettings, ApiServerConfig, Budgets, TokenSettings};
+use crate::diagnosis::{CertificateExpiries, Diagnosis};
 use crate::faults::Faults;
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
@@ -24,6 +25,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use support::{Env, Listener};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use trireme_tls::{ServerTls, TlsPolicy};
@@ -36,6 +38,7 @@ pub struct ApiServer {
     tokens: TokenKeys,
     admission: AdmissionSettings,
     more_metrics: Option<MoreMetrics>,
+    certificates: Option<watch::Receiver<CertificateExpiries>>,
     audit: Option<Arc<AuditLog>>,
     history: Option<HistorySettings>,
     budgets: Option<Budgets>,
@@ -73,6 +76,7 @@ impl ApiServer {
             tokens,
             admission: AdmissionSettings::default(),
             more_metrics: None,
+            certificates: None,
             audit: None,
             history: None,
             budgets: None,
@@ -142,6 +146,15 @@ impl ApiServer {
     pub fn with_metrics(self, more: MoreMetrics) -> Self {
         Self {
             more_metrics: Some(more),
+            ..self
+        }
+    }
+
+    /// Lets the diagnosis warn of certificates that expire.
+    #[must_use]
+    pub fn with_certificate_expiries(self, expiries: watch::Receiver<CertificateExpiries>) -> Self {
+        Self {
+            certificates: Some(expiries),
             ..self
         }
     }
@@ -368,6 +381,7 @@ impl BoundApiServer {
         let chain = Arc::new(HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
+            Diagnosis::new(server.certificates),
             server.more_metrics,
             audit.clone(),
             history.clone(),

@@ -2,6 +2,7 @@
 //! metric. After the start, files are read on blocking threads, so that a hung disk holds no thread that
 //! serves requests.
 
+use apiserver_server::CertificateExpiries;
 use std::time::Duration;
 use support::prometheus::{declare, describe, sample};
 use tokio::sync::watch;
@@ -14,8 +15,16 @@ use trireme_tls::{Identity, IdentityFiles, ServerTls};
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";
 
-/// Returns the expiry of each certificate in `pki`, in the Prometheus text format.
-pub fn ends(pki: &Pki) -> String {
+/// Returns the expiry of each certificate in `pki`.
+pub fn ends(pki: &Pki) -> CertificateExpiries {
+    let all = [pki.ends(), pki.authorities()].concat();
+    all.iter()
+        .map(|validity| (validity.name, validity.until))
+        .collect()
+}
+
+/// Returns `ends` in the Prometheus text format.
+pub fn metrics(ends: &CertificateExpiries) -> String {
     let mut text = String::new();
     describe(
         &mut text,
@@ -23,20 +32,20 @@ pub fn ends(pki: &Pki) -> String {
         "When the certificate expires, in seconds since 1970.",
     );
     declare(&mut text, ENDS, "gauge");
-    for validity in [pki.ends(), pki.authorities()].concat() {
-        let labels = format!("certificate=\"{}\"", validity.name);
-        sample(&mut text, ENDS, &labels, validity.until.as_second());
+    for (name, end) in ends {
+        let labels = format!("certificate=\"{name}\"");
+        sample(&mut text, ENDS, &labels, end.as_second());
     }
     text
 }
 
-/// Keeps the text of [`ends`] up to date, until dropped.
-pub async fn follow_ends<T>(pki: &Pki, text: &watch::Sender<String>) -> T {
+/// Keeps the result of [`ends`] up to date, until dropped.
+pub async fn follow_ends<T>(pki: &Pki, latest: &watch::Sender<CertificateExpiries>) -> T {
     loop {
         sleep(RELOAD_INTERVAL).await;
         let pki = pki.clone();
         if let Ok(read) = spawn_blocking(move || ends(&pki)).await {
-            text.send_replace(read);
+            latest.send_replace(read);
         }
     }
 }
@@ -73,7 +82,7 @@ pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
 
 #[cfg(test)]
 mod tests {
-    use super::ends;
+    use super::{ends, metrics};
     use jiff::Timestamp;
     use support::Random;
     use trireme_config::pki::Pki;
@@ -84,7 +93,7 @@ mod tests {
         let pki = Pki::new(directory.path());
         let now = Timestamp::now();
         pki.ensure(&[], &Random::from_os(), now).expect("made");
-        let text = ends(&pki);
+        let text = metrics(&ends(&pki));
         for name in ["ca", "store-ca", "apiserver", "admin"] {
             let start =
                 format!("trireme_certificate_expiration_timestamp_seconds{{certificate=\"{name}\"}} ");

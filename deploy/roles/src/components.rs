@@ -2,7 +2,7 @@
 
 use crate::{certificate, clock, threads};
 use anyhow::Context as _;
-use apiserver_server::MoreMetrics;
+use apiserver_server::{CertificateExpiries, MoreMetrics};
 use controllers::ControllerManager;
 use prometheus::{Registry, TextEncoder};
 use scheduler_server::Scheduler;
@@ -40,8 +40,9 @@ pub async fn apiserver(
     let pki = Pki::new(&options.keys.pki);
     let files = pki.identity_files(Holder::ApiServer);
     let ends = watch::Sender::new(certificate::ends(&pki));
-    let mut server =
-        configured(&options)?.with_metrics(more_metrics(ends.subscribe(), metrics, backup_metrics));
+    let mut server = configured(&options)?
+        .with_certificate_expiries(ends.subscribe())
+        .with_metrics(more_metrics(ends.subscribe(), metrics, backup_metrics));
     // Discover further store endpoints only from Trireme's own store: an external etcd may advertise
     // addresses that are unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
@@ -103,7 +104,7 @@ pub async fn kube_apiserver(options: KubeApiserver, cancel: CancellationToken) -
 
 /// Returns a function that renders `metrics`, the certificate expiry metrics and the backup metrics.
 fn more_metrics(
-    ends: watch::Receiver<String>,
+    ends: watch::Receiver<CertificateExpiries>,
     metrics: Registry,
     backup_metrics: fn() -> String,
 ) -> MoreMetrics {
@@ -111,7 +112,8 @@ fn more_metrics(
         // The default registry has the metrics of the process and of its API clients.
         let families = [metrics.gather(), prometheus::gather()].concat();
         let text = TextEncoder::new().encode_to_string(&families);
-        ends.borrow().clone() + &backup_metrics() + &SHORTCUTS.metrics() + &text.unwrap_or_default()
+        let ends = certificate::metrics(&ends.borrow());
+        ends + &backup_metrics() + &SHORTCUTS.metrics() + &text.unwrap_or_default()
     })
 }
 

@@ -4,7 +4,6 @@ use super::authenticators::Probes;
 use crate::access::{allowed, may_get};
 use crate::authz::AccessRequest;
 use crate::leaders::{self, NotWorking};
-use crate::metrics::MoreMetrics;
 use crate::state::State;
 use crate::store_health::{Quorum, StoreHealth, evaluate, host, observe};
 use crate::turns::STORE_PATH;
@@ -16,19 +15,20 @@ use kubeview::core_v1::Endpoints;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 /// How long a good verdict on the store is reused. Each new one costs a write through every member.
 const HEALTHY_TTL: Duration = Duration::from_secs(2);
-/// The process knows where its certificates are, and reports their ends in this metric.
-const EXPIRY: &str = "trireme_certificate_expiration_timestamp_seconds{certificate=\"";
+
+/// The name of each of the machine's certificates, and when it expires.
+pub type CertificateExpiries = Vec<(&'static str, jiff::Timestamp)>;
 
 pub(super) struct Plane {
     /// The last verdict, and until when requests may have arrived to use it.
     store: Mutex<Option<(Instant, StoreHealth)>>,
     authenticators: Probes,
-    more_metrics: Option<MoreMetrics>,
+    certificates: Option<watch::Receiver<CertificateExpiries>>,
 }
 
 /// What is wrong with the store. It is also for programs that query the members themselves.
@@ -83,11 +83,11 @@ fn of_store(health: &StoreHealth) -> Option<Finding> {
 }
 
 impl Plane {
-    pub(super) fn new(more_metrics: Option<MoreMetrics>) -> Self {
+    pub(super) fn new(certificates: Option<watch::Receiver<CertificateExpiries>>) -> Self {
         Self {
             store: Mutex::default(),
             authenticators: Probes::default(),
-            more_metrics,
+            certificates,
         }
     }
 
@@ -140,15 +140,15 @@ impl Plane {
         }
         if !may_get(state, user, "/metrics").await? {
             gap("the server's certificates", true, "you may not get /metrics");
-        } else if let Some(metrics) = self.more_metrics.as_ref().filter(|_| !is_about_objects) {
-            found.extend(metrics().lines().filter_map(|line| {
-                let (name, end) = line.strip_prefix(EXPIRY)?.split_once("\"} ")?;
-                plane::certificate(
+        } else if let Some(certificates) = self.certificates.as_ref().filter(|_| !is_about_objects) {
+            for (name, expiry) in certificates.borrow().iter() {
+                let seconds_left = expiry.as_second() - state.now().as_second();
+                found.extend(plane::certificate(
                     name,
                     &state.config.advertise_address,
-                    end.parse::<i64>().ok()? - state.now().as_second(),
-                )
-            }));
+                    seconds_left,
+                ));
+            }
         }
         Ok((found, gaps))
     }

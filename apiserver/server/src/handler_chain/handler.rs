@@ -91,6 +91,7 @@ impl HandlerChain {
     pub(crate) fn new(
         state: Arc<State>,
         health: Arc<Health>,
+        diagnosis: Diagnosis,
         more_metrics: Option<MoreMetrics>,
         audit: Option<Arc<AuditLog>>,
         history: Option<Arc<History>>,
@@ -104,7 +105,7 @@ impl HandlerChain {
                 .map(|budget| WaitingRoom::new(budget.settings())),
             in_flight: InFlight::default(),
             heartbeats: Heartbeats::default(),
-            diagnosis: Diagnosis::new(more_metrics.clone()),
+            diagnosis,
             more_metrics,
             audit,
             history,
