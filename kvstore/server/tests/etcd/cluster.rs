@@ -1,132 +1,47 @@
 //! Three members with real disks and mutual TLS between them.
 
-use super::harness::{Node, PATIENCE, channel, get_prefix, kv, put_soon, until};
+use super::harness::{Node, PATIENCE, channel, get_prefix, kv, put_soon, runtime, until};
 use super::http_client::get;
-use kvstore_server::{ClusterPeer, DataDir, MemberConfig, PeerTls, member_id};
+use super::trio::Trio;
+use kvstore_server::{DataDir, MemberConfig, PeerTls};
 use kvstore_storage::{MemoryDisk, RocksOptions};
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use proto::etcdserverpb::{
-    HashKvRequest, LeaseGrantRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest,
-};
+use proto::etcdserverpb::{LeaseGrantRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest};
 use std::time::{Duration, Instant};
 use support::{SystemClock, WallClock as _};
 use test_ports::free_address;
 use tokio_stream::wrappers::ReceiverStream;
 use trireme_tls::{CertificateAuthority, CertificateRequest, ClientTls, ServerTls, Usage};
 
-struct Cluster {
-    _dir: tempfile::TempDir,
-    configs: Vec<MemberConfig>,
-    nodes: Vec<Option<Node>>,
-}
-
-impl Cluster {
-    fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let names = ["one", "two", "three"];
-        let peers: Vec<ClusterPeer> = names
-            .iter()
-            .map(|name| ClusterPeer::new(*name, format!("https://{}", free_address())))
-            .collect();
-        let authority = CertificateAuthority::generate("store peers", SystemClock.now()).unwrap();
-        let configs: Vec<MemberConfig> = peers
-            .iter()
-            .map(|peer| {
-                let request = CertificateRequest {
-                    common_name: peer.name.clone(),
-                    organizations: Vec::new(),
-                    subject_alt_names: vec!["127.0.0.1".to_owned()],
-                    usage: Usage::Peer,
-                    validity: Duration::from_secs(3600),
-                };
-                let identity = authority.issue(&request, SystemClock.now()).unwrap();
-                let data = DataDir::Directory(dir.path().join(&peer.name), RocksOptions::default());
-                MemberConfig {
-                    peer_listen: Some(peer.peer_urls[0].trim_start_matches("https://").to_owned()),
-                    peer_tls: Some(PeerTls {
-                        server: ServerTls::new(&identity, Some(authority.cert_pem()), true).unwrap(),
-                        client: ClientTls::new(authority.cert_pem(), Some(&identity)).unwrap(),
-                    }),
-                    initial_cluster: peers.clone(),
-                    ..MemberConfig::single(&peer.name, data, &free_address())
-                }
-            })
-            .collect();
-        let nodes = configs.iter().map(|config| Some(Node::start(config))).collect();
-        Self {
-            _dir: dir,
-            configs,
-            nodes,
+fn start() -> Trio {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = CertificateAuthority::generate("store peers", SystemClock.now()).unwrap();
+    let mut cluster = Trio::start_with("https", |_, config| {
+        let request = CertificateRequest {
+            common_name: config.name.clone(),
+            organizations: Vec::new(),
+            subject_alt_names: vec!["127.0.0.1".to_owned()],
+            usage: Usage::Peer,
+            validity: Duration::from_secs(3600),
+        };
+        let identity = authority.issue(&request, SystemClock.now()).unwrap();
+        MemberConfig {
+            data_dir: DataDir::Directory(dir.path().join(&config.name), RocksOptions::default()),
+            peer_tls: Some(PeerTls {
+                server: ServerTls::new(&identity, Some(authority.cert_pem()), true).unwrap(),
+                client: ClientTls::new(authority.cert_pem(), Some(&identity)).unwrap(),
+            }),
+            ..config
         }
-    }
-
-    fn address(&self, member: usize) -> &str {
-        &self.configs[member].client_listen[0]
-    }
-
-    fn id(&self, member: usize) -> u64 {
-        let config = &self.configs[member];
-        member_id(&config.cluster_token, &config.initial_cluster[member]).0
-    }
-
-    fn restart(&mut self, member: usize) {
-        self.nodes[member] = Some(Node::start(&self.configs[member]));
-    }
-
-    fn kill(&mut self, member: usize) {
-        self.nodes[member].take().unwrap().kill();
-    }
-
-    /// The leader, as soon as `via` knows one that is alive.
-    async fn leader(&self, via: usize) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let status = MaintenanceClient::new(channel(self.address(via)))
-                .status(StatusRequest {})
-                .await;
-            if let Ok(status) = status {
-                let leader = status.into_inner().leader;
-                if let Some(member) = (0..3).find(|m| self.id(*m) == leader && self.nodes[*m].is_some()) {
-                    return member;
-                }
-            }
-            assert!(Instant::now() < deadline, "no leader");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    /// The hash of all data at the newest revision of member 0, on each member that has reached it.
-    async fn hashes(&self) -> Vec<u32> {
-        let revision = put_soon(self.address(0), "last", "").await;
-        let mut hashes = Vec::new();
-        for member in 0..3 {
-            let deadline = Instant::now() + PATIENCE;
-            let hash = loop {
-                let mut client = MaintenanceClient::new(channel(self.address(member)));
-                match client.hash_kv(HashKvRequest { revision }).await {
-                    Ok(answer) => break answer.into_inner().hash,
-                    Err(status) => assert!(Instant::now() < deadline, "{status}"),
-                }
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            };
-            hashes.push(hash);
-        }
-        hashes
-    }
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
+    });
+    cluster.directory = Some(dir);
+    cluster
 }
 
 #[test]
 fn three_members_lose_nothing_when_one_dies_and_returns() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     runtime().block_on(async {
         for number in 0..60 {
             put_soon(cluster.address(number % 3), &format!("k/{number:03}"), "v").await;
@@ -147,14 +62,13 @@ fn three_members_lose_nothing_when_one_dies_and_returns() {
             let found = get_prefix(cluster.address(member), "k/").await.unwrap();
             assert_eq!(found.count, 91, "on member {member}");
         }
-        let hashes = cluster.hashes().await;
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+        cluster.agree().await;
     });
 }
 
 #[test]
 fn leadership_moves_when_asked_and_when_the_leader_stops() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     runtime().block_on(async {
         // Write through each member, so that all have joined and any two form a quorum.
         for member in 0..3 {
@@ -192,7 +106,7 @@ fn leadership_moves_when_asked_and_when_the_leader_stops() {
 
 #[test]
 fn a_member_that_missed_the_log_is_given_the_state() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     for config in &mut cluster.configs {
         config.snapshot_entries = 50;
     }
@@ -216,8 +130,7 @@ fn a_member_that_missed_the_log_is_given_the_state() {
         cluster.restart(away);
         put_soon(cluster.address(away), "k/last", "v").await;
         assert_eq!(get_prefix(cluster.address(away), "k/").await.unwrap().count, 403);
-        let hashes = cluster.hashes().await;
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+        cluster.agree().await;
         let metrics = get(cluster.address(away), "/metrics").await.body;
         let received = |line: &str| line.starts_with("etcd_network_snapshot_receive_success{From=");
         let mut received = metrics.lines().filter(|line| received(line));
@@ -228,7 +141,7 @@ fn a_member_that_missed_the_log_is_given_the_state() {
 /// etcd `server/etcdserver/api/membership/cluster.go`, `buildMembershipMetric`.
 #[test]
 fn every_member_knows_all_of_them_itself_included() {
-    let cluster = Cluster::start();
+    let cluster = start();
     runtime().block_on(async {
         for member in 0..3 {
             put_soon(cluster.address(member), "k", "v").await;
@@ -243,7 +156,7 @@ fn every_member_knows_all_of_them_itself_included() {
 
 #[test]
 fn signs_of_life_to_other_members_are_measured() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     runtime().block_on(async {
         put_soon(cluster.address(0), "k", "v").await;
         let leader = cluster.leader(0).await;
@@ -269,7 +182,7 @@ fn signs_of_life_to_other_members_are_measured() {
 /// etcd `tests/integration/v3_lease_test.go`, `TestV3LeaseKeepAliveForwardingCatchError`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keeping_a_lease_alive_ends_when_a_needed_leader_is_lost() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     put_soon(cluster.address(0), "k", "v").await;
     let leader = cluster.leader(0).await;
     let gone = (leader + 1) % 3;
@@ -294,7 +207,7 @@ async fn keeping_a_lease_alive_ends_when_a_needed_leader_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_left_alone_knows_of_no_leader() {
     let leave_alone = async |led: bool| {
-        let mut cluster = Cluster::start();
+        let mut cluster = start();
         put_soon(cluster.address(0), "k", "v").await;
         let leader = cluster.leader(0).await;
         let left = if led { leader } else { (leader + 1) % 3 };

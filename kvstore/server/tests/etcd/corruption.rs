@@ -1,83 +1,45 @@
 //! The data of one of three members has changed without its knowledge.
 
-use super::harness::{Node, PATIENCE, channel, get_prefix, put, put_soon};
+use super::harness::{PATIENCE, channel, get_prefix, put, put_soon};
+use super::http_client::get;
+use super::trio::Trio;
 use super::upkeep::alarms;
 use kvstore_core::Space;
-use kvstore_server::{ClusterPeer, CorruptCheck, DataDir, MemberConfig, member_id};
+use kvstore_server::{CorruptCheck, DataDir, MemberConfig};
 use kvstore_storage::MemoryDisk;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    AlarmMember, AlarmRequest, AlarmType, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use std::time::{Duration, Instant};
-use test_ports::free_address;
 use tokio_stream::StreamExt as _;
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
 struct Cluster {
     disks: Vec<MemoryDisk>,
-    configs: Vec<MemberConfig>,
-    _nodes: Vec<Node>,
+    trio: Trio,
 }
 
 impl Cluster {
     fn start() -> Self {
-        let peers: Vec<ClusterPeer> = ["one", "two", "three"]
-            .iter()
-            .map(|name| ClusterPeer::new(*name, format!("http://{}", free_address())))
-            .collect();
-        let disks: Vec<MemoryDisk> = peers.iter().map(|_| MemoryDisk::new()).collect();
-        let configs: Vec<MemberConfig> = peers
-            .iter()
-            .zip(&disks)
-            .map(|(peer, disk)| {
-                let data = DataDir::Simulated(disk.clone(), Duration::ZERO);
-                MemberConfig {
-                    peer_listen: Some(peer.peer_urls[0].trim_start_matches("http://").to_owned()),
-                    initial_cluster: peers.clone(),
-                    corrupt_check: CorruptCheck {
-                        initial: true,
-                        interval: Duration::from_secs(1),
-                    },
-                    ..MemberConfig::single(&peer.name, data, &free_address())
-                }
-            })
-            .collect();
-        let nodes = configs.iter().map(Node::start).collect();
-        Self {
-            disks,
-            configs,
-            _nodes: nodes,
-        }
+        let disks: Vec<MemoryDisk> = (0..3).map(|_| MemoryDisk::new()).collect();
+        let trio = Trio::start_with("http", |member, config| MemberConfig {
+            data_dir: DataDir::Simulated(disks[member].clone(), Duration::ZERO),
+            corrupt_check: CorruptCheck {
+                initial: true,
+                interval: Duration::from_secs(1),
+            },
+            ..config
+        });
+        Self { disks, trio }
     }
 
     fn address(&self, member: usize) -> &str {
-        &self.configs[member].client_listen[0]
-    }
-
-    fn id(&self, member: usize) -> u64 {
-        let config = &self.configs[member];
-        member_id(&config.cluster_token, &config.initial_cluster[member]).0
-    }
-
-    async fn leader(&self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let mut client = MaintenanceClient::new(channel(self.address(0)));
-            if let Ok(status) = client.status(StatusRequest {}).await {
-                let leader = status.into_inner().leader;
-                if let Some(member) = (0..3).find(|member| self.id(*member) == leader) {
-                    return member;
-                }
-            }
-            assert!(Instant::now() < deadline, "no leader");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        self.trio.address(member)
     }
 
     /// Writes a key and waits until every member holds it.
@@ -95,7 +57,7 @@ impl Cluster {
     /// Waits until every member has a CORRUPT alarm for exactly this member.
     async fn named(&self, member: usize) {
         let expected = AlarmMember {
-            member_id: self.id(member),
+            member_id: self.trio.id(member),
             alarm: AlarmType::Corrupt as i32,
         };
         for via in 0..3 {
@@ -112,18 +74,6 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-    }
-
-    async fn readyz(&self, member: usize) -> String {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-        let mut stream = tokio::net::TcpStream::connect(self.address(member))
-            .await
-            .unwrap();
-        let request = "GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
     }
 
     async fn watch(&self, member: usize) -> tonic::Streaming<WatchResponse> {
@@ -165,15 +115,13 @@ impl Cluster {
                     (refused.code(), refused.message()),
                     (tonic::Code::DataLoss, CORRUPT)
                 );
-                let answer = self.readyz(member).await;
-                assert!(
-                    answer.contains("503") && answer.contains("[-]data_corruption"),
-                    "{answer}"
-                );
+                let answer = get(self.address(member), "/readyz").await;
+                assert_eq!(answer.status, 503);
+                assert!(answer.body.contains("[-]data_corruption"), "{}", answer.body);
             } else {
                 read.unwrap();
                 put_soon(self.address(member), "key", "2").await;
-                assert!(self.readyz(member).await.contains("200 OK"));
+                assert_eq!(get(self.address(member), "/readyz").await.status, 200);
             }
         }
     }
@@ -184,12 +132,12 @@ async fn a_follower_that_differs_is_named_and_stops_while_the_others_go_on() {
     let cluster = Cluster::start();
     put_soon(cluster.address(0), "key", "1").await;
     cluster.everywhere("cold").await;
-    let victim = (cluster.leader().await + 1) % 3;
+    let victim = (cluster.trio.leader(0).await + 1) % 3;
     cluster.find(victim).await;
     // After the alarm is disarmed, the member serves again. Its data is still wrong, so the alarm returns.
     let disarm = AlarmRequest {
         action: AlarmAction::Deactivate as i32,
-        member_id: cluster.id(victim),
+        member_id: cluster.trio.id(victim),
         alarm: AlarmType::Corrupt as i32,
     };
     let healthy = (victim + 1) % 3;
@@ -203,9 +151,9 @@ async fn a_leader_that_differs_gives_its_place_away() {
     let cluster = Cluster::start();
     put_soon(cluster.address(0), "key", "1").await;
     cluster.everywhere("cold").await;
-    let victim = cluster.leader().await;
+    let victim = cluster.trio.leader(0).await;
     cluster.find(victim).await;
-    assert_ne!(cluster.leader().await, victim);
+    assert_ne!(cluster.trio.leader(0).await, victim);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

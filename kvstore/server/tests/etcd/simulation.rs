@@ -53,10 +53,17 @@ fn kv(env: &Env, host: &str) -> KvClient<tonic::transport::Channel> {
 }
 
 /// Writes its own keys one after the other through any member, and notes what was acknowledged.
-async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
+async fn client(
+    number: u64,
+    env: Env,
+    hosts: &[&str],
+    end: Duration,
+    pause: Duration,
+    acknowledged: Acknowledged,
+) {
     let mut write = 0;
     let mut host = number as usize;
-    while turmoil::sim_elapsed().unwrap() < END - Duration::from_secs(4) {
+    while turmoil::sim_elapsed().unwrap() < end - Duration::from_secs(4) {
         write += 1;
         let key = format!("c{number}/{:03}", write % 50);
         let value = format!("{write:06}");
@@ -65,7 +72,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
             value: value.clone().into(),
             ..PutRequest::default()
         };
-        let mut client = kv(&env, NAMES[host % 3]);
+        let mut client = kv(&env, hosts[host % hosts.len()]);
         let put = tokio::time::timeout(Duration::from_millis(900), client.put(request)).await;
         if matches!(put, Ok(Ok(_))) {
             acknowledged.lock().unwrap().insert(key, value);
@@ -73,7 +80,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
             // The write may have succeeded anyway. The value is then newer than recorded, never older.
             host += 1;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -128,7 +135,7 @@ fn run_world(seed: u64) -> String {
         let env = sim_env(random.u64(), &trace);
         let acknowledged = Arc::clone(&acknowledged);
         sim.client(format!("client{number}"), async move {
-            client(number, env, acknowledged).await;
+            client(number, env, &NAMES, END, Duration::from_millis(20), acknowledged).await;
             Ok(())
         });
     }

@@ -1,4 +1,4 @@
-//! Three members on simulated disks: a killed one forgets what it had not synced.
+//! Three members, by default on simulated disks: a killed one forgets what it had not synced.
 
 use super::harness::{Node, PATIENCE, channel, put_soon};
 use kvstore_server::{ClusterPeer, DataDir, MemberConfig, member_id};
@@ -10,8 +10,10 @@ use test_ports::free_address;
 use tonic::Status;
 
 pub struct Trio {
-    configs: Vec<MemberConfig>,
-    nodes: Vec<Option<Node>>,
+    pub configs: Vec<MemberConfig>,
+    pub nodes: Vec<Option<Node>>,
+    /// Holds real disks until the members are gone.
+    pub directory: Option<tempfile::TempDir>,
 }
 
 impl Trio {
@@ -20,18 +22,31 @@ impl Trio {
         Self::start_each(snapshot_entries, |_, config| config)
     }
 
-    /// Starts the members, after `change` has adjusted the configuration of each.
+    /// Like [`Self::start`], after `change` has adjusted the configuration of each.
     pub fn start_each(snapshot_entries: u64, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> Self {
+        Self::start_with("http", |member, config| {
+            change(
+                member,
+                MemberConfig {
+                    snapshot_entries,
+                    ..config
+                },
+            )
+        })
+    }
+
+    /// Starts the members with `scheme` in their peer URLs, after `change` has adjusted the defaults.
+    pub fn start_with(scheme: &str, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> Self {
+        let prefix = format!("{scheme}://");
         let peers: Vec<ClusterPeer> = ["one", "two", "three"]
             .iter()
-            .map(|name| ClusterPeer::new(*name, format!("http://{}", free_address())))
+            .map(|name| ClusterPeer::new(*name, format!("{prefix}{}", free_address())))
             .collect();
         let configs: Vec<MemberConfig> = peers
             .iter()
             .map(|peer| MemberConfig {
-                peer_listen: Some(peer.peer_urls[0].trim_start_matches("http://").to_owned()),
+                peer_listen: Some(peer.peer_urls[0].trim_start_matches(&prefix).to_owned()),
                 initial_cluster: peers.clone(),
-                snapshot_entries,
                 ..MemberConfig::single(
                     &peer.name,
                     DataDir::Simulated(MemoryDisk::new(), Duration::from_millis(1)),
@@ -42,7 +57,11 @@ impl Trio {
             .map(|(member, config)| change(member, config))
             .collect();
         let nodes = configs.iter().map(|config| Some(Node::start(config))).collect();
-        Self { configs, nodes }
+        Self {
+            configs,
+            nodes,
+            directory: None,
+        }
     }
 
     pub fn address(&self, member: usize) -> &str {
@@ -51,6 +70,11 @@ impl Trio {
 
     pub fn addresses(&self) -> Vec<String> {
         (0..3).map(|member| self.address(member).to_owned()).collect()
+    }
+
+    pub fn id(&self, member: usize) -> u64 {
+        let config = &self.configs[member];
+        member_id(&config.cluster_token, &config.initial_cluster[member]).0
     }
 
     pub fn kill(&mut self, member: usize) {
@@ -73,12 +97,9 @@ impl Trio {
     /// The leader according to `via`.
     pub async fn leader(&self, via: usize) -> usize {
         let deadline = Instant::now() + PATIENCE;
-        let ids: Vec<u64> = (self.configs.iter().zip(0..))
-            .map(|(config, at)| member_id(&config.cluster_token, &config.initial_cluster[at]).0)
-            .collect();
         loop {
             if let Ok(status) = self.status(via).await
-                && let Some(leader) = ids.iter().position(|id| *id == status.leader)
+                && let Some(leader) = (0..3).find(|member| self.id(*member) == status.leader)
                 && self.nodes[leader].is_some()
             {
                 return leader;

@@ -1,6 +1,6 @@
 //! The watch contract that API servers rely on.
 
-use super::harness::{channel, put, put_soon, single};
+use super::harness::{channel, put, put_soon, runtime, single};
 use bytes::Bytes;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::watch_client::WatchClient;
@@ -61,14 +61,6 @@ fn prefix(start_revision: i64) -> WatchCreateRequest {
         prev_kv: true,
         ..WatchCreateRequest::default()
     }
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Certificates identify clients if the member is configured to accept them.
 
-use super::client::{BAD_TOKEN, Client, DENIED, NOBODY, config, refused, runtime};
-use crate::harness::{Node, PATIENCE};
+use super::client::{BAD_TOKEN, Client, DENIED, NOBODY, config, refused};
+use crate::harness::{Node, PATIENCE, runtime};
 use kvstore_server::MemberConfig;
 use proto::etcdserverpb::RangeRequest;
 use std::time::{Duration, Instant};

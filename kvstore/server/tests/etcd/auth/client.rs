@@ -1,6 +1,6 @@
 //! A client that sends a token, and a store with auth enabled.
 
-use crate::harness::{Node, PATIENCE, channel};
+use crate::harness::{Node, PATIENCE, channel, runtime};
 use bytes::Bytes;
 use kvstore_server::{DataDir, MemberConfig};
 use kvstore_storage::MemoryDisk;
@@ -290,12 +290,4 @@ impl Guarded {
 /// Runs a test against a store with auth enabled.
 pub fn guarded<F: Future<Output = ()>>(test: impl FnOnce(Guarded) -> F) {
     runtime().block_on(async { test(Guarded::start(&config()).await).await });
-}
-
-pub fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
 }

@@ -3,9 +3,9 @@
 //! Changes of etcd since 3.4 are left out: permissions for status and maintenance, that a role's range must
 //! not be empty, that compaction needs root, and stale tokens while auth is disabled.
 
-use super::client::{Client, config, runtime};
+use super::client::{Client, config};
 use crate::differential::Etcd;
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, PATIENCE, runtime};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthRoleGetRequest, AuthRoleListRequest, AuthUserGetRequest, AuthUserListRequest};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Enabling, disabling, users and roles.
 
-use super::client::{Client, DENIED, FAILED, NOBODY, config, guarded, refused, runtime};
-use crate::harness::{Node, put_soon};
+use super::client::{Client, DENIED, FAILED, NOBODY, config, guarded, refused};
+use crate::harness::{Node, put_soon, runtime};
 use kvstore_server::{DataDir, MemberConfig};
 use kvstore_storage::RocksOptions;
 use proto::authpb::permission::Type;

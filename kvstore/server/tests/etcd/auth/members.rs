@@ -1,54 +1,31 @@
 //! Members agree on users, and on the tokens that one of them has issued.
 
-use super::client::{BAD_TOKEN, Client, DENIED, FAILED, NOBODY, answer, config, refused, runtime};
-use crate::harness::{Node, put_soon};
-use kvstore_server::{ClusterPeer, MemberConfig};
+use super::client::{BAD_TOKEN, Client, DENIED, FAILED, NOBODY, answer, refused};
+use crate::harness::{put_soon, runtime};
+use crate::trio::Trio;
+use kvstore_server::MemberConfig;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::HashKvRequest;
 use std::time::Duration;
-use test_ports::free_address;
 
-struct Cluster {
-    configs: Vec<MemberConfig>,
-    nodes: Vec<Option<Node>>,
-}
-
-impl Cluster {
-    async fn start() -> Self {
-        let peers: Vec<ClusterPeer> = ["one", "two", "three"]
-            .into_iter()
-            .map(|name| ClusterPeer::new(name, format!("http://{}", free_address())))
-            .collect();
-        let configs: Vec<MemberConfig> = peers
-            .iter()
-            .map(|peer| MemberConfig {
-                name: peer.name.clone(),
-                peer_listen: Some(peer.peer_urls[0].trim_start_matches("http://").to_owned()),
-                initial_cluster: peers.clone(),
-                snapshot_entries: 50,
-                // High enough that a busy machine causes no election.
-                heartbeat: Duration::from_millis(100),
-                election_timeout: Duration::from_secs(2),
-                ..config()
-            })
-            .collect();
-        let nodes = configs.iter().map(|config| Some(Node::start(config))).collect();
-        let cluster = Self { configs, nodes };
-        for member in 0..3 {
-            put_soon(cluster.address(member), "foo", "bar").await;
-        }
-        cluster
+async fn start() -> Trio {
+    let cluster = Trio::start_each(50, |_, config| MemberConfig {
+        bcrypt_cost: 4,
+        // High enough that a busy machine causes no election.
+        heartbeat: Duration::from_millis(100),
+        election_timeout: Duration::from_secs(2),
+        ..config
+    });
+    for member in 0..3 {
+        put_soon(cluster.address(member), "foo", "bar").await;
     }
-
-    fn address(&self, member: usize) -> &str {
-        &self.configs[member].client_listen[0]
-    }
+    cluster
 }
 
 #[test]
 fn a_token_of_one_member_is_good_at_the_others() {
     runtime().block_on(async {
-        let mut cluster = Cluster::start().await;
+        let mut cluster = start().await;
         let at: Vec<Client> = (0..3)
             .map(|member| Client::nobody(cluster.address(member)))
             .collect();
@@ -81,14 +58,14 @@ fn a_token_of_one_member_is_good_at_the_others() {
             refused(answer(|| stale.get("foo", "")).await, BAD_TOKEN);
         }
         // A member that was down receives the users with a snapshot.
-        cluster.nodes[2].take().unwrap().kill();
+        cluster.kill(2);
         let root = at[0].log_in_soon("root", "rootpw").await;
         for number in 0..200 {
             let key = format!("k/{number:03}");
             answer(|| root.put(&key, "v")).await.unwrap();
         }
         answer(|| root.delete_user("alice")).await.unwrap();
-        cluster.nodes[2] = Some(Node::start(&cluster.configs[2]));
+        cluster.restart(2);
         let root = at[2].log_in_soon("root", "rootpw").await;
         assert_eq!(answer(|| root.get("k/", "k0")).await.unwrap().len(), 200);
         refused(answer(|| at[2].log_in("alice", "new")).await.map(|_| ()), FAILED);
@@ -100,11 +77,11 @@ fn a_token_of_one_member_is_good_at_the_others() {
 #[test]
 fn issue_14571_a_member_that_missed_the_enabling_of_auth_judges_like_the_others() {
     runtime().block_on(async {
-        let mut cluster = Cluster::start().await;
+        let mut cluster = start().await;
         let at: Vec<Client> = (0..3)
             .map(|member| Client::nobody(cluster.address(member)))
             .collect();
-        cluster.nodes[2].take().unwrap().kill();
+        cluster.kill(2);
         answer(|| at[0].put("before", "x")).await.unwrap();
         at[0].set_up().await;
         let root = at[0].log_in_soon("root", "rootpw").await;
@@ -112,7 +89,7 @@ fn issue_14571_a_member_that_missed_the_enabling_of_auth_judges_like_the_others(
             let key = format!("k/{number:03}");
             answer(|| root.put(&key, "v")).await.unwrap();
         }
-        cluster.nodes[2] = Some(Node::start(&cluster.configs[2]));
+        cluster.restart(2);
         let alice = at[2].log_in_soon("alice", "pw").await;
         for client in &at {
             let there = client.with_token(alice.token.as_deref().unwrap());

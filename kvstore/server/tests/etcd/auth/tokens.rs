@@ -1,7 +1,7 @@
 //! Simple tokens and signed ones.
 
-use super::client::{BAD_TOKEN, Client, DENIED, Guarded, OLD, config, guarded, refused, runtime};
-use crate::harness::{Node, PATIENCE, put_soon};
+use super::client::{BAD_TOKEN, Client, DENIED, Guarded, OLD, config, guarded, refused};
+use crate::harness::{Node, PATIENCE, put_soon, runtime};
 use kvstore_server::{Member, MemberConfig};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::RangeRequest;

@@ -8,7 +8,7 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
     self as etcd, HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
-    MemberRemoveRequest, PutRequest, RangeRequest,
+    MemberRemoveRequest, RangeRequest,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -311,30 +311,6 @@ fn seat_of(member: &etcd::Member) -> usize {
     at.expect("a member of this world")
 }
 
-async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
-    let mut write = 0;
-    let mut seat = number as usize;
-    while turmoil::sim_elapsed().unwrap() < END - Duration::from_secs(4) {
-        write += 1;
-        let key = format!("c{number}/{:03}", write % 50);
-        let value = format!("{write:06}");
-        let request = PutRequest {
-            key: key.clone().into(),
-            value: value.clone().into(),
-            ..PutRequest::default()
-        };
-        let mut client = kv(&env, SEATS[seat % SEATS.len()]);
-        let put = timeout(Duration::from_millis(900), client.put(request)).await;
-        if matches!(put, Ok(Ok(_))) {
-            acknowledged.lock().unwrap().insert(key, value);
-        } else {
-            // The write may have succeeded anyway. The value is then newer than recorded, never older.
-            seat += 1;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-}
-
 pub fn run_world(seed: u64) -> String {
     let trace = Trace::default();
     let random = Random::seeded(seed);
@@ -386,7 +362,7 @@ pub fn run_world(seed: u64) -> String {
         let env = sim_env(random.u64(), &trace);
         let acknowledged = Arc::clone(&acknowledged);
         sim.client(format!("client{number}"), async move {
-            client(number, env, acknowledged).await;
+            super::client(number, env, &SEATS, END, Duration::from_millis(25), acknowledged).await;
             Ok(())
         });
     }
