@@ -107,23 +107,28 @@ fn all_are_bound(api: &Api) -> Result<(), Violation> {
     }
 }
 
+/// Runs two candidates, which have faults until `healed` is cancelled.
+fn schedulers(world: &World, healed: &CancellationToken) -> [AbortOnDropHandle<()>; 2] {
+    ["first", "second"].map(|name| {
+        let candidate = keep_alive(
+            world.clone(),
+            name,
+            Faults::drawn,
+            healed.clone(),
+            move |client, env| {
+                Scheduler::new(SchedulerConfig::new(client, name), env).run(CancellationToken::new())
+            },
+        );
+        AbortOnDropHandle::new(tokio::spawn(candidate))
+    })
+}
+
 fn story(seed: u64, bug: Option<&'static str>) {
     World::run(seed, &[], bug, |world| async move {
         world.api.add_invariant(check);
         let healed = CancellationToken::new();
         let mut tasks = vec![AbortOnDropHandle::new(tokio::spawn(agents(world.clone())))];
-        for name in ["first", "second"] {
-            let candidate = keep_alive(
-                world.clone(),
-                name,
-                Faults::drawn,
-                healed.clone(),
-                move |client, env| {
-                    Scheduler::new(SchedulerConfig::new(client, name), env).run(CancellationToken::new())
-                },
-            );
-            tasks.push(AbortOnDropHandle::new(tokio::spawn(candidate)));
-        }
+        tasks.extend(schedulers(&world, &healed));
         // With more than one priority, pods are preempted.
         users(&world, if seed.is_multiple_of(3) { 3 } else { 1 }).await;
         healed.cancel();

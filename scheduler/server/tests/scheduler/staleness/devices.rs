@@ -1,12 +1,11 @@
 //! The staleness test with ResourceClaims: no device has two claims, and a pod is bound only where its claim
 //! has devices, and only while the claim is reserved for it.
 
-use super::{NODES, agents, all_are_bound, node, pod, text};
-use scheduler_server::{Scheduler, SchedulerConfig};
+use super::{NODES, agents, all_are_bound, node, pod, schedulers, text};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use test_api::{Faults, Violation, World, Write, keep_alive, seeds};
+use test_api::{Violation, World, Write, seeds};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -127,18 +126,7 @@ fn story(seed: u64, bug: Option<&'static str>) {
             AbortOnDropHandle::new(tokio::spawn(agents(world.clone()))),
             AbortOnDropHandle::new(tokio::spawn(release(world.clone()))),
         ];
-        for name in ["first", "second"] {
-            let candidate = keep_alive(
-                world.clone(),
-                name,
-                Faults::drawn,
-                healed.clone(),
-                move |client, env| {
-                    Scheduler::new(SchedulerConfig::new(client, name), env).run(CancellationToken::new())
-                },
-            );
-            tasks.push(AbortOnDropHandle::new(tokio::spawn(candidate)));
-        }
+        tasks.extend(schedulers(&world, &healed));
         users(&world).await;
         healed.cancel();
         world.settles(all_are_bound).await;
