@@ -208,7 +208,7 @@ impl Connection {
 }
 
 impl Client {
-    pub(crate) fn of(extensions: &http::Extensions) -> Option<Arc<Self>> {
+    pub(crate) fn from_extensions(extensions: &http::Extensions) -> Option<Arc<Self>> {
         extensions.get().cloned()
     }
 

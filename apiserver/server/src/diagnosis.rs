@@ -93,7 +93,7 @@ impl Diagnosis {
         user: &UserInfo,
         subject: &Subject,
     ) -> Result<(Findings, Vec<Gap>), ApiError> {
-        let lane = match (Lane::of(state, user).await?, subject) {
+        let lane = match (Lane::for_user(state, user).await?, subject) {
             (Lane::Operators, Subject::Cluster) => Lane::Cluster,
             (lane, _) => lane,
         };

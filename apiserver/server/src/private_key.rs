@@ -23,11 +23,14 @@ pub enum KeyError {
 /// When there is no key that can sign.
 pub fn private_key(text: &str) -> Result<KeyPair, KeyError> {
     let blocks = pem::parse_many(text).map_err(|_| KeyError::Missing)?;
-    blocks.iter().find_map(of_block).unwrap_or(Err(KeyError::Missing))
+    blocks
+        .iter()
+        .find_map(from_block)
+        .unwrap_or(Err(KeyError::Missing))
 }
 
 /// Returns `None` if the block holds something other than a private key.
-pub(crate) fn of_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> {
+pub(crate) fn from_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> {
     if block.tag() == "ENCRYPTED PRIVATE KEY" || block.headers().get("DEK-Info").is_some() {
         return Some(Err(KeyError::Encrypted));
     }

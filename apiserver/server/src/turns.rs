@@ -30,7 +30,7 @@ pub(crate) struct Turns {
 }
 
 impl Lane {
-    pub(crate) async fn of(state: &State, user: &UserInfo) -> Result<Self, ApiError> {
+    pub(crate) async fn for_user(state: &State, user: &UserInfo) -> Result<Self, ApiError> {
         Ok(match may_get(state, user, STORE_PATH).await? {
             true => Self::Operators,
             false => Self::Tenants,

@@ -10,7 +10,7 @@ use jsontree::Value;
 pub(crate) struct WholeFloats(Option<Value>);
 
 impl WholeFloats {
-    pub(crate) fn of(sent: &Value) -> Self {
+    pub(crate) fn find(sent: &Value) -> Self {
         Self(has_whole_float(sent).then(|| sent.clone()))
     }
 
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_unchanged_floats_are_restored() {
-        let floats = WholeFloats::of(&json!({"list": [1.0, 1, 1.0], "removed": 1.0}));
+        let floats = WholeFloats::find(&json!({"list": [1.0, 1, 1.0], "removed": 1.0}));
         let restored = floats.restored(&json!({"added": [1], "list": [1, 1, 2]}));
         assert_eq!(restored.to_string(), r#"{"added":[1],"list":[1.0,1,2]}"#);
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct NewestVersions<'a>(Box<dyn Cursor + 'a>);
 
 impl<'a> NewestVersions<'a> {
-    pub fn of(view: &'a dyn Read) -> Self {
+    pub fn new(view: &'a dyn Read) -> Self {
         Self(view.cursor(Space::Keys))
     }
 

@@ -11,15 +11,15 @@
 
 mod jwt;
 mod jwt_key;
-mod keeper;
 mod origin;
 mod passwords;
 mod simple_tokens;
+mod store;
 mod token_options;
 
 pub use jwt::Jwt;
-pub use keeper::AuthKeeper;
 pub use origin::Origin;
 pub use passwords::Passwords;
 pub use simple_tokens::{index_of, new_prefix};
+pub use store::AuthStore;
 pub use token_options::{AuthError, TokenOptions};

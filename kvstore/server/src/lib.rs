@@ -24,7 +24,7 @@ mod config;
 mod consensus;
 mod corruption;
 mod descriptors;
-mod disk_keeper;
+mod disk_monitor;
 mod election;
 mod election_driver;
 mod encoded;

@@ -7,7 +7,7 @@ use crate::compactor;
 use crate::config::{ClientListener, ConnectionLimits, ListenerSecurity, MemberConfig, PeerListener};
 use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
-use crate::disk_keeper::DiskKeeper;
+use crate::disk_monitor::DiskMonitor;
 use crate::election::Contact;
 use crate::election_driver::Driver;
 use crate::gateway::Gateway;
@@ -22,7 +22,7 @@ use crate::membership::{
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
-    Inside, LogKeeper, LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, StateMachine, SyncQueue,
+    Inside, LogPurger, LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, StateMachine, SyncQueue,
     node_in, settings,
 };
 use crate::read_barrier::ReadBarrier;
@@ -193,13 +193,13 @@ impl OpenMember {
             self.env.random.fork(),
             services.clone(),
         );
-        let keeper = DiskKeeper {
+        let disk_monitor = DiskMonitor {
             consensus: consensus.clone(),
             reclaimer: shared.reclaimer.clone(),
             cap: self.config.budget_cap_bytes,
         };
-        if let Some(keeping) = keeper.start(services.clone()) {
-            tasks.spawn(keeping);
+        if let Some(monitoring) = disk_monitor.start(services.clone()) {
+            tasks.spawn(monitoring);
         }
         let rules = Rules {
             strict: self.config.strict_reconfig,
@@ -340,7 +340,7 @@ impl OpenMember {
         tasks.spawn(
             avoid_leading_if_unreachable(shared.consensus.clone(), missed, stop_tasks.clone()).map(Ok),
         );
-        let log_keeper = LogKeeper {
+        let log_purger = LogPurger {
             raft: shared.consensus.raft().clone(),
             log: self.log.clone(),
             store: Arc::clone(&shared.store),
@@ -348,7 +348,7 @@ impl OpenMember {
             bytes: self.config.log_bytes,
             injected_bug: self.env.injected_bug,
         };
-        tasks.spawn(log_keeper.run(stop_tasks.clone()));
+        tasks.spawn(log_purger.run(stop_tasks.clone()));
         let checker = Checker {
             options: self.config.corrupt_check,
             consensus: shared.consensus.clone(),

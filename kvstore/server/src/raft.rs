@@ -7,7 +7,7 @@ mod first_append;
 mod gate;
 mod heartbeats;
 mod log_cache;
-mod log_keeper;
+mod log_purger;
 mod log_store;
 mod network;
 mod service;
@@ -21,7 +21,7 @@ mod types;
 
 pub use convert::{log_id_out, membership_in, node_in, node_out};
 pub use gate::{Inside, RaftGate};
-pub use log_keeper::LogKeeper;
+pub use log_purger::LogPurger;
 pub use log_store::LogStore;
 pub use network::RaftNetwork;
 pub use service::RaftService;

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// If the others elect nobody, the pause before the next offer doubles, at most this many times.
-const MOST_DOUBLINGS: u32 = 5;
+const MAX_DOUBLINGS: u32 = 5;
 
 pub struct StallMonitor {
     consensus: Consensus,
@@ -227,7 +227,7 @@ impl StallMonitor {
                 let offer = contact.failover_time() * 2 * (offers + 1);
                 contact.resign(view.term, offer);
                 next_offer = Instant::now() + offer + self.stall_timeout * (1 << offers);
-                offers = (offers + 1).min(MOST_DOUBLINGS);
+                offers = (offers + 1).min(MAX_DOUBLINGS);
             }
         }
     }

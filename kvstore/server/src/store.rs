@@ -8,7 +8,7 @@ pub use reads::read;
 use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
 use crate::applied_state;
-use crate::auth::AuthKeeper;
+use crate::auth::AuthStore;
 use crate::awaited_commands::AwaitedCommands;
 use crate::budget::Budget;
 use crate::checkpoints::Checkpoints;
@@ -44,7 +44,7 @@ pub struct Store {
     state: StateCache,
     pub hub: WatchHub,
     pub lessor: Lessor,
-    pub auth: AuthKeeper,
+    pub auth: AuthStore,
     /// The index of the last entry applied.
     pub applied: AppliedIndex,
     /// The requests that wait for a command that was forwarded to the leader.
@@ -75,7 +75,7 @@ impl Store {
         let meta = Meta::read(&*view)?;
         let applied = applied_state::read(&*view)?;
         Ok(Self {
-            auth: AuthKeeper::open(&*view, token_ttl)?,
+            auth: AuthStore::open(&*view, token_ttl)?,
             hub: WatchHub::new(meta.revision).with_injected_bug(injected_bug),
             lessor: Lessor::default(),
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),

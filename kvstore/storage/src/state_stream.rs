@@ -84,7 +84,7 @@ pub fn each_state_chunk<E: From<ReadError>>(
     mut visit: impl FnMut(SnapshotChunk) -> Result<(), E>,
 ) -> Result<StateDigest, E> {
     let mut digest = StateDigest::default();
-    let mut newest = NewestVersions::of(view);
+    let mut newest = NewestVersions::new(view);
     let mut chunk = StateRecords::default();
     let mut bytes = 0;
     for space in Space::STATE {

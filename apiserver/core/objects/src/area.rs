@@ -11,7 +11,7 @@ pub enum Area {
 }
 
 impl Area {
-    pub fn of(group: &str, plural: &str) -> Self {
+    pub fn for_resource(group: &str, plural: &str) -> Self {
         match (group, plural) {
             ("", "pods" | "podtemplates" | "replicationcontrollers")
             | ("apps" | "batch" | "autoscaling" | "policy", _) => Self::Workloads,

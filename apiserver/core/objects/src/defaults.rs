@@ -55,7 +55,7 @@ pub fn complete(object: &mut Value, previous: &Value) -> bool {
 
 /// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
-    match Area::of(group, plural) {
+    match Area::for_resource(group, plural) {
         Area::Workloads => workload::apply(group, plural, object),
         Area::Extensions => extension::apply(group, plural, object),
         Area::Infrastructure => infrastructure(group, plural, object),

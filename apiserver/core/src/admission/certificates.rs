@@ -112,7 +112,7 @@ fn permitted(
         context.objects.authorized(&Attributes {
             api_group: GROUP,
             name,
-            ..Attributes::of(request.user, verb, "signers")
+            ..Attributes::for_resource(request.user, verb, "signers")
         })
     });
     if allowed {

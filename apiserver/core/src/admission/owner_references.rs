@@ -25,7 +25,7 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         subresource: request.subresource,
         namespace: request.namespace,
         name: request.name,
-        ..Attributes::of(request.user, "delete", &request.resource.gvr.resource)
+        ..Attributes::for_resource(request.user, "delete", &request.resource.gvr.resource)
     };
     if request.old.is_some() && !context.objects.authorized(&deletion) {
         return Err(request.forbidden("cannot set an ownerRef on a resource you can't delete: , <nil>"));

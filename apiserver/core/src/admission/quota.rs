@@ -41,7 +41,12 @@ pub struct QuotaCharge {
 impl QuotaCharge {
     /// Computes the charge for a write, or `None` if quotas ignore it.
     /// Updates are charged only for Services, PVCs, and pods that are resized or change their scope.
-    pub fn of(resource: &Resource, subresource: &str, new: &Value, old: Option<&Value>) -> Option<Self> {
+    pub fn for_write(
+        resource: &Resource,
+        subresource: &str,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Option<Self> {
         let resource = resource.group_resource();
         let qualified = resource.to_string();
         let is_terminating = |pod| has_deadline(Pod::new(pod).spec().active_deadline_seconds());

@@ -35,7 +35,7 @@ pub struct Attributes<'a> {
 
 impl<'a> Attributes<'a> {
     /// A request for all objects of a resource of the core group.
-    pub(crate) fn of(user: Subject<'a>, verb: &'a str, resource: &'a str) -> Self {
+    pub(crate) fn for_resource(user: Subject<'a>, verb: &'a str, resource: &'a str) -> Self {
         Self {
             user,
             verb,

@@ -220,7 +220,7 @@ mod tests {
             subresource,
             namespace: "ns",
             name,
-            ..Attributes::of(user, verb, resource)
+            ..Attributes::for_resource(user, verb, resource)
         };
         NodeAuthorizer::default()
             .authorize(&attributes, &graph())

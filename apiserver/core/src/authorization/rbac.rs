@@ -222,7 +222,7 @@ mod tests {
     fn ask<'a>(user: &'a str, groups: &'a [String], verb: &'a str, namespace: &'a str) -> Attributes<'a> {
         Attributes {
             namespace,
-            ..Attributes::of(Subject { name: user, groups }, verb, "pods")
+            ..Attributes::for_resource(Subject { name: user, groups }, verb, "pods")
         }
     }
 

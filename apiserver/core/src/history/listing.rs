@@ -107,7 +107,7 @@ impl State {
 impl Entry {
     /// Describes a write, unless it changed only the status and bookkeeping. An object counts as deleted when
     /// its deletion is requested, because that is somebody's decision and its removal isn't.
-    pub fn of(
+    pub fn from_change(
         mut subject: Subject,
         at: Moment,
         author: Option<Author>,
@@ -197,7 +197,7 @@ mod tests {
 
     fn told(user: &str, before: &State, after: &State) -> Option<(ChangeType, bool)> {
         let author = (!user.is_empty()).then(|| Author::new(user, "kubectl"));
-        let entry = Entry::of(Subject::default(), Moment::default(), author, before, after)?;
+        let entry = Entry::from_change(Subject::default(), Moment::default(), author, before, after)?;
         Some((entry.change.r#type, entry.derived))
     }
 

@@ -39,7 +39,7 @@ struct BuiltIn {
 
 /// The strategy of a built-in resource.
 pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
-    let hooks: &'static dyn Hooks = match Area::of(group, plural) {
+    let hooks: &'static dyn Hooks = match Area::for_resource(group, plural) {
         Area::Workloads => &workloads::Workloads,
         Area::Extensions => &extensions::Extensions,
         Area::Infrastructure => &infrastructure::Infrastructure,

@@ -51,7 +51,7 @@ pub use warning::{for_object as warnings, for_status as status_warnings};
 
 /// Checks a new object of a built-in resource. `apiserver_core::metadata::validate` checks the metadata.
 pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
-    match Area::of(group, plural) {
+    match Area::for_resource(group, plural) {
         Area::Workloads => workloads::create(group, plural, object),
         Area::Extensions => extensions::create(group, plural, object),
         Area::Infrastructure => infrastructure::create(group, plural, object),
@@ -60,7 +60,7 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
 
 /// Checks a changed object against the old one.
 pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
-    match Area::of(group, plural) {
+    match Area::for_resource(group, plural) {
         Area::Workloads => workloads::update(group, plural, new, old),
         Area::Extensions => extensions::update(group, plural, new, old),
         Area::Infrastructure => infrastructure::update(group, plural, new, old),
@@ -75,7 +75,7 @@ pub fn validate_subresource_update(
     new: &Value,
     old: &Value,
 ) -> ErrorList {
-    match Area::of(group, plural) {
+    match Area::for_resource(group, plural) {
         Area::Workloads => workloads::subresource(group, plural, subresource, new, old),
         Area::Extensions => extensions::subresource(plural, new, old),
         Area::Infrastructure => infrastructure::subresource(group, plural, subresource, new, old),

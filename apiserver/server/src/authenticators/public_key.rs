@@ -36,7 +36,7 @@ impl PublicKey {
                 Ok((_, certificate)) => Self::from_der(certificate.public_key().raw),
                 Err(_) => Err(KeyError::Unsupported),
             }),
-            _ => private_key::of_block(block).map(|key| Self::from_der(&key?.subject_public_key_info())),
+            _ => private_key::from_block(block).map(|key| Self::from_der(&key?.subject_public_key_info())),
         };
         let keys: Vec<Self> = blocks.iter().filter_map(key).collect::<Result<_, _>>()?;
         if keys.is_empty() && !text.trim().is_empty() {

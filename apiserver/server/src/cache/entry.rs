@@ -170,7 +170,7 @@ impl Entry {
             _ => decoding.rule.value_of(name, &value).into_boxed_str(),
         });
         let values = values.collect();
-        let extent = Extent::of(&value);
+        let extent = Extent::measure(&value);
         let (cost, keeps_tree) = match decoding.crd {
             // Its cost doesn't cover a large tree, which a policy would leave behind in its parameters.
             Some(_) => (Cost::of_custom(&value), !extent.has_long_lists()),

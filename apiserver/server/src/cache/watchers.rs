@@ -61,7 +61,7 @@ pub(super) enum Topic<'a> {
 
 impl<'a> Topic<'a> {
     /// Returns the narrowest topic of a filter.
-    fn of(filter: &'a Filter) -> Self {
+    fn from_filter(filter: &'a Filter) -> Self {
         let namespace = filter.namespace.as_deref();
         match (&filter.name, &filter.node, &filter.label) {
             (Some(name), ..) => Self::Name(namespace, name),
@@ -100,7 +100,7 @@ impl Watchers {
         }
         self.until_sweep -= 1;
         self.label_keys.extend(label_key(&watcher));
-        let topic = Topic::of(&watcher.filter).id();
+        let topic = Topic::from_filter(&watcher.filter).id();
         self.by_topic.entry(topic).or_default().push(watcher);
     }
 

@@ -49,7 +49,7 @@ pub(super) async fn dispatch(
         let count = if offer.protobuf == Protobuf::Never { 2 } else { 3 };
         ApiError::not_acceptable(&MEDIA_TYPES[..count])
     })?;
-    let client = Client::of(&call.parts.extensions);
+    let client = Client::from_extensions(&call.parts.extensions);
     let limited = client.map(|client| (client, object_bytes(state, &resource, &call)));
     let response = {
         let work = pin!(async {

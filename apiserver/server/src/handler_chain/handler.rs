@@ -387,7 +387,8 @@ impl HandlerChain {
         if let Ok(body) = tokio::time::timeout(PATIENCE, &mut reading).await {
             return body;
         }
-        let upload = Client::of(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
+        let upload =
+            Client::from_extensions(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
         let (Some(Ok(_upload)), Some(seat)) = (upload, seat) else {
             return reading.await;
         };

@@ -54,7 +54,7 @@ pub(crate) async fn list_changes(
     let history = history.filter(|history| !history.settings.retention.is_off());
     let history = history.ok_or(HistoryError::Closed)?;
     catch_up(state, history).await?;
-    let history = history.searcher(Lane::of(state, user).await?, user);
+    let history = history.searcher(Lane::for_user(state, user).await?, user);
     let reader = history.reader().await?;
     let mut listing = Listing {
         oldest: reader.oldest,
@@ -230,7 +230,7 @@ async fn describe(
                 revision: record.revision,
                 time: record.time,
             };
-            Entry::of(subject, at, record.author, &before, &after)
+            Entry::from_change(subject, at, record.author, &before, &after)
         });
         Ok(entries.collect())
     };

@@ -68,7 +68,7 @@ impl Cost {
         let bytes = object.size().bytes as u64;
         let extent = Extent {
             bytes,
-            ..Extent::of_part(object, &object["metadata"])
+            ..Extent::measure_part(object, &object["metadata"])
         };
         extent.with_long_lists(OBJECT_BYTES + bytes + extent.usual().max(bytes))
     }
@@ -85,12 +85,12 @@ impl Tariff {
 }
 
 impl Extent {
-    pub(crate) fn of(object: &Value) -> Self {
-        Self::of_part(object, object)
+    pub(crate) fn measure(object: &Value) -> Self {
+        Self::measure_part(object, object)
     }
 
     /// Measures a `part` of `object` that includes the metadata.
-    fn of_part(object: &Value, part: &Value) -> Self {
+    fn measure_part(object: &Value, part: &Value) -> Self {
         let managed_fields = Object::new(object).metadata().managed_fields().raw();
         let (size, managed) = (part.size(), managed_fields.map(Value::size).unwrap_or_default());
         Self {

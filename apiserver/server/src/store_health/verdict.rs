@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A member with less room than this refuses a large ConfigMap.
-const LEAST_ROOM: i64 = 1 << 20;
+const MIN_ROOM: i64 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {
@@ -164,7 +164,7 @@ fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observati
         lag,
         bytes: Some(status.db_size),
         full: status.db_size_quota > 0
-            && status.db_size_quota.saturating_sub(status.db_size_in_use) < LEAST_ROOM,
+            && status.db_size_quota.saturating_sub(status.db_size_in_use) < MIN_ROOM,
         version: Some(status.version.clone()),
         error,
         ..from_member_list(member)

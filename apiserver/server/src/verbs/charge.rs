@@ -37,8 +37,8 @@ pub(super) async fn charge(
     };
     let cost = |object: &Value| match pool {
         Pool::Objects if resource.custom => Cost::of_custom(object),
-        Pool::Objects => Extent::of(object).cost(&resource.kind),
-        Pool::Events => Extent::of(object).cost_of_event(),
+        Pool::Objects => Extent::measure(object).cost(&resource.kind),
+        Pool::Events => Extent::measure(object).cost_of_event(),
     };
     let new_cost = cost(new);
     let is_component = writer.user.is_component();

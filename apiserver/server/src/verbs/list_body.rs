@@ -69,7 +69,7 @@ pub(super) async fn respond(
         ),
     };
     let charge = reserve(STREAM_BYTES + size_of_val(&*items) + copies)?;
-    let client = Client::of(&call.parts.extensions);
+    let client = Client::from_extensions(&call.parts.extensions);
     if format.encoding == Encoding::Protobuf {
         let _message = reserve(size)?;
         match format.protobuf(&head, &items, client.as_deref()).await {

@@ -60,7 +60,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn of(call: &Call, is_view: bool) -> Self {
+    pub(super) fn for_call(call: &Call, is_view: bool) -> Self {
         Self {
             is_allowed: call.header(HEADER) == "true",
             is_view,

@@ -71,7 +71,7 @@ pub(crate) async fn list_history(
     let options = ListOptions::from_query(call.query())?;
     let namespace = &call.info.namespace;
     let name = &call.info.name;
-    let lane = Lane::of(state, &call.user).await?;
+    let lane = Lane::for_user(state, &call.user).await?;
     let history = history
         .map(|history| history.searcher(lane, &call.user))
         .ok_or(HistoryError::Closed);

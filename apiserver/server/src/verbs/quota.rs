@@ -42,7 +42,7 @@ pub(crate) async fn charge(
     if namespace.is_empty() || !has_quotas(state, resource, namespace, old).await? {
         return Ok(());
     }
-    let Some(charge) = QuotaCharge::of(resource, &writer.subresource, new, old) else {
+    let Some(charge) = QuotaCharge::for_write(resource, &writer.subresource, new, old) else {
         return Ok(());
     };
     if passes_uncharged(&quotas_of(state, namespace).await?, &charge, writer.dry_run) {
@@ -240,7 +240,7 @@ mod tests {
                 json!({"status": {"hard": {"count/configmaps": "1"}, "used": {"count/configmaps": used}}});
             let resource = registry.lookup("", "v1", resource).expect("built in");
             let object = json!({"metadata": {"name": "a"}});
-            let charge = QuotaCharge::of(resource, "", &object, None).expect("a charge");
+            let charge = QuotaCharge::for_write(resource, "", &object, None).expect("a charge");
             assert_eq!(passes_uncharged(&[Arc::new(quota)], &charge, dry_run), passes);
         }
     }

@@ -96,7 +96,7 @@ pub(crate) async fn watch(
         bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
     let final_form = final_form(&call, resource, form);
-    let pace = Pace::of(&call, form.is_reduced);
+    let pace = Pace::for_call(&call, form.is_reduced);
     let first_bookmark = until_first_bookmark(&call.user.username, state.now());
     let bookmark_interval = bookmark_interval(node_of(&call.user).is_some(), filter.name.is_some());
     let view = WatchView {
@@ -110,7 +110,7 @@ pub(crate) async fn watch(
         columns_sent: false,
     };
     let mut stream = WatchStream {
-        client: Client::of(&view.call.parts.extensions),
+        client: Client::from_extensions(&view.call.parts.extensions),
         bytes_in_turn: 0,
         cache,
         filter,

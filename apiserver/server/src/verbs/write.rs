@@ -248,7 +248,7 @@ pub(super) async fn mutate(
     ownership: &Ownership,
 ) -> Result<(), ApiError> {
     if resource.custom {
-        writer.whole_floats = WholeFloats::of(new);
+        writer.whole_floats = WholeFloats::find(new);
     }
     // As upstream, a binding only adds the node to the stored pod.
     if writer.subresource != "binding" {

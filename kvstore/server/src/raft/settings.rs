@@ -23,7 +23,7 @@ pub fn settings(config: &MemberConfig, injected_bug: InjectedBug) -> Result<Conf
         election_timeout_min: call_limit_ms + 1,
         election_timeout_max: call_limit_ms * 5,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
-        // `LogKeeper` purges the log. openraft would do so even while a snapshot is in flight.
+        // `LogPurger` purges the log. openraft would do so even while a snapshot is in flight.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: config.snapshot_entries * 2,
         // A follower whose disk was restored from an older copy gets its entries again.

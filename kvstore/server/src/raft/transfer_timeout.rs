@@ -11,7 +11,7 @@ use support::Bug;
 
 /// The time allowed for each mebibyte, which is what a link of 1 Mbit/s needs.
 const TIMEOUT_PER_MEBIBYTE: Duration = Duration::from_secs(8);
-const MOST_DOUBLINGS: u32 = 6;
+const MAX_DOUBLINGS: u32 = 6;
 
 pub struct TransferTimeout {
     contact: Arc<Contact>,
@@ -43,7 +43,7 @@ impl TransferTimeout {
 
     /// Records that the timeout of [`TransferTimeout::for_data`] has expired, which doubles it.
     pub fn ran_out(&mut self) {
-        self.doublings = (self.doublings + 1).min(MOST_DOUBLINGS);
+        self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
     }
 
     /// Records that a step took `took` of the time `allowed`. A fast step undoes one doubling.

@@ -40,7 +40,7 @@ fn distance(instructions: usize) -> i32 {
 }
 
 impl Code {
-    pub(super) fn of(instruction: Instruction) -> Self {
+    pub(super) fn from_instruction(instruction: Instruction) -> Self {
         Self {
             instructions: vec![instruction],
             consumes: !matches!(instruction, Instruction::Assert(_)),

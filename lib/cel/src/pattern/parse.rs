@@ -132,7 +132,7 @@ impl<'a> Parser<'a> {
     }
 
     fn emit(&mut self, instruction: Instruction) -> Parsed<()> {
-        self.group.push(Code::of(instruction));
+        self.group.push(Code::from_instruction(instruction));
         self.grow(1)
     }
 

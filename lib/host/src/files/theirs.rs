@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 
 /// Maximum number of symlinks to follow. This is the kernel's limit.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 /// Maximum size of an extended attribute's value, and of the list of names (xattr(7)).
 const ATTRIBUTE_BYTES: usize = 64 << 10;
 
@@ -45,7 +45,7 @@ pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
 /// Resolves symlinks in the last path component, even if the target doesn't exist yet.
 fn behind_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = std::path::absolute(path)?;
-    for _ in 0..MOST_LINKS {
+    for _ in 0..MAX_LINKS {
         let Ok(target) = path.read_link() else {
             return Ok(path);
         };

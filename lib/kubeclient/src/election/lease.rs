@@ -32,7 +32,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
 /// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field, and don't
 /// expect much shorter durations.
-const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
+const MIN_PUBLIC_DURATION: Duration = Duration::from_secs(10);
 
 /// The holder and the effective duration of a lease.
 pub struct LeaseRecord<'a> {
@@ -115,7 +115,7 @@ pub(super) fn renewed(lease: &Lease, duration: Duration, now: Timestamp) -> Leas
     let mut lease = lease.clone();
     stamp(
         lease.spec.get_or_insert_default(),
-        duration.max(LEAST_PUBLIC_DURATION),
+        duration.max(MIN_PUBLIC_DURATION),
         now,
     );
     let annotations = lease.metadata.annotations.get_or_insert_default();

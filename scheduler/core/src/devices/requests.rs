@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The score of the first alternative in a `firstAvailable` list (`FirstAvailableDeviceRequestMaxSize`).
-const MOST_PREFERRED: usize = 8;
+const MAX_PREFERRED: usize = 8;
 
 /// A claim that isn't allocated yet.
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl<'a> PendingClaim<'a> {
             let rank = options
                 .enumerate()
                 .find(|(_, option)| taken.contains(&option.name.as_str()));
-            rank.map(|(rank, _)| i64::try_from(MOST_PREFERRED.saturating_sub(rank)).unwrap_or(0))
+            rank.map(|(rank, _)| i64::try_from(MAX_PREFERRED.saturating_sub(rank)).unwrap_or(0))
         });
         ranks.sum()
     }

@@ -6,8 +6,8 @@ use super::MAX_SCORE;
 use crate::cluster::{Cluster, NodeSlot};
 use crate::pod_info::PodInfo;
 
-const LEAST: i64 = 23 << 20;
-const MOST_PER_CONTAINER: i64 = 1000 << 20;
+const MIN_BYTES: i64 = 23 << 20;
+const MAX_PER_CONTAINER: i64 = 1000 << 20;
 
 /// Scores `nodes`, or returns `None` if no node has an image of the pod.
 pub(super) fn locality(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
@@ -29,7 +29,9 @@ pub(super) fn locality(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> 
             present[slot] = present[slot].saturating_add(scaled);
         }
     }
-    let most = MOST_PER_CONTAINER.saturating_mul(pod.containers.max(1));
-    let score = |&slot: &NodeSlot| MAX_SCORE * (present[slot].clamp(LEAST, most) - LEAST) / (most - LEAST);
+    let most = MAX_PER_CONTAINER.saturating_mul(pod.containers.max(1));
+    let score = |&slot: &NodeSlot| {
+        MAX_SCORE * (present[slot].clamp(MIN_BYTES, most) - MIN_BYTES) / (most - MIN_BYTES)
+    };
     (!present.is_empty()).then(|| nodes.iter().map(score).collect())
 }

@@ -106,7 +106,7 @@ pub enum Approval {
 
 impl Approval {
     /// Reads the annotation, and also returns the message for its state.
-    pub fn of(crd: &Value) -> (Self, String) {
+    pub fn for_crd(crd: &Value) -> (Self, String) {
         let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default();
         let demand = |form: &str| {
             format!(
@@ -133,7 +133,7 @@ fn approval(crd: &mut Value, now: &str) {
     if !is_protected(Crd::new(crd).spec().group()) {
         return;
     }
-    let (state, message) = Approval::of(crd);
+    let (state, message) = Approval::for_crd(crd);
     let (status, reason) = match state {
         Approval::Missing => ("False", "MissingAnnotation"),
         Approval::Invalid => ("False", "InvalidAnnotation"),

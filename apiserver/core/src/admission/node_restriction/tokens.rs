@@ -111,6 +111,6 @@ fn is_granted(write: &Write<'_>, audience: &str) -> bool {
     write.objects.authorized(&Attributes {
         namespace: write.request.namespace,
         name: write.request.name,
-        ..Attributes::of(write.request.user, AUDIENCE_VERB, audience)
+        ..Attributes::for_resource(write.request.user, AUDIENCE_VERB, audience)
     })
 }

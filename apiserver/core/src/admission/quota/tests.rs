@@ -11,7 +11,7 @@ fn charged(
 ) -> Result<Option<Value>, String> {
     let registry = Registry::built_in();
     let resource = registry.lookup(group, "v1", resource).expect("built in");
-    let Some(charge) = QuotaCharge::of(resource, "", new, old) else {
+    let Some(charge) = QuotaCharge::for_write(resource, "", new, old) else {
         return Ok(None);
     };
     let outcome = charge.add_to(quota).map_err(|error| error.message)?;

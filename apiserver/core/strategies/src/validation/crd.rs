@@ -56,7 +56,7 @@ fn fixed_name(object: &Value, wanted: &str, why: &str) -> ErrorList {
 
 fn approval(object: &Value) -> Option<FieldError> {
     let crd = Crd::new(object);
-    let (state, why) = Approval::of(object);
+    let (state, why) = Approval::for_crd(object);
     let path = FieldPath::new("metadata.annotations").key(APPROVAL);
     match state {
         _ if !is_protected(crd.spec().group()) => None,
@@ -178,7 +178,7 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
             errors = added;
         }
     }
-    if Approval::of(new).0 != Approval::of(old).0 {
+    if Approval::for_crd(new).0 != Approval::for_crd(old).0 {
         errors.extend(approval(new));
     }
     let (new, old) = (Crd::new(new), Crd::new(old));

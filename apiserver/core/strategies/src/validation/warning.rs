@@ -17,7 +17,7 @@ use crate::validation::check::items;
 
 /// Returns the warnings for a created or updated object.
 pub fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    match Area::of(group, plural) {
+    match Area::for_resource(group, plural) {
         Area::Workloads => workloads::for_object(group, plural, new, old),
         Area::Extensions => extensions::for_object(group, plural, new, old),
         Area::Infrastructure => infrastructure::for_object(group, plural, new, old),

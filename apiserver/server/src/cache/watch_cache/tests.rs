@@ -493,7 +493,7 @@ fn a_write_and_the_cache_charge_for_small_items_but_not_for_text_that_looks_like
         for cost in [
             cached().cost,
             cached().cost,
-            Extent::of(&object).cost("ControllerRevision"),
+            Extent::measure(&object).cost("ControllerRevision"),
         ] {
             assert!(expected.contains(&cost.memory), "{cost:?}");
         }

@@ -27,7 +27,7 @@ const HOPELESS_STATES: u64 = 2;
 const HOPELESS_FILES: usize = 32;
 
 /// The task that purges a member's log.
-pub struct LogKeeper {
+pub struct LogPurger {
     pub raft: Raft,
     pub log: RaftLog,
     pub store: Arc<Store>,
@@ -49,7 +49,7 @@ struct Progress {
     has_peers: bool,
 }
 
-impl LogKeeper {
+impl LogPurger {
     /// Runs until `cancel` is cancelled.
     ///
     /// # Errors

@@ -14,7 +14,7 @@ use std::time::Duration;
 const ROOT: &str = "root";
 
 /// The auth state of this member.
-pub struct AuthKeeper {
+pub struct AuthStore {
     /// Set before readers can see a state with auth enabled, and cleared only after they can see one with
     /// auth disabled. A reader that takes a view first and then checks this flag never misses that auth is
     /// enabled in the view.
@@ -27,7 +27,7 @@ pub struct AuthKeeper {
     pub tokens: SimpleTokens,
 }
 
-impl AuthKeeper {
+impl AuthStore {
     pub fn open(view: &dyn Read, token_ttl: Duration) -> Result<Self, ReadError> {
         let gate = Gate::open(view)?;
         Ok(Self {

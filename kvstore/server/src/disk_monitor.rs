@@ -22,14 +22,14 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(3600);
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps a member within its disk.
-pub struct DiskKeeper {
+pub struct DiskMonitor {
     pub consensus: Consensus,
     pub reclaimer: Reclaimer,
     /// The configured upper limit of the budget.
     pub cap: Option<u64>,
 }
 
-impl DiskKeeper {
+impl DiskMonitor {
     /// Sets the first budget. Returns the task that renews it, unless the disk is simulated or
     /// has no known size.
     pub fn start(self, cancel: CancellationToken) -> Option<impl Future<Output = Result<(), MemberError>>> {
