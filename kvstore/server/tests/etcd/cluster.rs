@@ -35,7 +35,7 @@ fn start() -> Trio {
             ..config
         }
     });
-    cluster.directory = Some(dir);
+    cluster._directory = Some(dir);
     cluster
 }
 

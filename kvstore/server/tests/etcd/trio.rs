@@ -13,7 +13,7 @@ pub struct Trio {
     pub configs: Vec<MemberConfig>,
     pub nodes: Vec<Option<Node>>,
     /// Holds real disks until the members are gone.
-    pub directory: Option<tempfile::TempDir>,
+    pub _directory: Option<tempfile::TempDir>,
 }
 
 impl Trio {
@@ -60,7 +60,7 @@ impl Trio {
         Self {
             configs,
             nodes,
-            directory: None,
+            _directory: None,
         }
     }
 
