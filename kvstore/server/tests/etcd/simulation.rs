@@ -48,6 +48,17 @@ fn config(name: &str, disk: &MemoryDisk) -> MemberConfig {
     }
 }
 
+fn new_sim<'a>(seed: u64, duration: Duration, max_latency: Duration) -> turmoil::Sim<'a> {
+    turmoil::Builder::new()
+        .rng_seed(seed)
+        .simulation_duration(duration)
+        .tick_duration(Duration::from_millis(1))
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(max_latency)
+        .tcp_capacity(65_536)
+        .build()
+}
+
 fn kv(env: &Env, host: &str) -> KvClient<tonic::transport::Channel> {
     KvClient::new(trireme_grpc::grpc_channel(env, &format!("{host}:2379"), None))
 }
@@ -102,14 +113,7 @@ async fn leader(env: &Env) -> Option<String> {
 fn run_world(seed: u64) -> String {
     let trace = Trace::default();
     let random = Random::seeded(seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .simulation_duration(END * 3)
-        .tick_duration(Duration::from_millis(1))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(5))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = new_sim(seed, END * 3, Duration::from_millis(5));
     let disks: BTreeMap<&str, MemoryDisk> = NAMES.iter().map(|name| (*name, MemoryDisk::new())).collect();
     for name in NAMES {
         let disk = disks[name].clone();

@@ -127,14 +127,7 @@ async fn client(env: Env, hosts: &[&'static str], story: &RefCell<Story>) -> Res
 pub fn run_world(condition: Condition, injected_bug: InjectedBug) -> Result<(), String> {
     let trace = Trace::default();
     let hosts = &NAMES[..condition.members];
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(1)
-        .simulation_duration(PATIENCE * 5)
-        .tick_duration(Duration::from_millis(1))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(1))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = super::new_sim(1, PATIENCE * 5, Duration::from_millis(1));
     for (seed, name) in (1..).zip(hosts) {
         let disk = DataDir::Simulated(MemoryDisk::new(), Duration::from_millis(condition.sync_ms));
         let peers = hosts

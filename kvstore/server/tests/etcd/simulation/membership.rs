@@ -314,14 +314,7 @@ fn seat_of(member: &etcd::Member) -> usize {
 pub fn run_world(seed: u64) -> String {
     let trace = Trace::default();
     let random = Random::seeded(seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .simulation_duration(END * 4)
-        .tick_duration(Duration::from_millis(1))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(5))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = super::new_sim(seed, END * 4, Duration::from_millis(5));
     let plans: Plans = Arc::default();
     for seat in SEATS {
         let plan = Plan {

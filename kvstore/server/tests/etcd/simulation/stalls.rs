@@ -93,13 +93,7 @@ impl Host {
 /// Runs `story` with three members, of which the first one leads.
 fn simulate(story: impl AsyncFnOnce([Host; 3]) + 'static) {
     let trace = Trace::default();
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(1)
-        .simulation_duration(SECOND * 60)
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(1))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = super::new_sim(1, SECOND * 60, Duration::from_millis(1));
     let env = sim_env(0, &trace);
     let mut hosts = NAMES.map(|name| Host {
         name,

@@ -81,14 +81,7 @@ async fn client(env: Env, story: Arc<Mutex<Story>>) {
 pub fn run_world(seed: u64, injected_bug: InjectedBug) -> Option<String> {
     let trace = Trace::default();
     let random = Random::seeded(seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .simulation_duration(TROUBLE * 3)
-        .tick_duration(Duration::from_millis(1))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(5))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = super::new_sim(seed, TROUBLE * 3, Duration::from_millis(5));
     let disks: BTreeMap<&str, MemoryDisk> = NAMES.iter().map(|name| (*name, MemoryDisk::new())).collect();
     for name in NAMES {
         let disk = disks[name].clone();
