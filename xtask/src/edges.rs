@@ -62,13 +62,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("trireme-host", &["disk", "duration", "support", "yaml"]),
     ("duration", &[]),
+    ("url-syntax", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
-    ("http-client", &["support"]),
+    ("http-client", &["url-syntax", "support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
@@ -109,6 +110,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "kvstore-cli",
         &[
+            "url-syntax",
             "disk",
             "duration",
             "support",
@@ -117,7 +119,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("kubecel", &["jsontree", "duration", "quantity"]),
+    (
+        "kubecel",
+        &["kuberules", "url-syntax", "jsontree", "duration", "quantity"],
+    ),
     (
         "diagnosis-core",
         &["jsontree", "cron", "kuberules", "kubeview", "quantity"],
@@ -125,6 +130,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-objects-core",
         &[
+            "url-syntax",
             "jsontree",
             "kubecel",
             "kubeschema",
@@ -137,6 +143,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-strategies-core",
         &[
+            "url-syntax",
             "jsontree",
             "cron",
             "kubecel",

@@ -48,15 +48,33 @@ fn config(name: &str, disk: &MemoryDisk) -> MemberConfig {
     }
 }
 
+fn new_sim<'a>(seed: u64, duration: Duration, max_latency: Duration) -> turmoil::Sim<'a> {
+    turmoil::Builder::new()
+        .rng_seed(seed)
+        .simulation_duration(duration)
+        .tick_duration(Duration::from_millis(1))
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(max_latency)
+        .tcp_capacity(65_536)
+        .build()
+}
+
 fn kv(env: &Env, host: &str) -> KvClient<tonic::transport::Channel> {
     KvClient::new(trireme_grpc::grpc_channel(env, &format!("{host}:2379"), None))
 }
 
 /// Writes its own keys one after the other through any member, and notes what was acknowledged.
-async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
+async fn client(
+    number: u64,
+    env: Env,
+    hosts: &[&str],
+    end: Duration,
+    pause: Duration,
+    acknowledged: Acknowledged,
+) {
     let mut write = 0;
     let mut host = number as usize;
-    while turmoil::sim_elapsed().unwrap() < END - Duration::from_secs(4) {
+    while turmoil::sim_elapsed().unwrap() < end - Duration::from_secs(4) {
         write += 1;
         let key = format!("c{number}/{:03}", write % 50);
         let value = format!("{write:06}");
@@ -65,7 +83,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
             value: value.clone().into(),
             ..PutRequest::default()
         };
-        let mut client = kv(&env, NAMES[host % 3]);
+        let mut client = kv(&env, hosts[host % hosts.len()]);
         let put = tokio::time::timeout(Duration::from_millis(900), client.put(request)).await;
         if matches!(put, Ok(Ok(_))) {
             acknowledged.lock().unwrap().insert(key, value);
@@ -73,7 +91,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
             // The write may have succeeded anyway. The value is then newer than recorded, never older.
             host += 1;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -95,14 +113,7 @@ async fn leader(env: &Env) -> Option<String> {
 fn run_world(seed: u64) -> String {
     let trace = Trace::default();
     let random = Random::seeded(seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .simulation_duration(END * 3)
-        .tick_duration(Duration::from_millis(1))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(5))
-        .tcp_capacity(65_536)
-        .build();
+    let mut sim = new_sim(seed, END * 3, Duration::from_millis(5));
     let disks: BTreeMap<&str, MemoryDisk> = NAMES.iter().map(|name| (*name, MemoryDisk::new())).collect();
     for name in NAMES {
         let disk = disks[name].clone();
@@ -128,7 +139,7 @@ fn run_world(seed: u64) -> String {
         let env = sim_env(random.u64(), &trace);
         let acknowledged = Arc::clone(&acknowledged);
         sim.client(format!("client{number}"), async move {
-            client(number, env, acknowledged).await;
+            client(number, env, &NAMES, END, Duration::from_millis(20), acknowledged).await;
             Ok(())
         });
     }
