@@ -48,6 +48,19 @@ struct Census {
     /// The most pods that one count has found.
     most: usize,
     breach: Option<Breach>,
+    /// Why a count has missed a node.
+    gap: Option<String>,
+}
+
+impl Census {
+    fn judgement(&self) -> Judgement {
+        match (&self.breach, &self.gap, self.most) {
+            (Some(breach), ..) => Judgement::Broken(breach.to_string()),
+            (_, Some(gap), _) => Judgement::Unchecked(gap.clone()),
+            (.., 0) => Judgement::Unchecked("failed to find the processes of any pod".to_owned()),
+            (.., most) => Judgement::Kept(format!("up to {most} pods, counted {} times", self.counts)),
+        }
+    }
 }
 
 struct Client {
@@ -178,13 +191,7 @@ impl Oracles {
             ),
             Finding {
                 promise: "no pod runs twice",
-                result: match (&census.breach, census.most) {
-                    (Some(breach), _) => Judgement::Broken(breach.to_string()),
-                    (None, 0) => Judgement::Unchecked("failed to find the processes of any pod".to_owned()),
-                    (None, most) => {
-                        Judgement::Kept(format!("up to {most} pods, counted {} times", census.counts))
-                    }
-                },
+                result: census.judgement(),
             },
         ]
     }
@@ -193,10 +200,13 @@ impl Oracles {
 /// Runs until it is dropped.
 async fn count_pods(inventory: Inventory, journal: Journal, census: Arc<Mutex<Census>>) {
     let count = || {
-        let nodes = inventory.nodes().map(|node| (node, Sandbox::list(node)));
-        let pods = Vec::from_iter(
-            nodes.flat_map(|(node, sandboxes)| sandboxes.into_iter().map(|sandbox| (&*node.name, sandbox))),
-        );
+        let mut pods = Vec::new();
+        for node in inventory.nodes() {
+            match Sandbox::list(node) {
+                Ok(sandboxes) => pods.extend(sandboxes.into_iter().map(|sandbox| (&*node.name, sandbox))),
+                Err(error) => census.lock().gap = Some(explain(&error)),
+            }
+        }
         let processes = Sandbox::processes_of(&Vec::from_iter(pods.iter().map(|(_, sandbox)| sandbox)));
         let running = pods
             .iter()
@@ -243,5 +253,21 @@ impl Actor for Client {
     /// A client's task is aborted instead.
     fn is_done(&self) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Census, Judgement};
+
+    #[test]
+    fn a_census_that_has_missed_a_node_proves_nothing() {
+        let mut census = Census {
+            most: 3,
+            ..Census::default()
+        };
+        assert!(matches!(census.judgement(), Judgement::Kept(_)));
+        census.gap = Some("unreadable".to_owned());
+        assert!(matches!(census.judgement(), Judgement::Unchecked(_)));
     }
 }

@@ -43,7 +43,11 @@ impl<'a> Workloads<'a> {
             Ok(pods) => pods,
             Err(error) => self.known.borrow().get(wanted).cloned().ok_or(error)?,
         };
-        let found = pods.iter().filter_map(|pod| self.locate(pod)).collect();
+        let mut found = Vec::new();
+        for pod in &pods {
+            found
+                .extend(sandbox_of(self.inventory, pod)?.map(|(node, sandbox)| self.register(node, sandbox)));
+        }
         self.known.borrow_mut().insert(wanted.clone(), pods);
         Ok(found)
     }
@@ -113,8 +117,7 @@ impl<'a> Workloads<'a> {
         })
     }
 
-    fn locate(&self, pod: &Pod) -> Option<chaos_engine::Pod> {
-        let (machine, sandbox) = sandbox_of(self.inventory, pod)?;
+    fn register(&self, machine: usize, sandbox: Sandbox) -> chaos_engine::Pod {
         let mut sandboxes = self.sandboxes.borrow_mut();
         let name = sandbox.name.clone();
         let id = sandboxes
@@ -124,7 +127,7 @@ impl<'a> Workloads<'a> {
                 sandboxes.push(sandbox);
                 sandboxes.len() - 1
             });
-        Some(chaos_engine::Pod { id, name, machine })
+        chaos_engine::Pod { id, name, machine }
     }
 
     pub async fn begin(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
@@ -175,18 +178,20 @@ impl<'a> Workloads<'a> {
 }
 
 /// Returns the index of the pod's node and its sandbox there, if it runs.
-pub fn sandbox_of(inventory: &Inventory, pod: &Pod) -> Option<(usize, Sandbox)> {
-    let name = pod.spec.as_ref()?.node_name.as_ref()?;
-    let node = inventory.hosts.iter().position(|node| node.name == *name)?;
+pub fn sandbox_of(inventory: &Inventory, pod: &Pod) -> anyhow::Result<Option<(usize, Sandbox)>> {
+    let name = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
+    let Some(node) = inventory.hosts.iter().position(|node| Some(&node.name) == name) else {
+        return Ok(None);
+    };
     // The sandbox of a static pod has the UID that its mirror pod names.
     let uid = pod
         .annotations()
         .get("kubernetes.io/config.mirror")
-        .or(pod.metadata.uid.as_ref())?;
-    let sandbox = Sandbox::list(&inventory.hosts[node])
+        .or(pod.metadata.uid.as_ref());
+    let sandbox = Sandbox::list(&inventory.hosts[node])?
         .into_iter()
-        .find(|sandbox| sandbox.uid == *uid)?;
-    Some((node, sandbox))
+        .find(|sandbox| Some(&sandbox.uid) == uid);
+    Ok(sandbox.map(|sandbox| (node, sandbox)))
 }
 
 /// Deletes the pod of this sandbox, but no later one of the same name.

@@ -184,11 +184,10 @@ async fn kill_pods(
     let of_account = ListParams::default().fields(&format!("spec.serviceAccountName={name}"));
     let listed =
         requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;
-    let running = Vec::from_iter(
-        listed
-            .iter()
-            .filter_map(|pod| Some((pod, workloads::sandbox_of(cluster, pod)?.1))),
-    );
+    let mut running = Vec::new();
+    for pod in &listed {
+        running.extend(workloads::sandbox_of(cluster, pod)?.map(|(_, sandbox)| (pod, sandbox)));
+    }
     ensure!(
         !running.is_empty(),
         "failed to kill the operator: no pod of {namespace}/{name} runs; if it runs elsewhere, give --user"
