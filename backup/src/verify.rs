@@ -54,8 +54,8 @@ pub fn rehearse(
     if contents.about.stale {
         eprintln!("WARNING: it was saved without a quorum, so the latest writes may be missing");
     }
-    for path in contents.named.left_out() {
-        eprintln!("WARNING: {} isn't in the backup", path.display());
+    for warning in contents.named.warnings() {
+        eprintln!("WARNING: {warning}");
     }
     Ok(())
 }

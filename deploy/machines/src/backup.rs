@@ -76,11 +76,8 @@ pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -
     };
     let saving = write(&access, &options.file, &passphrase, staleness);
     let Written { bytes, contents } = steps.step("saving its store, keys and settings", saving).await?;
-    for path in contents.named.left_out() {
-        eprintln!(
-            "WARNING: {} isn't in the backup: it is unreadable or too large, or its path is relative",
-            path.display()
-        );
+    for warning in contents.named.warnings() {
+        eprintln!("WARNING: {warning}");
     }
     let place = format!("{} ({} KB)", options.file.display(), bytes >> 10);
     if contents.about.stale {
