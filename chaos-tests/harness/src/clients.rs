@@ -1,6 +1,6 @@
 //! Clients that repeat a request while a test changes the cluster.
 
-use crate::host::output;
+use crate::host::{input, output};
 use crate::wait::wait;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -109,6 +109,15 @@ impl Clients {
     pub fn writing(kubectl: Command, count: usize, pause: Duration) -> Self {
         Self::start(count, pause, move |name| {
             let created = output(copy(&kubectl).args(["create", "configmap", name]));
+            created.map(drop).map_err(|error| format!("{error:#}"))
+        })
+    }
+
+    /// Starts a client that creates ConfigMaps much faster than kubectl. `curl` posts its standard input.
+    pub fn posting(curl: Command) -> Self {
+        Self::start(1, Duration::from_millis(10), move |name| {
+            let body = serde_json::json!({"metadata": {"name": name}}).to_string();
+            let created = output(copy(&curl).stdin(input(body)));
             created.map(drop).map_err(|error| format!("{error:#}"))
         })
     }

@@ -3,7 +3,7 @@
 
 use crate::declared::{APPLY, KEYS, describe, generate_tokens, set_up, write_keys};
 use crate::founding::{init, lan, status_says, tell};
-use crate::writer::{while_writing, write_during};
+use crate::writer::{under_load, write_during};
 use jiff::Timestamp;
 use std::time::Instant;
 use test_harness::wait::for_output;
@@ -114,35 +114,57 @@ fn moment() -> Timestamp {
 fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     let lan = lan();
     let mut machines = [1, 2, 3, 4, 9].map(|number| lan.machine(number));
-    outlast_faults_and_restore(&mut machines, "10.77.0.9");
+    outlast_faults_and_restore(&mut machines, "10.77.0.9", Setup::ByCommand);
+}
+
+#[test]
+fn three_servers_that_are_founded_with_a_bucket_return_from_it() {
+    let lan = lan();
+    let mut machines = [1, 2, 3, 4, 9].map(|number| lan.machine(number));
+    outlast_faults_and_restore(&mut machines, "10.77.0.9", Setup::AtFounding);
+}
+
+/// How the cluster gets its bucket.
+#[derive(Clone, Copy)]
+pub enum Setup {
+    AtFounding,
+    ByCommand,
 }
 
 /// Takes three servers, their replacement, and the machine `host`, which runs MinIO and a client.
-pub fn outlast_faults_and_restore(machines: &mut [Machine], host: &str) {
+pub fn outlast_faults_and_restore(machines: &mut [Machine], host: &str, setup: Setup) {
     let [servers @ .., restored, client] = machines else {
         panic!("machines are missing");
     };
     let storage = Storage::new(client, host);
     let minio = storage.serve();
-    describe(servers, "");
+    let backups = format!("backups: {{{}}}", storage.setting());
+    servers[0].write("/var/log/credentials", CREDENTIALS);
+    match setup {
+        Setup::AtFounding => describe(servers, &backups),
+        Setup::ByCommand => describe(servers, ""),
+    }
     set_up(servers, &generate_tokens(client));
     let first = &servers[0];
     // These make the backup large enough for a multipart upload.
     write_large(first, "large", 14);
     let write = |state: &str, meanwhile: &dyn Fn(&Machine)| {
         println!("the bucket is {state}");
-        while_writing(first, client, || meanwhile(first)).1
+        under_load(first, client, || meanwhile(first))
     };
-    let unused = write("unused", &|_| ());
-    let schedule = format!("backup schedule --s3 s3://bucket/prod {}", storage.flags());
-    first.write("/var/log/credentials", CREDENTIALS.replace("a-test", "another"));
-    assert!(first.refuses(&schedule).contains("SignatureDoesNotMatch"));
-    first.write("/var/log/credentials", CREDENTIALS);
-    first.trireme(&schedule);
-    assert!(first.trireme(&schedule).contains("unchanged"));
+    let mut early = Vec::new();
+    if let Setup::ByCommand = setup {
+        early.push(write("unused", &|_| ()));
+        let schedule = format!("backup schedule --s3 s3://bucket/prod {}", storage.flags());
+        first.write("/var/log/credentials", CREDENTIALS.replace("a-test", "another"));
+        assert!(first.refuses(&schedule).contains("SignatureDoesNotMatch"));
+        first.write("/var/log/credentials", CREDENTIALS);
+        first.trireme(&schedule);
+        assert!(first.trireme(&schedule).contains("unchanged"));
+    }
     let restore = storage.prepare_restore(restored, &first.trireme("backup key"));
     ships(first);
-    let early = [unused, write("healthy", &|_| ())];
+    early.push(write("healthy", &|_| ()));
     first.kubectl("create secret generic doomed --from-literal a=b");
     let moment = moment();
     first.kubectl("delete secret doomed");
@@ -162,10 +184,7 @@ pub fn outlast_faults_and_restore(machines: &mut [Machine], host: &str) {
 
     // The first full backup can't follow this change of the servers' settings.
     let encrypted = format!("servers: {{encryption-provider-config: {KEYS}}}");
-    describe(
-        servers,
-        &format!("backups: {{{}}}\n{encrypted}", storage.setting()),
-    );
+    describe(servers, &format!("{backups}\n{encrypted}"));
     late.push(write("healthy, and Secrets get a new key", &|first| {
         for providers in [&["identity", "a"][..], &["a"]] {
             write_keys(first, providers);

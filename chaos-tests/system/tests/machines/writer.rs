@@ -49,3 +49,30 @@ pub fn while_writing<T>(server: &Machine, client: &Machine, change: impl FnOnce(
     history.assert_none_lost(&server.config_maps());
     (changed, history)
 }
+
+/// Like [`while_writing`], with a second client that makes at least 500 writes.
+pub fn under_load(server: &Machine, client: &Machine, change: impl FnOnce()) -> History {
+    let identity = server.read("/etc/trireme/admin.crt") + &server.read("/etc/trireme/admin.key");
+    client.write("/var/backups/admin.pem", identity);
+    let flags = [
+        "-fsSkm60",
+        "-E/var/backups/admin.pem",
+        "-HContent-Type:application/json",
+        "-d@-",
+        "https://127.0.0.1:6443/api/v1/namespaces/default/configmaps",
+    ];
+    let (load, mut history) = while_writing(server, client, || {
+        let load = Clients::posting(client.command("curl", &flags));
+        change();
+        // Each wait has its own deadline, because emulated machines are slow.
+        while load.history().acknowledged.len() < 500 {
+            load.wait_for(10);
+        }
+        load.stop()
+    });
+    load.assert_none_failed();
+    load.assert_none_lost(&server.config_maps());
+    history.acknowledged.extend(load.acknowledged);
+    history.acknowledged.sort_by_key(|write| write.ended);
+    history
+}

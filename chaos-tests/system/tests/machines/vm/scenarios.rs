@@ -109,7 +109,7 @@ fn operations() -> anyhow::Result<()> {
 fn bucket() -> anyhow::Result<()> {
     let (_, mut machines) = boot("bucket", &["m1", "m2", "m3", "new", "s3"])?;
     install(&machines)?;
-    crate::bucket::outlast_faults_and_restore(&mut machines, "s3.test");
+    crate::bucket::outlast_faults_and_restore(&mut machines, "s3.test", crate::bucket::Setup::AtFounding);
     Ok(())
 }
 
