@@ -78,7 +78,7 @@ pub fn store(store: &Store) -> Option<Finding> {
             ""
         };
         let cause = format!("The store works without some of its members{risk}.{why}");
-        let replace = "Start the missing members. If one is gone for good, run `trireme server remove NAME`, \
+        let replace = "Start the missing members. If one is gone for good, run `trireme remove --server NAME`, \
                        and then join a new machine.";
         Finding::failing("store", &cause, known.map_or(replace, |(_, remedy)| remedy))
     } else if full.is_some() {
@@ -122,7 +122,7 @@ pub fn absent_api_server(machine: &str, address: &str) -> Finding {
     Finding::warning(
         "apiserver",
         &cause,
-        "Start that server. If it is gone for good, run `trireme server remove NAME`.",
+        "Start that server. If it is gone for good, run `trireme remove --server NAME`.",
     )
     .evidence(&format!(
         "{address} isn't among the endpoints of the Service kubernetes"

@@ -73,8 +73,13 @@ pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> any
                     return format!("unknown key `{key}`; {advice}");
                 }
                 let name = command.get_name();
+                let group = match name {
+                    "init" | "join" | "up" | "start" => "",
+                    "restore" => "backup ",
+                    _ => "run ",
+                };
                 format!(
-                    "unknown key `{key}`; the file's keys are the flags that `trireme {name} --help` lists"
+                    "unknown key `{key}`; the keys are the flags that `trireme {group}{name} --help` lists"
                 )
             })?;
         if !given(key) {

@@ -104,7 +104,7 @@ pub fn moving(pki: &Path) -> PathBuf {
 /// Writes the server's or the agent's configuration file to the PKI directory.
 pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
     let text = format!(
-        "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",
+        "# Configuration of `trireme run {0}`: its flags, as `trireme run {0} --help` lists them.\n{1}",
         part.role(),
         yaml::to_string(options)?
     );

@@ -159,7 +159,7 @@ impl Members {
         .map_err(|error| {
             if matches!(error.downcast_ref(), Some(StoreError::Unhealthy { .. })) {
                 return error.context(
-                    "a member is down; start it, or run `trireme server remove NAME` on a server first",
+                    "a member is down; start it, or run `trireme remove --server NAME` on a server first",
                 );
             }
             error

@@ -11,7 +11,7 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 
 /// The original name of each command that has moved, with its group and its name there.
-pub(super) const PATHS: &[(&str, [&str; 2])] = &[
+pub(crate) const PATHS: &[(&str, [&str; 2])] = &[
     ("pause", ["profile", "pause"]),
     ("unpause", ["profile", "unpause"]),
     ("update-context", ["profile", "update-context"]),

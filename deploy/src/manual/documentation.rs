@@ -213,3 +213,19 @@ fn configuration_files_have_keys_that_exist() {
     }
     assert!(checked > 0, "no configuration was found");
 }
+
+#[test]
+fn an_unknown_key_points_to_the_present_name_of_its_command() {
+    let program = Cli::command();
+    for command in program
+        .get_subcommands()
+        .filter(|command| config_file::has_flag(command, "config"))
+    {
+        let error = config_file::flags(command, "x: 1", |_| false)
+            .unwrap_err()
+            .to_string();
+        let moved = tree::PATHS.iter().find(|(name, _)| *name == command.get_name());
+        let path = moved.map_or(command.get_name().to_owned(), |(_, path)| path.join(" "));
+        assert!(error.contains(&format!("`trireme {path} --help`")), "{error}");
+    }
+}

@@ -66,7 +66,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
 /// Returns the remedy for a node that doesn't report.
 fn check_or_remove(node: &Value) -> String {
     let command = match metadata(node).labels().get(CONTROL_PLANE) {
-        Some(_) => "server remove",
+        Some(_) => "remove --server",
         None => "remove",
     };
     format!(

@@ -8,7 +8,7 @@ a lost server:
   Node a:
     metadata: {labels: {node-role.kubernetes.io/control-plane: ""}}
     status: {conditions: [{type: Ready, status: Unknown}]}
-  problems: ["Node a: It stopped | `trireme server remove a`"]
+  problems: ["Node a: It stopped | `trireme remove --server a`"]
 a node without a status:
   Node a: {status: null}
   problems: ["never reported"]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use trireme_host::files;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate, X509Error};
 
-const COPY: &str = "copy it from another server, or restore a backup with `trireme restore --replace`";
+const COPY: &str = "copy it from another server, or restore a backup with `trireme backup restore --replace`";
 
 impl Pki {
     /// Checks that the keys exist that can't be generated again without loss.
