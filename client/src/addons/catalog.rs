@@ -48,10 +48,7 @@ pub const ADDONS: &[Addon] = &[
         objects: file_of!("monitoring", "objects.yaml"),
         files: &[
             ("prometheus.yaml", file_of!("monitoring", "prometheus.yaml")),
-            (
-                "alerts.yaml",
-                include_str!("../../../deploy/monitoring/alerts.yaml"),
-            ),
+            ("alerts.yaml", file_of!("monitoring", "alerts.yaml")),
         ],
         next: "see metrics and alerts at http://localhost:9090/ while this runs:\n\
                \x20 {kubectl} -n kube-system port-forward service/trireme-monitoring 9090",

@@ -229,3 +229,10 @@ fn an_unknown_key_points_to_the_present_name_of_its_command() {
         assert!(error.contains(&format!("`trireme {path} --help`")), "{error}");
     }
 }
+
+/// A link would break for users who copy or mount `deploy/monitoring`.
+#[test]
+fn the_published_alerts_are_those_of_the_addon() {
+    let addon = include_str!("../../../client/addons/monitoring/alerts.yaml");
+    assert_eq!(include_str!("../../monitoring/alerts.yaml"), addon);
+}
