@@ -105,6 +105,8 @@ pub struct Faults<'a> {
     effects: RefCell<BTreeSet<Effect>>,
     /// When each full disk was freed again.
     cleared: RefCell<BTreeMap<usize, Duration>>,
+    /// For each change of effects, when its links were set. Its signals follow at once.
+    changes: RefCell<Vec<Duration>>,
 }
 
 impl<'a> Faults<'a> {
@@ -119,6 +121,7 @@ impl<'a> Faults<'a> {
             leaders: Arc::default(),
             effects: RefCell::default(),
             cleared: RefCell::default(),
+            changes: RefCell::default(),
         };
         (0..faults.daemons.len()).try_for_each(|place| faults.boot(place))?;
         Ok(faults)
@@ -137,7 +140,7 @@ impl<'a> Faults<'a> {
         observer: impl Future<Output = Option<Violation>>,
     ) -> anyhow::Result<Report> {
         // Use the same clock as the history.
-        let journal = Journal::new(Instant::now() - now(), |_| {});
+        let journal = Journal::new(origin(), |_| {});
         let mut causing = pin!(conduct(
             plan,
             layout,
@@ -169,9 +172,13 @@ impl<'a> Faults<'a> {
                 break Some(crash);
             }
         };
+        let mut past = journal.record().incidents;
+        for incident in &mut past {
+            incident.at = onset(incident.at, &self.changes.borrow());
+        }
         Ok(Report {
             violation,
-            past: journal.record().incidents,
+            past,
             trouble,
             took: now(),
             figures: String::new(),
@@ -261,6 +268,7 @@ impl Machines for Faults<'_> {
         if before.symmetric_difference(after).any(is_link) {
             self.places.drop_packets(after)?;
         }
+        self.changes.borrow_mut().push(now());
         before
             .difference(after)
             .try_for_each(|effect| self.end(*effect))?;
@@ -295,5 +303,31 @@ impl Machines for Faults<'_> {
     /// Always succeeds: faults don't wait for the cluster here. The oracles check its recovery.
     async fn health(&self) -> Result<(), Self::Trouble> {
         Ok(())
+    }
+}
+
+/// The start of the history's clock. It errs to the later side, so that no fault is noted after its change.
+fn origin() -> Instant {
+    let elapsed = now();
+    Instant::now() - elapsed
+}
+
+/// Returns when a fault took effect. `nft` takes a while, and a write that passes meanwhile is no failover.
+fn onset(ordered: Duration, changes: &[Duration]) -> Duration {
+    changes
+        .iter()
+        .copied()
+        .find(|at| *at >= ordered)
+        .unwrap_or(ordered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, onset};
+
+    #[test]
+    fn a_cut_begins_when_its_rules_are_in_place() {
+        let changes = [900, 1040, 3000].map(Duration::from_millis);
+        assert_eq!(onset(Duration::from_secs(1), &changes), changes[1]);
     }
 }
