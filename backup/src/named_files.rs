@@ -199,6 +199,7 @@ pub fn make_parent(path: &Path) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::{NamedFiles, Path};
+    use std::fs;
 
     #[test]
     fn a_backup_records_an_unparsable_configuration_but_no_key() {
