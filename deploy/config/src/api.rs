@@ -3,6 +3,7 @@
 pub use trireme_host::requests::{bounded, get, is_status, wait_for, with_retries};
 
 use crate::flags::Server;
+use crate::kubeconfig::Access;
 use crate::pki::{Holder, Pki};
 use crate::store_error::StoreError;
 use anyhow::Context as _;
@@ -13,6 +14,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use kubeclient::{ClientConfig, Credentials};
 use kuberules::status::node_readiness;
+use std::time::Duration;
 use support::Env;
 use trireme_host::output::explain;
 
@@ -163,6 +165,23 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
                 .and_then(|conditions| conditions.ready)
                 .unwrap_or(true)
         }))
+}
+
+impl Access {
+    /// Returns access to an API server with the administrator's keys.
+    pub fn as_admin(server: String, pki: &Pki) -> anyhow::Result<Self> {
+        Ok(Self {
+            server,
+            ca_pem: pki.ca()?,
+            credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
+        })
+    }
+}
+
+/// Polls an API server until it is ready.
+pub async fn wait_until_ready(client: &kube::Client, time_limit: Duration) -> anyhow::Result<()> {
+    let attempt = || async { Ok(ready(client).await.map_err(|error| explain(&error))) };
+    wait_for(time_limit, attempt).await
 }
 
 #[cfg(test)]

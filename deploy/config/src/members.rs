@@ -272,6 +272,12 @@ impl OwnMember {
 }
 
 impl Server {
+    /// Returns a client for the members that this server knows.
+    pub fn store_members(&self, env: &Env) -> anyhow::Result<Members> {
+        let pki = &self.keys.pki;
+        Members::new(env, &Pki::new(pki), self.store_endpoints(&known(pki)?))
+    }
+
     /// Whether `member` is this server's own in the list that it has saved.
     pub fn runs(&self, member: &KnownMember) -> bool {
         member.name == self.name || member.name.is_empty() && member.peer_urls.contains(&self.peer_url())

@@ -91,7 +91,7 @@ pub fn names(server: &Server) -> anyhow::Result<Names> {
 /// # Errors
 /// Fails if the file has an unknown key or an invalid value, or lacks a required key.
 pub fn server_of(text: &str) -> anyhow::Result<Server> {
-    match role_of("server", text)? {
+    match role_of(Part::Server, text)? {
         Command::Server(ServerRole::Run(server)) => Ok(*server),
         _ => bail!("this isn't a server's configuration"),
     }
@@ -102,18 +102,31 @@ pub fn server_of(text: &str) -> anyhow::Result<Server> {
 /// # Errors
 /// Fails if the file has an unknown key or an invalid value, or lacks a required key.
 pub fn agent_of(text: &str) -> anyhow::Result<Agent> {
-    match role_of("agent", text)? {
+    match role_of(Part::Agent, text)? {
         Command::Agent(agent) => Ok(agent),
         _ => bail!("this isn't an agent's configuration"),
     }
 }
 
-fn role_of(role: &str, text: &str) -> anyhow::Result<Command> {
-    let program = Cli::command();
-    let command = program
-        .find_subcommand(role)
-        .context("internal error: no subcommand has the name of this role")?;
-    let flags = config_file::flags(command, text, |_| false)?;
-    let words = ["trireme", role].map(str::to_owned).into_iter().chain(flags);
+fn role_of(part: Part, text: &str) -> anyhow::Result<Command> {
+    let flags = config_file::flags(&role(part), text, |_| false)?;
+    let words = ["trireme", part.role()]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(flags);
     Ok(Cli::try_parse_from(words)?.command)
+}
+
+/// Returns the command whose flags are the keys of the part's configuration file.
+pub fn role(part: Part) -> clap::Command {
+    let role = Cli::command().find_subcommand(part.role()).cloned();
+    role.expect("each part is a command")
+}
+
+/// Like [`read_server`], but returns `None` if the machine has no server.
+pub fn saved_server(pki: &Path) -> anyhow::Result<Option<Server>> {
+    config(pki, Part::Server)
+        .exists()
+        .then(|| read_server(pki))
+        .transpose()
 }

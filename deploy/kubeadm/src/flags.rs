@@ -5,11 +5,12 @@
 //! same without it.
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
-use anyhow::Context as _;
 use clap::{Arg, ArgAction, CommandFactory as _};
 use std::collections::{BTreeMap, BTreeSet};
-use trireme_config::flags::{Cli, names_file};
+use trireme_config::flags::names_file;
 use trireme_config::kube_apiserver::catalogue::{self, Support};
+use trireme_config::machine::Part;
+use trireme_config::saved::role;
 
 /// Flags that are read separately, or that only connect upstream's components with each other.
 const REPLACED: &str = "advertise-address authentication-kubeconfig authorization-kubeconfig bind-address client-ca-file \
@@ -86,9 +87,7 @@ pub struct Sorted {
 
 impl Sorted {
     pub fn of(api: &Component, others: [&Component; 2]) -> anyhow::Result<Self> {
-        let program = Cli::command();
-        let server = program.find_subcommand("server");
-        let server = server.context("internal error: no subcommand has the name of this role")?;
+        let server = role(Part::Server);
         let mut sorted = Self::default();
         for component in [api].into_iter().chain(others) {
             let mut seen = BTreeSet::new();

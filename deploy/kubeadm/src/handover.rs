@@ -10,7 +10,6 @@ use support::Env;
 use trireme_config::api;
 use trireme_config::machine::{Directories, Part};
 use trireme_host::files;
-use trireme_host::output::explain;
 use trireme_machines::ownership::{CLAIMS, Ownership};
 use trireme_machines::restore::Exchange;
 use trireme_machines::{processes, systemd};
@@ -32,18 +31,11 @@ pub async fn wait_for_endpoints(
     }
     for address in endpoints {
         let client = api::client(env, std::slice::from_ref(&address), ca_pem, credentials.clone())?;
-        wait_until_ready(&client, ENDPOINT_TIMEOUT).await.with_context(|| {
+        api::wait_until_ready(&client, ENDPOINT_TIMEOUT).await.with_context(|| {
             format!("the API server runs, but the kubelets' endpoint {address} doesn't answer; check its load balancer or virtual IP")
         })?;
     }
     Ok(())
-}
-
-pub async fn wait_until_ready(client: &kube::Client, time_limit: Duration) -> anyhow::Result<()> {
-    api::wait_for(time_limit, || async {
-        Ok(api::ready(client).await.map_err(|error| explain(&error)))
-    })
-    .await
 }
 
 /// Stops this machine's server for good, and sets its keys and store aside.

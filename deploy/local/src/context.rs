@@ -1,7 +1,6 @@
 //! Writes and removes the kubeconfig context of a local cluster.
 
 use crate::profile;
-use kubeclient::Credentials;
 use std::path::Path;
 use trireme_client::advice::Names;
 use trireme_config::kubeconfig::{self, Destination, Source};
@@ -75,15 +74,6 @@ pub fn ensure_own(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
         taken(name)
     );
     Ok(())
-}
-
-/// Returns the administrator's entry for the cluster with these keys.
-pub fn entry(server: String, pki: &Pki) -> anyhow::Result<kubeconfig::Access> {
-    Ok(kubeconfig::Access {
-        server,
-        ca_pem: pki.ca()?,
-        credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-    })
 }
 
 /// Whether a context leads to the cluster with this address and these keys.

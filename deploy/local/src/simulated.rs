@@ -85,7 +85,7 @@ impl Cluster {
             "cluster `{0}` is stopped; `trireme start -p {0}` starts it",
             self.name
         );
-        crate::context::entry(self.api_address().to_string(), &self.pki())
+        kubeconfig::Access::as_admin(self.api_address().to_string(), &self.pki())
     }
 
     /// Makes the cluster the current context of the user's kubeconfig.

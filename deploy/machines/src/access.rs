@@ -1,7 +1,6 @@
 //! Administrator access to a cluster: a local cluster, this machine's cluster, or any cluster
 //! with a kubeconfig.
 
-use anyhow::Context as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kubeclient::Credentials;
@@ -12,10 +11,9 @@ use trireme_config::flags::Server;
 use trireme_config::kubeconfig::{Destination, Source};
 use trireme_config::machine::admin_conf;
 use trireme_config::members::{self, Members};
-use trireme_config::pki::{Holder, Pki};
-use trireme_config::saved::server_of;
+use trireme_config::pki::Pki;
+use trireme_config::saved::saved_server;
 use trireme_config::{api, kubeconfig};
-use trireme_host::files;
 
 pub struct Access {
     pub env: Env,
@@ -34,23 +32,11 @@ impl Access {
     /// Creates access with the administrator's certificate in `keys`.
     /// If that directory has no server configuration, the store is taken to have a single member at `store`.
     pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
-        let env = Env::production();
-        let pki = Pki::new(keys);
-        let ca_pem = pki.ca()?;
-        let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
+        let entry = kubeconfig::Access::as_admin(api_server, &Pki::new(keys))?;
         Ok(Self {
-            client: api::client(
-                &env,
-                std::slice::from_ref(&api_server),
-                &ca_pem,
-                credentials.clone(),
-            )?,
-            server: api_server,
-            env,
-            ca_pem,
-            credentials,
             stores: stores(keys)?.unwrap_or_else(|| vec![format!("{store}:{}", members::CLIENT_PORT)]),
             keys: Some(keys.to_owned()),
+            ..Self::remote(&entry)?
         })
     }
 
@@ -177,16 +163,6 @@ fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
         return Ok(Some(Vec::new()));
     }
     Ok(Some(server.store_endpoints(&members::known(keys)?)))
-}
-
-/// Reads the server configuration in the PKI directory `keys`, if there is one.
-pub(crate) fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
-    let file = keys.join("server.yaml");
-    if !file.exists() {
-        return Ok(None);
-    }
-    let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
-    Ok(Some(server))
 }
 
 /// Returns a client for the current context of a kubeconfig.

@@ -14,8 +14,7 @@ use trireme_backup::inspect;
 use trireme_backup::record::{ClusterRecord, TOKEN_DIRECTORY};
 use trireme_backup::settings;
 use trireme_config::flags::Server;
-use trireme_config::machine::{Part, config};
-use trireme_config::saved::server_of;
+use trireme_config::saved::read_server;
 use trireme_config::store::StoreClient;
 use trireme_host::files;
 use trireme_host::output::explain;
@@ -73,7 +72,7 @@ pub async fn keep(env: &Env, server: &Server) {
 pub async fn refresh(pki: &Path) {
     let updating = async {
         let env = Env::production();
-        let server = server_of(&files::read(&config(pki, Part::Server))?)?;
+        let server = read_server(pki)?;
         anyhow::ensure!(
             server.keys.pki == pki && !server.store_only,
             "this isn't a server"

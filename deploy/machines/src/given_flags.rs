@@ -9,8 +9,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use trireme_config::config_file::has_flag;
-use trireme_config::flags::Cli;
 use trireme_config::machine::Part;
+use trireme_config::saved::role;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_config::settings::{Mutability, Scope, Setting};
 use trireme_host::yaml_edit;
@@ -189,12 +189,6 @@ fn setting(flag: &Arg) -> Option<&'static Setting> {
     // `join --server` and `join --store` choose a role. The settings with these names are unrelated.
     let is_role = matches!(flag.get_id().as_str(), "as_server" | "as_store");
     Setting::named(flag.get_long()?).filter(|_| !is_role)
-}
-
-/// Returns the command that runs this part.
-pub fn role(part: Part) -> Command {
-    let role = Cli::command().find_subcommand(part.role()).cloned();
-    role.expect("each part is a command")
 }
 
 /// Whether this key is a flag without a value.

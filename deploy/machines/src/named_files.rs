@@ -5,12 +5,12 @@
 //! - Files are restored to their original paths, because they may refer to each other.
 //!   An existing file is never replaced.
 
-use anyhow::Context as _;
-use clap::CommandFactory as _;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 pub use trireme_backup::named_files::{Missing, NamedFiles, make_parent};
-use trireme_config::flags::{Cli, ExternalStore, Server, names_file};
+use trireme_config::flags::{ExternalStore, Server, names_file};
+use trireme_config::machine::Part;
+use trireme_config::saved::role;
 use trireme_config::settings::Setting;
 
 /// Reads the files that the settings of `server` refer to.
@@ -59,10 +59,7 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
         external: ExternalStore::default(),
         ..server.clone()
     })?;
-    let program = Cli::command();
-    let command = program
-        .find_subcommand("server")
-        .context("internal error: no subcommand has the name of this role")?;
+    let command = role(Part::Server);
     let flags = command.get_arguments();
     let flags = flags.filter(|flag| names_file(flag));
     let mut settings = Vec::new();

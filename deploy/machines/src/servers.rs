@@ -1,12 +1,13 @@
 //! Lists and removes servers and store members.
 
-use crate::access::{Access, client_of, saved_server};
+use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::cli::revocation::Remove;
 use crate::overview::{self, Overview};
 use crate::records;
 use crate::revocation::{self, is_running, revoke_node, wait_for_readiness};
 use crate::setup::CONTROL_PLANE;
+use crate::turn::health;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Machine, Quorum, host};
 use k8s_openapi::api::core::v1::Node;
@@ -23,7 +24,7 @@ use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Directories, admin_conf};
 use trireme_config::members::{DEDICATED, Members};
-use trireme_config::pki::Pki;
+use trireme_config::saved::saved_server;
 use trireme_config::store::StoreClient;
 use trireme_host::output::print_json;
 use trireme_roles::server_label::SERVER_LABEL;
@@ -53,24 +54,13 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
             server.external.urls.join(", ")
         );
     }
-    let known = trireme_config::members::known(&server.keys.pki)?;
-    Members::new(env, &Pki::new(&server.keys.pki), server.store_endpoints(&known))
+    server.store_members(env)
 }
 
 /// Lists the servers and store members of this machine's cluster.
 pub async fn list(directories: &Directories, output: Output) -> anyhow::Result<()> {
     let server = directories.server()?;
-    let overview = if server.store_only {
-        // A dedicated store member has no access to the API, so query the store directly.
-        let known = trireme_config::members::known(&directories.pki)?;
-        Overview {
-            store: overview::store(&store(&Env::production(), &server)?, known).await,
-            ..Overview::default()
-        }
-    } else {
-        let access = Access::by_kubeconfig(&directories.admin())?;
-        Overview::of_control_plane(&access).await.0
-    };
+    let overview = health::control_plane(&Env::production(), &server).await?;
     if server.external.is_ours() {
         return show(&overview, output);
     }

@@ -118,9 +118,7 @@ pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()>
 /// Waits until this machine's API server is ready. Returns an administrator's client for it.
 pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
     let client = api::as_admin(env, &[server.api_address()], &Pki::new(&server.keys.pki))?;
-    let ready = api::wait_for(READY_TIMEOUT, || async {
-        Ok(api::ready(&client).await.map_err(|error| explain(&error)))
-    });
+    let ready = api::wait_until_ready(&client, READY_TIMEOUT);
     steps
         .step("waiting for the API server to be ready", ready)
         .await?;
@@ -133,7 +131,7 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     let peer_url = server.peer_url();
     let known = members::known(&server.keys.pki)?;
     let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
-    let all = Members::new(env, &pki, server.store_endpoints(&known))?;
+    let all = server.store_members(env)?;
     let saved = known.iter().find(|member| server.runs(member));
     // The list from the time of joining has this member without a name, so it isn't found at another address.
     let has_moved = saved.map_or(!known.is_empty(), |member| !member.peer_urls.contains(&peer_url));

@@ -22,7 +22,6 @@ use trireme_config::api;
 use trireme_config::flags::{Cni, Server};
 use trireme_config::pki::Pki;
 use trireme_config::saved::server_of;
-use trireme_host::output::explain;
 use trireme_host::runtime;
 
 const API_READY_TIMEOUT: Duration = Duration::from_secs(180);
@@ -84,10 +83,7 @@ impl SimulatedCluster {
         let client = api::of_server(&env, &server)?;
         let api_is_ready = || {
             let client = client.clone();
-            async move {
-                let ready = || async { Ok(api::ready(&client).await.map_err(|error| explain(&error))) };
-                api::wait_for(API_READY_TIMEOUT, ready).await
-            }
+            async move { api::wait_until_ready(&client, API_READY_TIMEOUT).await }
         };
         supervisor.start("scheduler", |stop| {
             let role = components::scheduler(server.scheduler(), metrics.clone(), stop.clone());

@@ -20,7 +20,7 @@ use std::time::Duration;
 use trireme_config::api;
 use trireme_config::members::{KnownMember, Members};
 use trireme_config::pki::Pki;
-use trireme_config::saved::server_of;
+use trireme_config::saved::read_server;
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
@@ -175,7 +175,7 @@ impl Cluster {
     /// Renews the outdated certificates of a stopped server, so that the kubeconfig gets the new ones.
     fn prepare_server(&self, machine: &Machine) -> anyhow::Result<()> {
         let root = self.profile.directory_of(machine).join("root");
-        let mut server = server_of(&files::read(&root.join("etc/trireme/server.yaml"))?)?;
+        let mut server = read_server(&root.join("etc/trireme"))?;
         server.keys.pki = root.join(server.keys.pki.strip_prefix("/")?);
         server.data = root.join(server.data.strip_prefix("/")?);
         integrity::prepare(&server)
@@ -349,7 +349,7 @@ impl Cluster {
             if let Err(reason) = moved(&members, wanted).await {
                 return Ok(Err(reason));
             }
-            let server = server_of(&files::read(&self.profile.pki().join("server.yaml"))?)?;
+            let server = read_server(&self.profile.pki())?;
             let uses_others = !server.external.urls.is_empty();
             Ok(uses_others.then_some(()).ok_or(NotMoved::Server))
         })

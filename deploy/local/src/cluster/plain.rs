@@ -5,15 +5,15 @@
 
 use super::Cluster;
 use crate::profile::Machine;
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 use std::path::Path;
 use trireme_config::machine::{Part, config};
 use trireme_config::pki::Pki;
-use trireme_config::saved::server_of;
+use trireme_config::saved::{read_server, role};
 use trireme_host::{files, yaml_edit};
-use trireme_machines::given_flags::{is_switch, role};
+use trireme_machines::given_flags::is_switch;
 use trireme_machines::{integrity, server_data, setup};
 
 impl Cluster {
@@ -49,8 +49,7 @@ impl Cluster {
             values.insert("disable".to_owned(), self.disabled.to_string().into());
         }
         let args = save(Part::Server, &file, values)?;
-        let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
-        setup::write_kubeconfig(&pki, &server)?;
+        setup::write_kubeconfig(&pki, &read_server(&pki)?)?;
         Ok(args)
     }
 

@@ -92,7 +92,7 @@ impl Driver for Namespaces<'_> {
         let cluster = Cluster::open(self.0)?;
         cluster.ensure_serving()?;
         let profile = &cluster.profile;
-        context::entry(sandbox::api_address(profile), &Pki::new(&profile.pki()))
+        kubeconfig::Access::as_admin(sandbox::api_address(profile), &Pki::new(&profile.pki()))
     }
 
     fn access(&self) -> anyhow::Result<Access> {

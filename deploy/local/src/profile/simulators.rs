@@ -2,10 +2,9 @@
 //! all its nodes.
 
 use super::{Machine, Profile, Role};
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use trireme_config::flags::{ClusterNetwork, LARGE_POD_CIDR, Ranges};
-use trireme_config::saved::server_of;
-use trireme_host::files;
+use trireme_config::saved::saved_server;
 
 /// The number of zones in a cluster without regions.
 const ZONES: u8 = 3;
@@ -63,12 +62,8 @@ impl Profile {
     /// Returns the pod range that `trireme init` or `trireme backup restore` has saved on the first
     /// server, if there is one.
     fn saved_pod_range(&self) -> anyhow::Result<Option<Ranges>> {
-        let file = self.topology.map(|_| self.pki().join("server.yaml"));
-        let Some(file) = file.filter(|file| file.exists()) else {
-            return Ok(None);
-        };
-        let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
-        Ok(Some(server.network.pod_cidr))
+        let server = self.topology.map_or(Ok(None), |_| saved_server(&self.pki()))?;
+        Ok(server.map(|server| server.network.pod_cidr))
     }
 
     fn check_room(&self, count: u16, range: Ranges) -> anyhow::Result<()> {

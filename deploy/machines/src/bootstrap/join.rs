@@ -81,11 +81,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
 async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
     let machine = &options.machine;
     let directories = &options.machine.directories;
-    let server = directories
-        .config(Part::Server)
-        .exists()
-        .then(|| directories.server())
-        .transpose()?;
+    let server = saved::saved_server(&directories.pki)?;
     if let Some(server) = &server {
         let (role, differs) = if server.store_only {
             ("store member", options.as_server)

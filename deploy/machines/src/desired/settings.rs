@@ -2,7 +2,7 @@
 //!
 //! A value is normalised by parsing it with its flag, so `1m` equals `60s`.
 
-use crate::given_flags::{Change, is_switch, role, settings};
+use crate::given_flags::{Change, is_switch, settings};
 use anyhow::bail;
 use clap::Parser as _;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use trireme_config::config_file::cluster::Flags;
 use trireme_config::flags::{Agent, Cli, Command, Server, ServerRole};
 use trireme_config::machine::Part;
+use trireme_config::saved::role;
 use trireme_config::saved::server_of;
 use trireme_config::settings::{Setting, entries};
 use trireme_host::yaml_edit;

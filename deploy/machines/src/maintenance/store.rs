@@ -18,7 +18,6 @@ use trireme_config::api::bounded;
 use trireme_config::flags::{ExternalStore, Server};
 use trireme_config::machine::{Part, config, moving};
 use trireme_config::members::{self, KnownMember, Members};
-use trireme_config::pki::Pki;
 use trireme_host::files;
 
 /// Interval between updates.
@@ -58,7 +57,7 @@ async fn once(
     may_have_turn: &mut bool,
 ) -> anyhow::Result<Duration> {
     let pki = &server.keys.pki;
-    let store = Members::new(env, &Pki::new(pki), server.store_endpoints(&members::known(pki)?))?;
+    let store = server.store_members(env)?;
     let members = store.list().await?;
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
     members::remember(pki, &known)?;

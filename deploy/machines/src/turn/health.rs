@@ -6,8 +6,7 @@ use support::Env;
 use trireme_config::api;
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
-use trireme_config::members::{self, Members};
-use trireme_config::pki::Pki;
+use trireme_config::members;
 
 /// Checks that the cluster can do without the machine at `address`.
 pub async fn can_spare(env: &Env, server: &Server, address: &str) -> anyhow::Result<()> {
@@ -33,7 +32,7 @@ pub async fn is_ready(env: &Env, server: &Server) -> anyhow::Result<()> {
 }
 
 /// Returns the cluster state that this machine can see. A dedicated store member sees only the store.
-async fn control_plane(env: &Env, server: &Server) -> anyhow::Result<Overview> {
+pub async fn control_plane(env: &Env, server: &Server) -> anyhow::Result<Overview> {
     if server.store_only {
         return store(env, server).await;
     }
@@ -42,11 +41,9 @@ async fn control_plane(env: &Env, server: &Server) -> anyhow::Result<Overview> {
 }
 
 async fn store(env: &Env, server: &Server) -> anyhow::Result<Overview> {
-    let pki = &server.keys.pki;
-    let known = members::known(pki)?;
-    let members = Members::new(env, &Pki::new(pki), server.store_endpoints(&known))?;
+    let known = members::known(&server.keys.pki)?;
     Ok(Overview {
-        store: overview::store(&members, known).await,
+        store: overview::store(&server.store_members(env)?, known).await,
         ..Overview::default()
     })
 }
