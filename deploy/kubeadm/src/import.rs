@@ -208,7 +208,7 @@ pub(super) async fn start(
     };
     tokio::select! {
         biased;
-        started = init::start_then(steps, &init, check, support::shutdown_signal()?) => started?,
+        started = init::start(steps, &init, check, support::shutdown_signal()?) => started?,
         () = watching => {}
     }
     checked

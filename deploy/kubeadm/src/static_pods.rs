@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use trireme_host::files::rename;
 use trireme_host::{process, steps};
 
 /// The components that write to etcd. They stop before it does, because kube-apiserver hangs without it.
@@ -87,10 +88,6 @@ impl StaticPods<'_> {
             .filter(|name| !self.is_active(name) && self.aside(name).exists());
         stopped.try_for_each(|name| rename(&self.aside(name), &self.active(name)))
     }
-}
-
-pub fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
-    disk::rename(from, to).with_context(|| format!("failed to move {} to {}", from.display(), to.display()))
 }
 
 /// Whether a process in this machine's network is the component.

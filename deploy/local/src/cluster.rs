@@ -22,7 +22,7 @@ mod single_node;
 mod snapshots;
 
 pub use crate::profile::CONTROL_PLANE;
-pub use images::{open_for_images, remove_images};
+pub use images::remove_images;
 pub use removal::remove_node;
 pub use single_node::{start_node, stop_node};
 
@@ -94,6 +94,13 @@ impl Cluster {
         let profile = Profile::load(name)?
             .with_context(|| format!("no cluster `{name}`: {}", profile::how_to_create(name)))?;
         Ok(Self::new(profile))
+    }
+
+    /// Opens a cluster, which must be started.
+    pub fn open_started(name: &str) -> anyhow::Result<Self> {
+        let cluster = Self::open(name)?;
+        cluster.ensure_started()?;
+        Ok(cluster)
     }
 
     /// Locks and opens a cluster, for a command that changes it.
@@ -421,12 +428,7 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
 /// Applies the flags of `up` to the profile, and saves it.
 fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     if options.dual_stack && !profile.dual_stack {
-        ensure!(
-            profile.machines().next().is_none(),
-            "cluster `{}` exists, with IPv4 only; {}",
-            profile.name,
-            profile.ways_out()
-        );
+        ensure_new(&profile, "with IPv4 only")?;
         profile.dual_stack = true;
     }
     let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
@@ -463,6 +465,18 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     })
 }
 
+/// Refuses a change that only a cluster without machines can take.
+fn ensure_new(profile: &Profile, obstacle: &str) -> anyhow::Result<()> {
+    let name = &profile.name;
+    let is_new = profile.machines().next().is_none();
+    ensure!(
+        is_new,
+        "cluster `{name}` exists, {obstacle}; {}",
+        profile.ways_out()
+    );
+    Ok(())
+}
+
 /// Applies `--cni`, which can't change the pod network of an existing cluster.
 /// Returns the manifest of the plugin to install.
 fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Result<Option<PathBuf>> {
@@ -477,13 +491,7 @@ fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Resul
         "--cni MANIFEST needs kubectl on the PATH; or use --cni=none, and apply the manifest afterwards"
     );
     if profile.cni != cni {
-        ensure!(
-            profile.machines().next().is_none(),
-            "cluster `{}` exists, with --cni={}; {}",
-            profile.name,
-            profile.cni.name(),
-            profile.ways_out()
-        );
+        ensure_new(profile, &format!("with --cni={}", profile.cni.name()))?;
         profile.cni = cni;
     }
     ensure!(
@@ -508,24 +516,16 @@ fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
         ("--regions", new_regions.is_some()),
         ("--store-disk", new_disks.is_some()),
     ] {
-        ensure!(
-            !is_new || profile.machines().next().is_none(),
-            "cluster `{}` exists, and {flag} can't change; {}",
-            profile.name,
-            profile.ways_out()
-        );
-        ensure!(!is_new || profile.topology.is_some(), "{flag} needs a --topology");
+        if is_new {
+            ensure_new(profile, &format!("and {flag} can't change"))?;
+            ensure!(profile.topology.is_some(), "{flag} needs a --topology");
+        }
     }
     if let Some(size) = options
         .volume_disk
         .filter(|size| profile.volume_disk_mib != Some(*size))
     {
-        ensure!(
-            profile.machines().next().is_none(),
-            "cluster `{}` exists, and --volume-disk can't change; {}",
-            profile.name,
-            profile.ways_out()
-        );
+        ensure_new(profile, "and --volume-disk can't change")?;
         profile.volume_disk_mib = Some(size);
     }
     let milliseconds = |round_trip: Duration| u64::try_from(round_trip.as_millis());

@@ -12,17 +12,13 @@ use trireme_host::output::printable;
 use trireme_machines::cli::{Cluster as Which, Output};
 use trireme_machines::overview::Overview;
 
-const STOPPED: u8 = 3;
-const UNHEALTHY: u8 = 4;
-const ABSENT: u8 = 5;
-
 impl From<State> for ExitCode {
     fn from(state: State) -> Self {
         Self::from(match state {
             State::Healthy => 0,
-            State::Stopped => STOPPED,
-            State::Unhealthy => UNHEALTHY,
-            State::Absent => ABSENT,
+            State::Stopped => 3,
+            State::Unhealthy => 4,
+            State::Absent => 5,
         })
     }
 }

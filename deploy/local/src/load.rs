@@ -25,8 +25,7 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
             return sandbox::load_image(&profile, &archive);
         }
         Which::Local(profile) => {
-            let cluster = Cluster::open(&profile)?;
-            cluster.ensure_started()?;
+            let cluster = Cluster::open_started(&profile)?;
             cluster
                 .load_image(&bytes::Bytes::from(archive))
                 .map_err(|error| cluster.note_if_down(error))?
@@ -50,7 +49,7 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
 /// Prints the images of all nodes.
 pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
     let (images, count) = match target.cluster() {
-        Which::Local(profile) => of_local(&cluster::open_for_images(&profile)?)?,
+        Which::Local(profile) => of_local(&Cluster::open_started(&profile)?)?,
         Which::Any(_) => {
             let found = single_threaded()?.block_on(async { images::list(&access::open(target)?).await })?;
             (found.images, found.nodes)

@@ -10,6 +10,7 @@ use kuberules::names::is_dns1123_label;
 use serde::Serialize;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use trireme_host::files::rename;
 use trireme_host::{command, files};
 
 /// The file that marks a snapshot, with the time at which it was saved.
@@ -221,10 +222,6 @@ fn move_entries(entries: &[&str], from: &Path, to: &Path) -> anyhow::Result<()> 
         .iter()
         .filter(|entry| from.join(entry).symlink_metadata().is_ok());
     present.try_for_each(|entry| rename(&from.join(entry), &to.join(entry)))
-}
-
-fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
-    disk::rename(from, to).with_context(|| format!("failed to rename {} to {}", from.display(), to.display()))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_config::api;
-use trireme_config::configuration::API_PORT;
+use trireme_config::configuration::{AGENT_PORT, API_PORT};
 use trireme_config::machine::Part;
 use trireme_config::members::CLIENT_PORT;
 use trireme_config::simulated_nodes::FIRST_PORT;
@@ -179,29 +179,22 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
             .await
         }
         Role::Server => {
-            wait(access, &format!("{address}:{API_PORT}")).await?;
+            wait(access, address, API_PORT).await?;
             if machine.has_runtime() {
-                wait(access, &agent(address)).await?;
+                wait(access, address, AGENT_PORT).await?;
             }
             Ok(())
         }
-        Role::Node => wait(access, &agent(address)).await,
-        Role::Simulator => wait(access, &format!("{address}:{FIRST_PORT}")).await,
+        Role::Node => wait(access, address, AGENT_PORT).await,
+        Role::Simulator => wait(access, address, FIRST_PORT).await,
     }
 }
 
-fn agent(address: &str) -> String {
-    format!("{address}:10250")
-}
-
 /// Waits until an API server or an agent reports that it is healthy.
-async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
-    let client = access.client_of(server)?;
-    let path = if server.ends_with(&format!(":{API_PORT}")) {
-        api::READY
-    } else {
-        "/healthz"
-    };
+async fn wait(access: &Access, address: &str, port: u16) -> anyhow::Result<()> {
+    let server = format!("{address}:{port}");
+    let client = access.client_of(&server)?;
+    let path = if port == API_PORT { api::READY } else { "/healthz" };
     api::wait_for(READY_TIMEOUT, || async {
         let response = api::get(&client, path).await;
         Ok(response.map(drop).map_err(|error| format!("{server}: {error:#}")))

@@ -6,16 +6,9 @@ use std::io::Read as _;
 const MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 
 /// The decoder's own errors are dumps of its types, and tell a user no more than this.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the zstd data is damaged or incomplete")]
 pub struct Damaged;
-
-impl std::fmt::Display for Damaged {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("the zstd data is damaged or incomplete")
-    }
-}
-
-impl std::error::Error for Damaged {}
 
 pub fn is_compressed(bytes: &[u8]) -> bool {
     // `pzstd` begins with a skippable frame.

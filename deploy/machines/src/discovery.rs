@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use trireme_host::ip::host;
 use trireme_tls::ClientTls;
 use x509_parser::extensions::GeneralName;
 
@@ -159,11 +160,6 @@ impl UnverifiedServer {
         });
         addresses.skip_while(|address| !address.is_loopback()).nth(1)
     }
-}
-
-fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 fn short(hash: &str) -> &str {

@@ -10,11 +10,11 @@ use crate::systemd::{self, LAST_LINES};
 use clap::{Args as _, CommandFactory as _, Parser as _};
 use std::ffi::OsString;
 use std::io::{Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_config::config_file;
 use trireme_config::machine::{Directories, Part, config};
+use trireme_host::files::is_same_file;
 use trireme_host::process::{self, Identity};
 
 /// Time for the server and the agent to shut down gracefully.
@@ -58,8 +58,7 @@ impl Running {
 
     /// Whether the process runs the very file that this one does.
     pub fn is_this_program(&self) -> bool {
-        let file = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
-        file(&self.image()).is_some_and(|theirs| Some(theirs) == file(Path::new("/proc/self/exe")))
+        is_same_file(&self.image(), Path::new("/proc/self/exe"))
     }
 
     /// Returns the last lines of the process's standard error, if that goes to a file.
@@ -80,9 +79,7 @@ impl Running {
     }
 
     fn parent(&self) -> Option<i32> {
-        let status = std::fs::read_to_string(self.entry("status")).ok()?;
-        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-        parent.trim().parse().ok()
+        self.identity.parent().map(|parent| parent.pid)
     }
 
     /// Whether this is a child between `fork` and `exec`, which still has its parent's command line.

@@ -1,22 +1,14 @@
 //! Restarts the server or the agent in the same process, after its keys, settings or address have changed.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 /// The error with which the server or the agent exits when it must restart to use new keys,
 /// settings or a new address.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("restarting with new keys or settings")]
 pub struct Restart;
-
-impl fmt::Display for Restart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("restarting with new keys or settings")
-    }
-}
-
-impl std::error::Error for Restart {}
 
 /// Re-executes this program with the same arguments.
 /// The process id stays the same, so systemd sees no restart.

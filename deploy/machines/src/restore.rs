@@ -130,7 +130,13 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         .step("installing data, keys and settings", installing)
         .await?;
     remarks.iter().for_each(|remark| println!("  {remark}"));
-    init::start(&steps, &plan.settings.init, support::shutdown_signal()?).await
+    init::start(
+        &steps,
+        &plan.settings.init,
+        async || {},
+        support::shutdown_signal()?,
+    )
+    .await
 }
 
 /// Returns the bucket that the command line names.

@@ -178,6 +178,17 @@ pub fn remove_tree(path: &Path) -> anyhow::Result<()> {
     disk::remove_tree(path).with_context(|| format!("failed to remove {}", path.display()))
 }
 
+/// Renames a file or a directory durably.
+pub fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+    disk::rename(from, to).with_context(|| format!("failed to rename {} to {}", from.display(), to.display()))
+}
+
+/// Whether both paths refer to the same inode.
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
+    let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
+    inode(one).is_some() && inode(one) == inode(other)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{PUBLIC, SECRET, create_secret, private_directory, write};

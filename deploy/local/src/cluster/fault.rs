@@ -261,10 +261,7 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
         forwarder::file(profile),
         pod_faults::file(&profile.run_directory()),
     ]) {
-        match std::fs::remove_file(file) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
-            _ => {}
-        }
+        files::remove(&file)?;
     }
     Ok(())
 }

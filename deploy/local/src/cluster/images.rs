@@ -14,14 +14,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use trireme_host::{files, process};
 
-/// Opens the started cluster whose images are listed or removed.
-/// Unlike loading, that needs the runtimes' sockets.
-pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::open(name)?;
-    cluster.ensure_started()?;
-    Ok(cluster)
-}
-
 /// Removes images from all nodes, and from the archives that agents import when they start.
 ///
 /// # Errors
@@ -183,17 +175,13 @@ fn archives_with(
 
 /// Returns the file names of the archives in a directory.
 fn archives_in(directory: &Path) -> anyhow::Result<Vec<String>> {
-    let entries = match std::fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error.into()),
-    };
-    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    let mut names = names.collect::<std::io::Result<Vec<String>>>()?;
+    let paths = files::entries(directory)?;
+    let names = paths.iter().filter_map(|path| path.file_name()?.to_str());
     // Skip partial files that a crash left behind.
-    names.retain(|name| name.ends_with(".tar"));
-    names.sort();
-    Ok(names)
+    Ok(names
+        .filter(|name| name.ends_with(".tar"))
+        .map(str::to_owned)
+        .collect())
 }
 
 #[cfg(test)]

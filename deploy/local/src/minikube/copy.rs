@@ -68,8 +68,7 @@ pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
         target.path
     );
     crate::cluster::require_root(&options.selected.profile)?;
-    let cluster = Cluster::open(&options.selected.profile)?;
-    cluster.ensure_started()?;
+    let cluster = Cluster::open_started(&options.selected.profile)?;
     let profile = &cluster.profile;
     let view = |node: Option<&str>| match node {
         None => Ok(View::Host),

@@ -43,8 +43,7 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
         )
     })?;
     crate::cluster::require_root(&options.selected.profile)?;
-    let cluster = Cluster::open(&options.selected.profile)?;
-    cluster.ensure_started()?;
+    let cluster = Cluster::open_started(&options.selected.profile)?;
     let profile = &cluster.profile;
     ensure!(
         !source.starts_with(resolved(&profile.directory()))

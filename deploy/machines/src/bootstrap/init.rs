@@ -109,14 +109,9 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
 
-/// Starts the server and its agent, if it has one, and waits until they are ready.
-pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
-    start_then(steps, options, async || {}, cancel).await
-}
-
 /// Like [`start`], and runs `then` once they are ready.
 /// In the foreground, this returns only when they have stopped.
-pub async fn start_then(
+pub async fn start(
     steps: &Steps,
     options: &Init,
     then: impl AsyncFnOnce(),

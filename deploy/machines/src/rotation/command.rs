@@ -108,11 +108,10 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
 }
 
 async fn begin(env: &Env, state: &StateStore, pki: &std::path::Path) -> anyhow::Result<Record> {
-    let nodes: Api<Node> = Api::all(access(pki)?.client);
-    let nodes = with_retries(|| async { nodes.list(&ListParams::default()).await }).await?;
-    refuse_kubelets(&nodes.items)?;
+    let nodes = all_nodes(pki).await?;
+    refuse_kubelets(&nodes)?;
     ensure!(
-        !nodes.items.iter().any(|node| is_simulated(&node.metadata)),
+        !nodes.iter().any(|node| is_simulated(&node.metadata)),
         "simulated nodes can't follow a change of the CA; remove them first"
     );
     let front_proxy = front_proxy::read(env, state.store(), pki).await?;
@@ -321,10 +320,7 @@ impl Rotation {
     }
 
     async fn nodes_follow(&self, step: Step) -> anyhow::Result<()> {
-        let nodes: Api<Node> = Api::all(access(&self.pki)?.client);
-        let nodes = with_retries(|| async { nodes.list(&ListParams::default()).await })
-            .await?
-            .items;
+        let nodes = all_nodes(&self.pki).await?;
         let wanted = fingerprint(&self.keys.api.after(step).public);
         let lacks = |node: &&Node| node.annotations().get(TRUSTS) != Some(&wanted);
         let late: Vec<&Node> = nodes.iter().filter(lacks).collect();
@@ -341,7 +337,6 @@ impl Rotation {
 
     /// Publishes the CAs that nodes should trust, and whether the rotation is still in progress.
     async fn publish(&self, bundle: &str, waits: bool) -> anyhow::Result<()> {
-        let client = access(&self.pki)?.client;
         let publisher = Publisher::new(&self.env, &self.server)?;
         let cluster = publisher.cluster(self.state.store()).await?;
         let mut data = Data::from([
@@ -349,11 +344,7 @@ impl Rotation {
             (CLUSTER.to_owned(), cluster.to_string()),
         ]);
         if waits {
-            let nodes: Api<Node> = Api::all(client.clone());
-            let count = with_retries(|| async { nodes.list(&ListParams::default()).await })
-                .await?
-                .items
-                .len();
+            let count = all_nodes(&self.pki).await?.len();
             data.insert(SPREAD.to_owned(), (count / AGENTS).to_string());
         }
         publisher.write(AUTHORITIES, &data).await?;
@@ -415,6 +406,12 @@ fn signer_of(token: &[u8]) -> Option<String> {
     let header = token.split(|byte| *byte == b'.').next()?;
     let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
+}
+
+async fn all_nodes(pki: &std::path::Path) -> anyhow::Result<Vec<Node>> {
+    let nodes: Api<Node> = Api::all(access(pki)?.client);
+    let all = ListParams::default();
+    Ok(with_retries(|| nodes.list(&all)).await?.items)
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
 use std::fs::{File, Permissions};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use trireme_host::command;
-use trireme_host::files::{self, with_suffix};
+use trireme_host::files::{self, is_same_file, with_suffix};
 
 /// The mode of an installed binary, whatever its source has. Root runs it, so nobody else may write it.
 const MODE: u32 = 0o755;
@@ -122,12 +122,6 @@ impl Installed {
 /// Returns the path at which an upgrade keeps the binary that was at `program`.
 pub fn previous_of(program: &Path) -> PathBuf {
     with_suffix(program, "previous")
-}
-
-/// Whether both paths refer to the same inode.
-pub fn is_same_file(one: &Path, other: &Path) -> bool {
-    let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
-    inode(one).is_some() && inode(one) == inode(other)
 }
 
 /// Atomically replaces `to` with the file `from`. Prefers a hard link to a copy, because that
