@@ -20,7 +20,6 @@ pub mod nonblocking;
 pub mod operations;
 pub mod pages;
 pub mod paths;
-mod processes;
 pub mod s3;
 mod store_member;
 pub mod switch;

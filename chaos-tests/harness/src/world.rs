@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use trireme_host::process::Processes;
+use trireme_host::process::{Identity, Processes};
 
 /// Enough for a busy two-core machine; a healthy run needs a tenth.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -193,8 +193,7 @@ pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
 
 /// Whether all threads of a process have ended. The last one holds its locks and ports.
 pub fn has_ended(pid: Pid) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
-    status.is_none_or(|text| text.contains("zombie") && text.contains("Threads:\t1\n"))
+    Identity::of(pid.as_raw_nonzero().get()).is_none()
 }
 
 pub fn kubectl() -> Command {

@@ -2,11 +2,12 @@
 
 use super::Backend;
 use crate::host::{directory, quietly, remove_cgroups, run};
-use crate::processes;
 use crate::switch::Namespace;
+use rustix::process::Signal;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
+use trireme_host::process::namespace_processes;
 
 /// The directories of which each machine has its own copy.
 const DIRECTORIES: [&str; 10] = [
@@ -76,7 +77,11 @@ impl Backend for Namespaces {
     }
 
     fn cut_power(&mut self) {
-        processes::kill(self.namespace.name());
+        crate::wait::wait("the machine's processes don't end", || {
+            let found = namespace_processes(self.namespace.name());
+            found.iter().for_each(|process| process.signal(Signal::KILL));
+            found.is_empty().then_some(()).ok_or(format!("{found:?}"))
+        });
     }
 }
 
