@@ -67,6 +67,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubestream", &["support"]),
     ("http-client", &["support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
+    ("test-devices", &["proto"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),

@@ -1,11 +1,11 @@
 //! Devices from what a pod asks for to the container, with a driver and a device plugin that these tests run.
 
-use crate::device_driver::DeviceDriver;
-use crate::device_plugin::DevicePlugin;
 use crate::images::BUSYBOX;
 use crate::world::World;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use test_devices::DeviceDriver;
+use test_devices::DevicePlugin;
 
 fn driver_name() -> String {
     format!("lamps-{}.example.com", std::process::id())

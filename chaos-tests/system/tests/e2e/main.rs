@@ -11,12 +11,6 @@ mod console;
 mod daily_work;
 mod damage;
 mod database;
-#[allow(dead_code, reason = "shared with the tests of the node agent")]
-#[path = "../../../../nodeagent/server/tests/agent/node/device_driver.rs"]
-mod device_driver;
-#[allow(dead_code, reason = "shared with the tests of the node agent")]
-#[path = "../../../../nodeagent/server/tests/agent/node/device_plugin.rs"]
-mod device_plugin;
 mod devices;
 mod dual_stack;
 mod first_minutes;
@@ -44,5 +38,3 @@ mod twin;
 mod undo;
 mod why;
 mod workloads;
-
-use test_harness::{images, world};

@@ -1,7 +1,6 @@
 //! Claims on devices, on an agent whose machine, runtime and API server are in memory.
 
 use crate::node::agent::Node;
-use crate::node::device_driver::DeviceDriver;
 use crate::node::wait::eventually;
 use nodeagent_server::NodeHost as _;
 use nodeagent_server_host::host::FakeHost;
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use support::{Env, SystemClock};
 use test_api::{Api, Faults, Server};
+use test_devices::DeviceDriver;
 
 fn start_pod(api: &Api, name: &str) {
     let uses = json!({"claims": [{"name": "gpu", "request": "r"}]});

@@ -1,7 +1,6 @@
 //! A device plugin, on an agent whose machine, runtime and API server are in memory.
 
 use crate::node::agent::Node;
-use crate::node::device_plugin::DevicePlugin;
 use crate::node::wait::eventually;
 use hyper_util::rt::TokioIo;
 use nodeagent_server_host::host::{FakeDisk, FakeHost, NodeHost as _};
@@ -13,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use support::{Env, SystemClock};
 use test_api::{Api, Faults, Server};
+use test_devices::DevicePlugin;
 use tonic::transport::{Endpoint, Uri};
 
 const GPU: &str = "example.com/gpu";

@@ -1,8 +1,6 @@
 //! What surrounds an agent in the tests: drivers, plugins, images and clients.
 
 pub mod agent;
-pub mod device_driver;
-pub mod device_plugin;
 pub mod faults;
 pub mod image;
 pub mod registry;

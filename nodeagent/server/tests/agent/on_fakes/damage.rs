@@ -2,8 +2,6 @@
 //! Other pods start and end as before, and nothing that a running pod holds is given away.
 
 use super::{RiggedRuntime, World, eventually};
-use crate::node::device_driver::DeviceDriver;
-use crate::node::device_plugin::DevicePlugin;
 use crate::node::faults::{Damage, sample};
 use crate::node::storage_driver::StorageDriver;
 use nodeagent_core::UserRange;
@@ -14,6 +12,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use test_devices::DeviceDriver;
+use test_devices::DevicePlugin;
 use tokio::task::JoinHandle;
 
 const GPU: &str = "example.com/gpu";
