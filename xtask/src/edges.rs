@@ -68,6 +68,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("http-client", &["support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
     ("test-devices", &["proto"]),
+    ("balancer", &["kubeclient", "support", "trireme-tls"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),

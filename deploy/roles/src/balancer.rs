@@ -1,29 +1,12 @@
-//! A TCP load balancer for the API servers, for clients such as `kubectl` that take only one address.
-//!
-//! - TLS is passed through: clients see the API server's own certificate, and it sees theirs.
-//! - A new connection goes to a ready server. The client's bytes are buffered until the server's first byte
-//!   arrives. A server that refuses, closes or times out before that hasn't seen a request, so the balancer
-//!   tries another server, or retries for a while.
-//! - Connections are closed, so that clients reconnect, if their server stops responding, or stays unready
-//!   while another server is ready.
-//! - Timeouts grow with each server's measured response time.
-//! - With a kubeconfig, the balancer watches the cluster's list of API servers, and can save it
-//!   for its next start.
-//!
-//! A request fails if its server dies while handling it.
-//! The client can't know whether the request took effect.
-
-mod backends;
-mod probe;
-mod relay;
+//! Runs the load balancer. With a kubeconfig, it watches the cluster's list of API servers, and can save it
+//! for its next start.
 
 use anyhow::{Context as _, bail};
-use backends::{Backend, Backends};
+use balancer::{Backend, Backends, LoadCredentials, Prober, relay};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kubeclient::{ClientConfig, ClientHandle, Informer};
-use probe::Prober;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
@@ -72,7 +55,10 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
     let probing = Probing {
         env: env.clone(),
         ca_pem: ca_pem.clone(),
-        kubeconfig: options.kubeconfig.clone(),
+        credentials: options
+            .kubeconfig
+            .clone()
+            .map(|file| -> LoadCredentials { Arc::new(move || Ok(kubeconfig::read(&file)?.credentials)) }),
     };
     probing.begin(backends.all())?;
     let following = async {
@@ -91,7 +77,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
                     let env = env.clone();
                     let backends = Arc::clone(&backends);
                     panics::spawn("connection", async move {
-                        if let Err(error) = relay::relay(client, &env, &backends).await {
+                        if let Err(error) = relay(client, &env, &backends).await {
                             tracing::debug!(%error, "a connection ended");
                         }
                         drop(place);
@@ -116,13 +102,13 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
 struct Probing {
     env: Env,
     ca_pem: String,
-    kubeconfig: Option<PathBuf>,
+    credentials: Option<LoadCredentials>,
 }
 
 impl Probing {
     fn begin(&self, servers: Vec<Arc<Backend>>) -> anyhow::Result<()> {
         for server in servers {
-            support::spawn(Prober::new(&self.env, &self.ca_pem, self.kubeconfig.clone(), server)?.run());
+            support::spawn(Prober::new(&self.env, &self.ca_pem, self.credentials.clone(), server)?.run());
         }
         Ok(())
     }

@@ -6,16 +6,15 @@
 use super::backends::Backend;
 use http::Request;
 use kubeclient::{ClientConfig, ClientHandle, Credentials};
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
 use tokio::time::{Instant, sleep, timeout};
-use trireme_config::{api, kubeconfig};
-use trireme_host::output::explain;
 use trireme_tls::ClientTls;
 
+/// An unreadable object affects all servers alike, so it takes none out.
+const READY: &str = "/readyz?exclude=stored-objects";
 /// Delay between the end of one probe and the next.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Probe timeout. It exceeds the two seconds that an API server may need to notice an unresponsive store, and
@@ -27,11 +26,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A busy machine still completes the handshake, but a partitioned one doesn't.
 const TCP_CHECK_DELAY: Duration = Duration::from_secs(1);
 
+/// Reads the kubeconfig's present credentials.
+pub type LoadCredentials = Arc<dyn Fn() -> anyhow::Result<Credentials> + Send + Sync>;
+
 /// Probes one server.
 pub struct Prober {
     client: kube::Client,
     handle: ClientHandle,
-    kubeconfig: Option<PathBuf>,
+    credentials: Option<LoadCredentials>,
     env: Env,
     tls: ClientTls,
     server: Arc<Backend>,
@@ -41,7 +43,7 @@ impl Prober {
     pub fn new(
         env: &Env,
         ca_pem: &str,
-        kubeconfig: Option<PathBuf>,
+        credentials: Option<LoadCredentials>,
         server: Arc<Backend>,
     ) -> anyhow::Result<Self> {
         let config = ClientConfig {
@@ -54,7 +56,7 @@ impl Prober {
         Ok(Self {
             client,
             handle,
-            kubeconfig,
+            credentials,
             env: env.clone(),
             tls: ClientTls::new(ca_pem, None)?,
             server,
@@ -91,7 +93,7 @@ impl Prober {
                 Some(Ok(Err(kube::Error::Api(status)))) if status.code == 401 => {
                     self.server.unauthorized();
                     if let Err(error) = self.identify() {
-                        tracing::debug!(error = explain(&error), "failed to load the kubeconfig");
+                        tracing::debug!(error = format!("{error:#}"), "failed to load the kubeconfig");
                     }
                 }
                 // Any HTTP error response shows that the server is up, but not ready.
@@ -119,8 +121,8 @@ impl Prober {
     /// Switches to the kubeconfig's credentials. The file is read each time, because its
     /// certificate gets renewed.
     fn identify(&self) -> anyhow::Result<()> {
-        if let Some(file) = &self.kubeconfig {
-            self.handle.replace(&kubeconfig::read(file)?.credentials)?;
+        if let Some(load) = &self.credentials {
+            self.handle.replace(&load()?)?;
         }
         Ok(())
     }
@@ -140,7 +142,7 @@ impl Prober {
     }
 
     async fn send_probe(&self) -> kube::Result<()> {
-        let request = Request::get(api::READY)
+        let request = Request::get(READY)
             .body(Vec::new())
             .map_err(kube::Error::HttpError)?;
         self.client.request_text(request).await.map(drop)
@@ -162,7 +164,7 @@ impl Prober {
 #[cfg(test)]
 mod tests {
     use super::{Backend, Prober};
-    use crate::balancer::backends::Backends;
+    use crate::backends::Backends;
     use jiff::Timestamp;
     use std::sync::Arc;
     use std::time::Duration;
