@@ -21,7 +21,7 @@ pub fn trireme() -> &'static str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// The path of a program in `deploy/examples`.
+/// The path of an example program.
 ///
 /// # Panics
 /// When it is missing or out of date.

@@ -1,5 +1,5 @@
 //! An operator of the kube crate in a pod: a custom resource with two versions, a conversion webhook and
-//! admission webhooks, all behind a Service. The program is `deploy/examples/boat_operator.rs`.
+//! admission webhooks, all behind a Service. The program is `examples/boat_operator.rs`.
 
 use crate::world::{World, succeed};
 use base64::Engine as _;
