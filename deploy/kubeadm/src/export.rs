@@ -8,7 +8,6 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::Migration;
 use std::path::{Path, PathBuf};
 use trireme_config::flags::Server;
-use trireme_config::machine::{Part, config};
 use trireme_config::{encryption, saved};
 use trireme_host::files;
 use trireme_host::steps::Steps;
@@ -63,7 +62,7 @@ fn keys_of(access: &Access) -> anyhow::Result<(&Path, Option<Server>, Option<Pat
         !access.stores.is_empty(),
         "a cluster with an external store can't be exported"
     );
-    let server = saved_server(keys)?;
+    let server = saved::saved_server(keys)?;
     let providers = server.as_ref().and_then(|server| {
         let file = server.protection.encryption_provider_config.as_deref()?;
         Some(server_files::seen_from_here(file, keys, &server.keys.pki))
@@ -105,10 +104,4 @@ pub(super) async fn write(access: &Access, file: &Path, prefix: &str) -> anyhow:
         let _left = files::remove(&fresh);
     }
     tally
-}
-
-/// Reads the configuration that `init`, `join` or `import` has saved. A server that runs from flags has none.
-fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
-    let file = config(keys, Part::Server);
-    file.exists().then(|| saved::read_server(keys)).transpose()
 }

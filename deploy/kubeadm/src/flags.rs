@@ -5,7 +5,7 @@
 //! same without it.
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
-use clap::{Arg, ArgAction, CommandFactory as _};
+use clap::{Arg, ArgAction};
 use std::collections::{BTreeMap, BTreeSet};
 use trireme_config::flags::names_file;
 use trireme_config::kube_apiserver::catalogue::{self, Support};

@@ -202,7 +202,7 @@ pub(super) async fn start(
         }
     };
     let watching = async {
-        let is_ready = handover::wait_until_ready(&client, Duration::MAX).await.is_ok();
+        let is_ready = api::wait_until_ready(&client, Duration::MAX).await.is_ok();
         has_served.set(has_served.get() || is_ready);
         std::future::pending().await
     };

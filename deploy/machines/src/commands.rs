@@ -2,7 +2,7 @@
 //! only in this crate.
 
 use crate::access::Access;
-use crate::cli::Target;
+use crate::backup::examine::Open;
 use crate::cli::operations::{Key, ListBackups, Restore, Save, Schedule, Verify};
 use crate::convergence::apply::Options;
 use crate::doctor::Doctor;
@@ -13,7 +13,6 @@ use std::process::ExitCode;
 use trireme_config::config_file::cluster::ClusterFile;
 
 type Running<'a, T = ()> = LocalBoxFuture<'a, anyhow::Result<T>>;
-type Open = fn(&Target) -> anyhow::Result<Access>;
 
 /// Runs `trireme backup save`.
 pub fn save(options: &Save, open: Open) -> Running<'_> {

@@ -7,6 +7,7 @@
 
 use crate::token::{Token, hash_of};
 use anyhow::{Context as _, bail};
+use apiserver_server::store_health::host;
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
@@ -19,7 +20,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trireme_host::ip::host;
 use trireme_tls::ClientTls;
 use x509_parser::extensions::GeneralName;
 

@@ -5,7 +5,7 @@
 
 use anyhow::bail;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use trireme_config::config_file::has_flag;

@@ -38,3 +38,5 @@ mod twin;
 mod undo;
 mod why;
 mod workloads;
+
+use test_harness::{images, world};

@@ -7,7 +7,7 @@ use crate::etcd::{self, Change, Etcd};
 use crate::kubeadm::{API_SERVER, Component, ETCD};
 use crate::progress::Progress;
 use crate::settings::ENCRYPTION_FLAG;
-use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
+use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
 use crate::{export, handover};
 use anyhow::{Context as _, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
@@ -15,6 +15,7 @@ use std::path::Path;
 use support::Env;
 use trireme_config::machine::{Directories, Part};
 use trireme_config::{api, kubeconfig};
+use trireme_host::files::rename;
 use trireme_host::steps::{self, Steps};
 use trireme_host::{command, files, sudo};
 use trireme_machines::access::Access;
@@ -351,7 +352,7 @@ impl WayBack<'_> {
         self.steps
             .step(
                 "waiting for kube-apiserver",
-                handover::wait_until_ready(&client, STATIC_POD_TIMEOUT),
+                api::wait_until_ready(&client, STATIC_POD_TIMEOUT),
             )
             .await
     }

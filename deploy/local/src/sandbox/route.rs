@@ -68,7 +68,7 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
         Some(Driver::None) | None => (!is_root).then_some(Kind::Namespaces),
         Some(Driver::Simulated) => None,
     };
-    let ways_out = format!("`trireme delete -p {name}` removes it, `-p NAME` creates another one");
+    let ways_out = profile::ways_out(name);
     match (existing, asked) {
         (Existing::Sandboxed(kind), _) => {
             ensure!(

@@ -109,7 +109,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
 
-/// Like [`start`], and runs `then` once they are ready.
+/// Starts the server and its agent, if it has one, and runs `then` once they are ready.
 /// In the foreground, this returns only when they have stopped.
 pub async fn start(
     steps: &Steps,
