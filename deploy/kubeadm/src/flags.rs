@@ -86,7 +86,7 @@ pub struct Sorted {
 }
 
 impl Sorted {
-    pub fn of(api: &Component, others: [&Component; 2]) -> anyhow::Result<Self> {
+    pub fn of(api: &Component, others: [&Component; 2]) -> Self {
         let server = role(Part::Server);
         let mut sorted = Self::default();
         for component in [api].into_iter().chain(others) {
@@ -131,7 +131,7 @@ impl Sorted {
         {
             sorted.require("disable-admission-plugins", NODE_RESTRICTION);
         }
-        Ok(sorted)
+        sorted
     }
 
     /// Adds a flag that the import can't do without.

@@ -59,7 +59,9 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
 
 /// Lists the servers and store members of this machine's cluster.
 pub async fn list(directories: &Directories, output: Output) -> anyhow::Result<()> {
-    let server = directories.server()?;
+    let mut server = directories.server()?;
+    // A local cluster's machine sees its keys under another path.
+    server.keys.pki.clone_from(&directories.pki);
     let overview = health::control_plane(&Env::production(), &server).await?;
     if server.external.is_ours() {
         return show(&overview, output);
