@@ -125,7 +125,7 @@ impl Cli {
             && let Some((name, matches)) = matches.subcommand()
             && let Some(command) = program.find_subcommand(name)
         {
-            *given = GivenFlags::of(command, matches);
+            *given = GivenFlags::from_matches(command, matches);
         }
         // On a machine that is set up, an old copy of the cluster file must not undo what `apply`
         // has changed since.
@@ -136,8 +136,8 @@ impl Cli {
         {
             machine.given.retain(|flag| config_file::is_given(&typed, flag));
         }
-        cli.listing = Listing::of(&matches);
-        cli.invocation = sandbox::Invocation::of(&program, &matches);
+        cli.listing = Listing::from_matches(&matches);
+        cli.invocation = sandbox::Invocation::from_matches(&program, &matches);
         cli.arguments = matches;
         while let Some((_, inner)) = cli.arguments.remove_subcommand() {
             cli.arguments = inner;

@@ -210,7 +210,7 @@ mod tests {
             ("etcdserver: mvcc: database space exceeded", true),
             ("etcdserver: too many requests", false),
         ] {
-            let error = StoreError::of_status("m1:2379", &tonic::Status::resource_exhausted(message));
+            let error = StoreError::from_status("m1:2379", &tonic::Status::resource_exhausted(message));
             assert_eq!(
                 is_full(&anyhow::Error::new(error).context("a step failed")),
                 expected

@@ -16,7 +16,7 @@ use std::path::Path;
 use trireme_host::output::printable;
 
 /// A mistake in `nodes` may have a finding for each node.
-const MOST_SHOWN: usize = 20;
+const MAX_SHOWN: usize = 20;
 
 /// How sure it is that a value is a mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,15 +113,15 @@ impl Findings {
     fn lines(&self, least: Severity) -> Vec<String> {
         let found = self.0.iter().filter(|finding| finding.severity >= least);
         let mut lines = Vec::from_iter(found.map(|finding| printable(&finding.text)));
-        if lines.len() > MOST_SHOWN {
-            let more = lines.split_off(MOST_SHOWN).len();
+        if lines.len() > MAX_SHOWN {
+            let more = lines.split_off(MAX_SHOWN).len();
             lines.push(format!("and {more} more"));
         }
         lines
     }
 
     /// Finds the values of a server or an agent that are outside of their ranges, or with which it can't start.
-    fn of_values(flags: &impl Serialize, checks: impl IntoIterator<Item = anyhow::Result<()>>) -> Self {
+    fn from_values(flags: &impl Serialize, checks: impl IntoIterator<Item = anyhow::Result<()>>) -> Self {
         let mut findings = Self::default();
         let values = serde_json::to_value(flags).unwrap_or_else(|error| {
             findings.add(Severity::Implausible, error.to_string());

@@ -227,7 +227,7 @@ impl KubeApiserver {
     /// Writes a certificate together with that of a new CA, so that clients can use the file as
     /// their CA bundle.
     fn create_certificate(&self, to: &IdentityFiles, address: IpAddr, now: Timestamp) -> anyhow::Result<()> {
-        let mut names = crate::pki::Names::of(&[address]);
+        let mut names = crate::pki::Names::from_addresses(&[address]);
         names.own.extend(
             Some(self.bind_address)
                 .filter(|bound| *bound != address && !bound.is_unspecified())

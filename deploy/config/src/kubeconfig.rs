@@ -5,11 +5,11 @@
 //! - Like kubectl, this writes the first file in `$KUBECONFIG`, or else `~/.kube/config`.
 //!   Under `sudo`, the invoking user's file is changed too.
 
-mod namesake;
+mod conflict;
 mod plugin;
 mod selection;
 
-pub use namesake::{is_of_another, rename_namesake};
+pub use conflict::{is_of_another, rename_conflicting};
 pub use selection::{Destination, Selection, Source};
 
 use anyhow::{Context as _, bail};
@@ -305,9 +305,9 @@ mod tests {
         );
         assert_eq!(config["preferences"]["colors"], true);
 
-        assert!(Source::of_file(&path).destination().is_ok());
+        assert!(Source::from_file(&path).destination().is_ok());
         remove(&path, "trireme").expect("removed");
-        assert!(Source::of_file(&path).destination().is_err());
+        assert!(Source::from_file(&path).destination().is_err());
         let config = load(&path);
         assert_eq!(config["clusters"].as_array().expect("a list").len(), 1);
         assert_eq!(config["current-context"], "");
@@ -351,7 +351,7 @@ clusters:
 ---
 ";
         let check = || {
-            assert!(Source::of_file(&path).destination().is_ok());
+            assert!(Source::from_file(&path).destination().is_ok());
             let access = super::read(&path).expect("readable");
             assert_eq!((access.server.as_str(), access.ca_pem.as_str()), ("c:443", "ca"));
             assert!(matches!(access.credentials, super::Credentials::Token(token) if token == "0123"));

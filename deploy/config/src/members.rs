@@ -226,8 +226,8 @@ impl Members {
         for endpoint in &self.endpoints {
             match timeout(REQUEST_TIMEOUT, request(self.channel(endpoint))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => last = StoreError::of_status(endpoint, &status),
-                Err(_) => last = StoreError::of_timeout(endpoint, REQUEST_TIMEOUT),
+                Ok(Err(status)) => last = StoreError::from_status(endpoint, &status),
+                Err(_) => last = StoreError::timeout(endpoint, REQUEST_TIMEOUT),
             }
         }
         Err(last.into())

@@ -78,7 +78,7 @@ impl Pki {
     /// # Errors
     /// Fails if a file is corrupt or can't be written, or if a CA or key is missing that has been in use.
     pub fn ensure(&self, addresses: &[IpAddr], random: &Random, now: Timestamp) -> anyhow::Result<()> {
-        self.ensure_named(&Names::of(addresses), random, now)
+        self.ensure_named(&Names::from_addresses(addresses), random, now)
     }
 
     /// Like [`Pki::ensure`], for a server with these names. A reissued certificate keeps its existing names.

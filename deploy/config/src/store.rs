@@ -366,9 +366,9 @@ impl StoreClient {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     error.is_transient |= is_transient(&status);
-                    error.last = StoreError::of_status(endpoint, &status);
+                    error.last = StoreError::from_status(endpoint, &status);
                 }
-                Err(_) => error.last = StoreError::of_timeout(endpoint, REQUEST_TIMEOUT),
+                Err(_) => error.last = StoreError::timeout(endpoint, REQUEST_TIMEOUT),
             }
         }
         Err(error)

@@ -25,7 +25,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub(crate) fn of_status(endpoint: &str, status: &Status) -> Self {
+    pub(crate) fn from_status(endpoint: &str, status: &Status) -> Self {
         let endpoint = endpoint.to_owned();
         let message = status.message().to_owned();
         if message.contains(NO_SPACE) {
@@ -37,7 +37,7 @@ impl StoreError {
         }
     }
 
-    pub(crate) fn of_timeout(endpoint: &str, timeout: Duration) -> Self {
+    pub(crate) fn timeout(endpoint: &str, timeout: Duration) -> Self {
         Self::Timeout {
             endpoint: endpoint.to_owned(),
             seconds: timeout.as_secs(),
@@ -51,10 +51,10 @@ mod tests {
 
     #[test]
     fn only_an_unsafe_membership_change_counts_as_unhealthy() {
-        let error = StoreError::of_status("m1:2379", &Status::unavailable("etcdserver: unhealthy cluster"));
+        let error = StoreError::from_status("m1:2379", &Status::unavailable("etcdserver: unhealthy cluster"));
         assert!(matches!(error, StoreError::Unhealthy { .. }));
         assert_eq!(error.to_string(), "m1:2379: etcdserver: unhealthy cluster");
-        let error = StoreError::of_status("m1:2379", &Status::unavailable("etcdserver: no leader"));
+        let error = StoreError::from_status("m1:2379", &Status::unavailable("etcdserver: no leader"));
         assert!(matches!(error, StoreError::Other { .. }));
     }
 }

@@ -31,7 +31,7 @@ pub struct Etcd {
 
 impl Etcd {
     /// Returns the first member that kube-apiserver uses. With a stacked etcd, that is this machine's.
-    pub fn of(env: &Env, directory: &Path) -> anyhow::Result<Self> {
+    pub fn new(env: &Env, directory: &Path) -> anyhow::Result<Self> {
         let api = Component::read(directory, API_SERVER)?;
         let url = api.value("etcd-servers").and_then(|urls| urls.split(',').next());
         let url = url.context("kube-apiserver has no --etcd-servers")?;

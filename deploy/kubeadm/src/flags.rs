@@ -86,7 +86,7 @@ pub struct Sorted {
 }
 
 impl Sorted {
-    pub fn of(api: &Component, others: [&Component; 2]) -> Self {
+    pub fn new(api: &Component, others: [&Component; 2]) -> Self {
         let server = role(Part::Server);
         let mut sorted = Self::default();
         for component in [api].into_iter().chain(others) {

@@ -33,7 +33,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
         (None, None) => Vec::new(),
         (None, Some(manifest)) => {
             let own = etcd::peer_url(manifest)?;
-            let members = Etcd::of(env, directory)?.members().await?;
+            let members = Etcd::new(env, directory)?.members().await?;
             let others = members
                 .into_iter()
                 .filter(|member| !etcd::has_url(member, own) && !member.is_learner);
@@ -48,7 +48,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     Progress::SteppedDown(urls.clone()).save(directory)?;
     if let Some(manifest) = manifest.filter(|_| pods.is_active(ETCD)) {
         let own = etcd::peer_url(&manifest)?;
-        let local = Etcd::of(env, directory)?;
+        let local = Etcd::new(env, directory)?;
         // The member goes first, so that the control plane keeps running if etcd refuses that.
         let remove = async || {
             let mut last = anyhow::anyhow!("etcd has no other member");
@@ -115,7 +115,7 @@ pub async fn join(env: &Env, options: &Import, first: &str) -> anyhow::Result<()
             .await?;
         let pods = StaticPods(&options.from);
         ensure!(
-            !pods.is_active(ETCD) || !Etcd::of(env, &options.from)?.serves().await?,
+            !pods.is_active(ETCD) || !Etcd::new(env, &options.from)?.serves().await?,
             "etcd on this machine still serves, so nothing was changed; stop that cluster first"
         );
         if Progress::read(&options.from)?.is_none() {

@@ -42,7 +42,7 @@ impl Carried {
             mut settings,
             mut losses,
             without_effect,
-        } = Sorted::of(&api, [&controllers, &scheduler]);
+        } = Sorted::new(&api, [&controllers, &scheduler]);
         if let Some(minor) = api.minor_version().filter(|minor| *minor > KNOWN_MINOR) {
             losses.push(format!(
                 "the fields that Kubernetes 1.{minor} has added since 1.{KNOWN_MINOR}"

@@ -10,7 +10,7 @@ use trireme_machines::cli::{Cluster as Which, Target};
 pub fn open(target: &Target) -> anyhow::Result<Access> {
     match target.cluster() {
         Which::Local(profile) => driver::find(&profile).access(),
-        Which::Any(source) => Access::of(&source),
+        Which::Any(source) => Access::from_source(&source),
     }
 }
 

@@ -27,7 +27,7 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     }
     let flags = flags(invocation);
     let facts = facts::gather(&flags);
-    let choice = rule::choose(&flags, usage::of(invocation), &facts)?;
+    let choice = rule::choose(&flags, usage::classify(invocation), &facts)?;
     chosen::set(choice.cluster.clone());
     if !usage::needs_cluster(invocation) {
         return Ok(None);

@@ -227,7 +227,7 @@ impl Cluster {
 
     async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
         pause::resume(self);
-        let outage = Outage::of(self);
+        let outage = Outage::observe(self);
         self.launch_machines(steps, &outage).await?;
         trireme_client::leaders::wait(&self.client()?, START_TIMEOUT).await?;
         self.launch_simulators(steps).await?;

@@ -18,7 +18,7 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     };
     refuse_server_file(pki)?;
     for path in kubeconfig::paths()? {
-        if let Some(renamed) = kubeconfig::rename_namesake(&path, &entry)? {
+        if let Some(renamed) = kubeconfig::rename_conflicting(&path, &entry)? {
             eprintln!(
                 "the context `{}` in {} was another cluster's, and is now called `{renamed}`",
                 entry.name,
@@ -113,7 +113,7 @@ pub fn names(cluster: &Cluster) -> Names {
     Names {
         trireme: cluster.flags(),
         kubectl: match cluster {
-            Cluster::Local(name) => Source::of_context(&profile::context(name)).flags(),
+            Cluster::Local(name) => Source::from_context(&profile::context(name)).flags(),
             Cluster::Any(source) => source.flags(),
         },
         is_local: matches!(cluster, Cluster::Local(_)),

@@ -70,7 +70,7 @@ pub async fn word(name: &str) -> anyhow::Result<&'static str> {
 }
 
 /// Returns the state of each component by its name: `healthy`, or else what is wrong.
-pub async fn of_components(name: &str) -> anyhow::Result<BTreeMap<String, String>> {
+pub async fn component_states(name: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let components = driver::find(name).report().await?.components;
     let state = |component: Component| {
         (

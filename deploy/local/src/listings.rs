@@ -69,7 +69,7 @@ pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let states = health::of_components(&profile.name).await?;
+    let states = health::component_states(&profile.name).await?;
     let nodes = Node::all(profile, &states);
     if output == Output::Json {
         return print_json(&nodes);

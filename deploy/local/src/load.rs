@@ -49,7 +49,7 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
 /// Prints the images of all nodes.
 pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
     let (images, count) = match target.cluster() {
-        Which::Local(profile) => of_local(&Cluster::open_started(&profile)?)?,
+        Which::Local(profile) => list_local(&Cluster::open_started(&profile)?)?,
         Which::Any(_) => {
             let found = single_threaded()?.block_on(async { images::list(&access::open(target)?).await })?;
             (found.images, found.nodes)
@@ -86,7 +86,7 @@ pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn of_local(cluster: &Cluster) -> anyhow::Result<(Holders, usize)> {
+fn list_local(cluster: &Cluster) -> anyhow::Result<(Holders, usize)> {
     let mut images = Holders::new();
     for node in cluster.running_nodes("isn't listed") {
         let listed = image::list(&cluster.runtime_socket(node))

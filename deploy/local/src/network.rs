@@ -34,24 +34,24 @@ pub struct Device {
 impl Device {
     /// Returns the interface through which a machine sends its traffic. If no machine has this name, returns
     /// the bridge, which processes in the switch's namespace send through.
-    pub fn of_machine(profile: &Profile, name: &str) -> Self {
+    pub fn for_machine(profile: &Profile, name: &str) -> Self {
         match profile.machine(name) {
             Some(machine) => Self {
                 namespace: Some(profile.namespace_of(machine)),
                 name: "eth0".to_owned(),
             },
-            None => Self::of_switch(profile, "br0".to_owned()),
+            None => Self::for_switch(profile, "br0".to_owned()),
         }
     }
 
-    pub fn of_switch(profile: &Profile, name: String) -> Self {
+    pub fn for_switch(profile: &Profile, name: String) -> Self {
         Self {
             namespace: Some(profile.lan_namespace()),
             name,
         }
     }
 
-    pub fn of_host(profile: &Profile) -> Self {
+    pub fn for_host(profile: &Profile) -> Self {
         Self {
             namespace: None,
             name: host_interface(profile),

@@ -96,7 +96,7 @@ fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<
         );
         return Ok(None);
     }
-    let (name, new) = match route::of(invocation, cluster)? {
+    let (name, new) = match route::choose(invocation, cluster)? {
         Route::Here => return Ok(None),
         Route::Absent(name) => {
             println!("there is no cluster `{name}`");

@@ -71,7 +71,7 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     };
     let urls = way.urls(&ports, address).await?;
     if options.format.output == Output::Json {
-        return print_json(&Listed::of(&service, urls));
+        return print_json(&Listed::new(&service, urls));
     }
     for (port, url) in ports.iter().zip(&urls) {
         if options.url {
@@ -124,7 +124,7 @@ struct Listed {
 }
 
 impl Listed {
-    fn of(service: &Service, urls: Vec<String>) -> Self {
+    fn new(service: &Service, urls: Vec<String>) -> Self {
         let ports = node_ports(service);
         let port_name = |port: &NodePort| match port.of_service.to_string() {
             number if number == port.name => number,
@@ -156,7 +156,7 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
             Some(node) => way.urls(&node_ports(service), node).await?,
             None => Vec::new(),
         };
-        listed.push(Listed::of(service, urls));
+        listed.push(Listed::new(service, urls));
     }
     if options.format.output == Output::Json {
         return print_json(&listed);

@@ -76,7 +76,7 @@ pub async fn up(options: &Up, file: &ClusterFile) -> anyhow::Result<()> {
     let name = &options.selected.profile;
     let is_new = Profile::load(name)?.is_none();
     if is_new {
-        review::of_new_cluster(&without_original(file).0, DEFAULT_PKI.as_ref())?;
+        review::check_new_cluster(&without_original(file).0, DEFAULT_PKI.as_ref())?;
     }
     crate::cluster::up(options).await?;
     let how = Options {

@@ -43,15 +43,15 @@ impl Access {
     /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys
     /// are used too.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
-        Self::of(&Source::of_file(file))
+        Self::from_source(&Source::from_file(file))
     }
 
     /// Like [`Self::by_kubeconfig`], for any context. A server's keys aren't used for another cluster.
-    pub fn of(source: &Source) -> anyhow::Result<Self> {
+    pub fn from_source(source: &Source) -> anyhow::Result<Self> {
         let selection = source.select()?;
         let remote = Self::remote(&selection.access)?;
         let is_own = |pki: &&Path| {
-            *source == Source::of_file(&admin_conf(pki)) || is_of_machine(&selection.destination(), pki)
+            *source == Source::from_file(&admin_conf(pki)) || is_of_machine(&selection.destination(), pki)
         };
         let Some(directory) = source.file.as_deref().and_then(Path::parent).filter(is_own) else {
             return Ok(remote);

@@ -86,7 +86,7 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
         Cluster::Any(source) => authority_hash(&source.select()?.access.ca_pem)?,
     };
     let own = machine::config(&target.pki, Part::Server);
-    if own.exists() && target.cluster() == Cluster::of_machine(&target.pki) {
+    if own.exists() && target.cluster() == Cluster::for_machine(&target.pki) {
         let server = saved::read_server(&target.pki)?;
         if rotation::command::is_under_way(&env, &server).await? {
             bail!(

@@ -16,8 +16,8 @@ pub enum Cluster {
 
 impl Cluster {
     /// The cluster of the machine whose keys are in `pki`.
-    pub fn of_machine(pki: &Path) -> Self {
-        Self::Any(Source::of_file(&admin_conf(pki)))
+    pub fn for_machine(pki: &Path) -> Self {
+        Self::Any(Source::from_file(&admin_conf(pki)))
     }
 
     /// The flags that make a command act on this cluster.

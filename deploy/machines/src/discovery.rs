@@ -221,7 +221,7 @@ mod tests {
         let [ours, other] = [1, 2].map(|seed| crate::token::Token::prepare(&Random::seeded(seed), false));
         let (_directory, pki) = keys();
         let (_other_directory, impostor) = keys();
-        let mut names = trireme_config::pki::Names::of(&[]);
+        let mut names = trireme_config::pki::Names::from_addresses(&[]);
         names
             .own
             .push(ours.proof(&authority_hash(&pki.ca().unwrap()).unwrap()));

@@ -107,7 +107,7 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
             let mut of_cluster = Vec::new();
             if subject.pki.is_some() && directories.admin().exists() {
                 (of_cluster, subject) =
-                    cluster::examine(&Source::of_file(&directories.admin()), subject).await?;
+                    cluster::examine(&Source::from_file(&directories.admin()), subject).await?;
             } else if subject.pki.is_some() && subject.node.is_some() {
                 of_cluster.push(cluster::own_node(&directories.node()?).await);
             }

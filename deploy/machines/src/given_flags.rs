@@ -34,7 +34,7 @@ pub struct Applied {
 }
 
 impl GivenFlags {
-    pub fn of(command: &Command, matches: &ArgMatches) -> Self {
+    pub fn from_matches(command: &Command, matches: &ArgMatches) -> Self {
         let mut given = BTreeMap::new();
         for argument in command.get_arguments() {
             let (id, Some(flag)) = (argument.get_id().as_str(), argument.get_long()) else {
@@ -232,7 +232,7 @@ mod tests {
             .clone()
             .get_matches_from(format!("trireme {line}").split(' '));
         let (name, matches) = matches.subcommand().expect("a command");
-        GivenFlags::of(program.find_subcommand(name).expect("it exists"), matches)
+        GivenFlags::from_matches(program.find_subcommand(name).expect("it exists"), matches)
     }
 
     #[test]

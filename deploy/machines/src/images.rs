@@ -46,7 +46,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
     for node in nodes {
         let name = node.name_any();
         let sending = async {
-            let agent = Agent::of(access, &node)?;
+            let agent = Agent::new(access, &node)?;
             anyhow::Ok((agent.send(archive).await?, agent))
         };
         match sending.await {
@@ -111,7 +111,7 @@ pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
     let mut agents = Vec::new();
     for node in &nodes {
         let asking = async {
-            let agent = Agent::of(access, node)?;
+            let agent = Agent::new(access, node)?;
             anyhow::Ok((agent.names().await?, agent))
         };
         match asking.await {

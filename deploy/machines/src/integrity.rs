@@ -58,7 +58,7 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
         && let Some(last) = file.load()?
     {
         ensure!(
-            Fingerprints::of(pki)?.may_follow(&last),
+            Fingerprints::from_directory(pki)?.may_follow(&last),
             "{} is damaged or outdated: it lacks a key that has encrypted Secrets. Copy it from another server, or restore a \
              backup with `trireme backup restore --replace`. If you have replaced the key on purpose, remove {}",
             pki.join(ENCRYPTION_KEY).display(),
@@ -135,7 +135,7 @@ pub(crate) fn has_been_set_up(directories: &Directories) -> anyhow::Result<bool>
 pub(crate) fn record(server: &Server) {
     let attempt = || {
         let file = fingerprints(server);
-        let current = Fingerprints::of(&server.keys.pki)?;
+        let current = Fingerprints::from_directory(&server.keys.pki)?;
         if file.load()?.as_ref() != Some(&current) {
             if !server.data.exists() {
                 files::private_directory(&server.data)?;
@@ -162,7 +162,7 @@ fn fingerprints(server: &Server) -> Checkpoint<Fingerprints> {
 }
 
 impl Fingerprints {
-    fn of(directory: &Path) -> anyhow::Result<Self> {
+    fn from_directory(directory: &Path) -> anyhow::Result<Self> {
         let pki = Pki::new(directory);
         let hash = |key: &[u8]| hex::encode(Sha256::digest(key));
         Ok(Self {

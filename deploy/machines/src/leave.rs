@@ -77,14 +77,14 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     };
     let mut volumes = ownership.own(Place::Volumes)?;
     volumes.retain(|path| !names::is_deleted_volume(path));
-    verdict::of_volumes(options, &volumes)?;
+    verdict::check_volumes(options, &volumes)?;
     if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
         agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
     }
     let steps = Steps::begin("leaving the cluster:");
     let mut tells = !options.force && !options.delete_cluster;
     if !is_continued {
-        let checking = async { verdict::of_data(options, &machine.copies(options).await) };
+        let checking = async { verdict::check_data(options, &machine.copies(options).await) };
         let departure = steps
             .step("looking for other copies of the data", checking)
             .await?;

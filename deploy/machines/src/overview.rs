@@ -304,7 +304,7 @@ fn node(node: Node) -> Part {
         None => Err("has not reported yet".to_owned()),
     };
     Part {
-        place: Location::of_labels(&node.metadata.labels.unwrap_or_default()),
+        place: Location::from_labels(&node.metadata.labels.unwrap_or_default()),
         takes_pods,
         ..Part::new(node.metadata.name.unwrap_or_default(), said)
     }

@@ -324,9 +324,9 @@ fn check_former_server(name: &str, node: Option<&Node>) -> Result<(), NotRemovab
 
 /// Whether the Node `name` belongs to the server with the records `own`, and not to a successor.
 fn owns_node(name: &str, own: &[Machine], current: &[Machine]) -> bool {
-    let is_namesake =
+    let has_same_name =
         |other: &Machine| other.name == name && own.iter().all(|own| own.address != other.address);
-    !name.starts_with(DEDICATED) && !current.iter().any(is_namesake)
+    !name.starts_with(DEDICATED) && !current.iter().any(has_same_name)
 }
 
 #[cfg(test)]

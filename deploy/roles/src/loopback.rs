@@ -14,14 +14,14 @@ pub struct Reservation {
 impl Reservation {
     /// Reserves `port` if it is free, and otherwise any port.
     pub fn preferring(port: u16) -> anyhow::Result<Self> {
-        Self::of(port).or_else(|_| Self::any())
+        Self::new(port).or_else(|_| Self::any())
     }
 
     pub fn any() -> anyhow::Result<Self> {
-        Self::of(0).context("failed to find a free port on 127.0.0.1")
+        Self::new(0).context("failed to find a free port on 127.0.0.1")
     }
 
-    fn of(port: u16) -> std::io::Result<Self> {
+    fn new(port: u16) -> std::io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv4Addr::LOCALHOST, port).into())?;

@@ -13,7 +13,7 @@ pub struct Listing {
 
 impl Listing {
     /// Reads the flags from the matches of the whole command line.
-    pub(super) fn of(matches: &ArgMatches) -> Self {
+    pub(super) fn from_matches(matches: &ArgMatches) -> Self {
         let Some(("server" | "token", command)) = matches.subcommand() else {
             return Self::default();
         };

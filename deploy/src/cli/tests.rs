@@ -194,7 +194,7 @@ fn servers_and_tokens_are_listed_as_json() {
         "trireme server list -p blue -o json",
         "trireme token list -o json",
     ] {
-        let listing = Listing::of(&Cli::command().get_matches_from(line.split(' ')));
+        let listing = Listing::from_matches(&Cli::command().get_matches_from(line.split(' ')));
         assert_eq!(listing.output, Output::Json);
     }
 }

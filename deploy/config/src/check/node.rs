@@ -16,7 +16,7 @@ const DETECTED_LABELS: [&str; 3] = [
     "kubernetes.io/arch=",
 ];
 /// The kernel's default for `pid_max`. A Node doesn't report its own.
-const LEAST_PIDS: i64 = 32_768;
+const MIN_PIDS: i64 = 32_768;
 
 /// What is known of a node. Zero stands for unknown.
 #[derive(Debug, Clone, Copy, Default)]
@@ -33,7 +33,7 @@ type Node<'a> = (&'a Agent, Option<&'a Server>);
 /// Returns what is wrong `after` a change, and wasn't `before`. A new node has no `before`.
 pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> Findings {
     let Some(before) = before else {
-        let mut findings = of_settings(after, facts);
+        let mut findings = check_settings(after, facts);
         shares(&after.0.runtime, facts)
             .iter()
             .flatten()
@@ -49,7 +49,7 @@ pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> 
     if old.node_memory_mib.is_some() {
         facts.capacity.memory_bytes = 0;
     }
-    let mut findings = of_settings(after, &facts).without(&of_settings(before, &facts));
+    let mut findings = check_settings(after, &facts).without(&check_settings(before, &facts));
     for (before, after) in shares(old, &facts).into_iter().zip(shares(new, &facts)) {
         if let Some(after) = after.filter(|after| before.is_none_or(|before| after.left < before.left)) {
             after.check(&mut findings);
@@ -78,7 +78,7 @@ pub fn of_all_nodes(agent: &Agent) -> Findings {
     findings
 }
 
-fn of_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
+fn check_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
     let runtime = &agent.runtime;
     let mut findings = Findings::of_values(agent, runtime.check_for_any_machine());
     if thresholds(runtime)
@@ -186,7 +186,7 @@ fn shares(runtime: &AgentRuntime, facts: &NodeFacts) -> [Option<Share>; 4] {
     let reclaim =
         Thresholds::parse_reclaims(&runtime.evictions.eviction_minimum_reclaim).unwrap_or(Thresholds::NONE);
     let capacity = NodeResources {
-        pids: LEAST_PIDS,
+        pids: MIN_PIDS,
         ..facts.capacity
     };
     let share = |name, amount: fn(NodeResources) -> i64, size: Option<i64>, signals: &[Signal]| {

@@ -33,7 +33,7 @@ impl From<&Machine> for Location {
 
 impl Location {
     /// Reads the region and zone from a node's topology labels.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Self {
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Self {
         let value = |key| labels.get(key).filter(|value| !value.is_empty()).cloned();
         Self {
             region: value(REGION_LABEL),

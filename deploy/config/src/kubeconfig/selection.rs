@@ -39,7 +39,7 @@ impl Selection {
         }
     }
 
-    fn of(config: Kubeconfig) -> anyhow::Result<Self> {
+    fn new(config: Kubeconfig) -> anyhow::Result<Self> {
         Ok(Self {
             context: config.current_context.clone(),
             namespace: config.namespace().map(str::to_owned),
@@ -49,14 +49,14 @@ impl Selection {
 }
 
 impl Source {
-    pub fn of_file(file: &Path) -> Self {
+    pub fn from_file(file: &Path) -> Self {
         Self {
             file: Some(file.to_owned()),
             context: None,
         }
     }
 
-    pub fn of_context(context: &str) -> Self {
+    pub fn from_context(context: &str) -> Self {
         Self {
             file: None,
             context: Some(context.to_owned()),
@@ -82,7 +82,7 @@ impl Source {
 
     /// Reads the context, and runs its credential plugin if it has one.
     pub fn select(&self) -> anyhow::Result<Selection> {
-        Selection::of(self.load()?).with_context(|| match &self.file {
+        Selection::new(self.load()?).with_context(|| match &self.file {
             Some(file) => format!("in {}", file.display()),
             None => {
                 "failed to use the kubeconfig (--profile or --kubeconfig selects another cluster)".to_owned()
@@ -182,7 +182,7 @@ users: [{name: u, user: {token: hidden}}, {name: v, user: {exec: {command: x, ar
         std::fs::write(files[1].with_file_name("ca.crt"), "the CA").unwrap();
         let select = |first: &str| {
             std::fs::write(&files[0], first).unwrap();
-            Selection::of(merged(&files).unwrap())
+            Selection::new(merged(&files).unwrap())
         };
         let selection = select(FIRST).unwrap();
         assert_eq!(selection.namespace.as_deref(), Some("shop"));

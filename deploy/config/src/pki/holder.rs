@@ -24,7 +24,7 @@ impl Names {
         format!("kubernetes.default.svc.{}", self.domain)
     }
 
-    pub fn of(addresses: &[IpAddr]) -> Self {
+    pub fn from_addresses(addresses: &[IpAddr]) -> Self {
         Self {
             own: addresses.iter().map(IpAddr::to_string).collect(),
             service: KUBERNETES_SERVICE,

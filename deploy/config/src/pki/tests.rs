@@ -68,7 +68,7 @@ fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
     let pki = Pki::new(directory.path());
     let now = Timestamp::now();
     pki.ensure(&[], &Random::from_os(), now).expect("made");
-    let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
+    let wanted = Names::from_addresses(&["10.0.0.9".parse().expect("an address")]);
     let renew = |endpoints: &[String], now| {
         let renewed = pki.renew(&OF_SERVERS, &wanted, endpoints, now);
         renewed.expect("renewed")
@@ -89,7 +89,7 @@ fn a_running_server_adds_the_name_in_its_cluster_domain() {
     pki.ensure(&[], &Random::from_os(), now).expect("made");
     let wanted = Names {
         domain: "example.test".to_owned(),
-        ..Names::of(&[])
+        ..Names::from_addresses(&[])
     };
     assert_eq!(
         pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),

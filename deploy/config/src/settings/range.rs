@@ -9,11 +9,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path};
 
 /// Fewer bytes of memory or disk space come from a missing unit, or from `m` in place of `Mi`.
-const LEAST_BYTES: i64 = 1_000_000;
+const MIN_BYTES: i64 = 1_000_000;
 /// More come from a missing `m`.
-const MOST_RESERVED_CPUS: i64 = 64;
+const MAX_RESERVED_CPUS: i64 = 64;
 /// A higher threshold was meant as the share that is used.
-const MOST_PERCENT: f64 = 50.0;
+const MAX_PERCENT: f64 = 50.0;
 /// A log in these would damage a file, or fail.
 const SYSTEM_DIRECTORIES: [&str; 9] = [
     "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/sbin", "/sys", "/usr",
@@ -76,7 +76,7 @@ impl Range {
                     && !SYSTEM_DIRECTORIES.iter().any(|system| path.starts_with(system))
             }
             Self::Reservation => NodeResources::parse(&[text]).is_ok_and(|reserved| {
-                reserved.cpu_milli <= MOST_RESERVED_CPUS * 1000
+                reserved.cpu_milli <= MAX_RESERVED_CPUS * 1000
                     && has_unit(reserved.memory_bytes)
                     && has_unit(reserved.storage_bytes)
             }),
@@ -97,7 +97,7 @@ fn is_dns_name(text: &str) -> bool {
 }
 
 fn has_unit(bytes: i64) -> bool {
-    bytes == 0 || bytes >= LEAST_BYTES
+    bytes == 0 || bytes >= MIN_BYTES
 }
 
 fn is_threshold(text: &str) -> bool {
@@ -107,7 +107,7 @@ fn is_threshold(text: &str) -> bool {
     match amount.trim().strip_suffix('%') {
         // As upstream, it turns the signal off.
         Some("100") if text.contains('<') => true,
-        Some(percent) => Range::Number(0.0, MOST_PERCENT).contains(percent),
+        Some(percent) => Range::Number(0.0, MAX_PERCENT).contains(percent),
         None => {
             signal.contains("inodes") || signal.contains("pid") || has_unit(quantity::whole(amount.trim()))
         }
@@ -139,7 +139,7 @@ impl fmt::Display for Range {
             Self::Reservation => write!(f, "an amount with its unit, as in cpu=200m or memory=500Mi"),
             Self::Threshold => write!(
                 f,
-                "what must stay free, not what is used: at most {MOST_PERCENT}%, or an amount such as 500Mi"
+                "what must stay free, not what is used: at most {MAX_PERCENT}%, or an amount such as 500Mi"
             ),
             Self::OffOr(range) => write!(f, "0 or {range}"),
             Self::Usually(range) => range.fmt(f),

@@ -248,7 +248,7 @@ impl WayBack<'_> {
     /// Makes this machine's etcd a member of the cluster at `first`, as `kubeadm join` does.
     async fn join(&self, first: &str) -> anyhow::Result<()> {
         self.renew_certificates().await?;
-        let local = Etcd::of(self.env, self.pods.0)?;
+        let local = Etcd::new(self.env, self.pods.0)?;
         let url = etcd::peer_url(&self.manifest)?;
         let other = local.at(&if first.contains(':') {
             first.to_owned()
@@ -333,7 +333,7 @@ impl WayBack<'_> {
 
     /// Starts the control plane, and waits for its API server.
     async fn start(&self) -> anyhow::Result<()> {
-        let etcd = Etcd::of(self.env, self.pods.0)?;
+        let etcd = Etcd::new(self.env, self.pods.0)?;
         let api = Component::read(self.pods.0, API_SERVER)?;
         self.pods.start(&[ETCD])?;
         self.steps

@@ -44,7 +44,7 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     import::require_unused(directories)?;
     pods.check()?;
     let manifest = pods.etcd()?;
-    let etcd = Etcd::of(env, directory)?;
+    let etcd = Etcd::new(env, directory)?;
     let source = Source {
         env,
         steps: &steps,

@@ -120,9 +120,9 @@ pub enum Refusal {
 
 pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
     let of_flag = if flags.source.is_given() {
-        Some(of_context(flags, usage, facts)?)
+        Some(choose_by_context(flags, usage, facts)?)
     } else {
-        of_name(flags, usage)?
+        choose_by_name(flags, usage)?
     };
     let is_default = of_flag.is_none();
     let way = of_flag.unwrap_or_else(|| default(usage, facts));
@@ -148,7 +148,7 @@ pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refu
         })
     });
     let cluster = match way {
-        Place::Machine => Cluster::of_machine(flags.directory()),
+        Place::Machine => Cluster::for_machine(flags.directory()),
         Place::Local(name) => Cluster::Local(name),
         Place::Elsewhere if is_default => Cluster::Any(Source {
             file: None,
@@ -172,7 +172,7 @@ pub fn is_obvious(flags: &Flags, facts: &Facts) -> bool {
 }
 
 /// Here and in [`default`], `Elsewhere` means that the command goes through the context.
-fn of_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place, Refusal> {
+fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place, Refusal> {
     let context = facts.context.as_ref().ok_or(Refusal::Unreadable)?;
     Ok(match (usage, &context.leads_to) {
         (Usage::User, _) => Place::Elsewhere,
@@ -191,7 +191,7 @@ fn of_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place, Refus
     })
 }
 
-fn of_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
+fn choose_by_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
     Ok(match (&flags.profile, usage) {
         (Some(name), Usage::Machine) if flags.is_profile_binding => return Err(Refusal::Local(name.clone())),
         _ if flags.pki.is_some()

@@ -30,7 +30,7 @@ pub fn needs_cluster(invocation: &Invocation) -> bool {
     !invocation.has("schema") && !invocation.has("place")
 }
 
-pub fn of(invocation: &Invocation) -> Usage {
+pub fn classify(invocation: &Invocation) -> Usage {
     if is_tied_to_machine(invocation) {
         return Usage::Machine;
     }

@@ -9,7 +9,7 @@ use trireme_machines::cli::Target;
 pub const KUBERNETES: &str = "1.36";
 
 /// The least memory of a node. A server keeps half of it for the control plane.
-const LEAST_MEBIBYTES: u32 = 512;
+const MIN_MEBIBYTES: u32 = 512;
 const MAX_CPUS: u32 = 1_000_000;
 
 /// minikube's limits for a node. Earlier releases have ignored any value, so none is an error.
@@ -101,7 +101,7 @@ fn mebibytes(text: &str) -> Result<u32, LimitError> {
         let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
         u32::try_from(((u128::from(digits) << shift) / scale) >> 20).ok()
     };
-    let size = parse().filter(|size| *size >= LEAST_MEBIBYTES);
+    let size = parse().filter(|size| *size >= MIN_MEBIBYTES);
     size.ok_or(LimitError::Memory)
 }
 

@@ -33,7 +33,7 @@ enum NotRecovered {
 }
 
 impl Outage {
-    pub(super) fn of(cluster: &Cluster) -> Self {
+    pub(super) fn observe(cluster: &Cluster) -> Self {
         let profile = &cluster.profile;
         let off = profile
             .with_runtime()

@@ -34,7 +34,7 @@ pub async fn start_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     let node = cluster.profile.node(name)?;
     let client = cluster.client()?;
     let steps = Steps::begin_quietly(&format!("starting node {}", node.name));
-    let outage = Outage::of(&cluster);
+    let outage = Outage::observe(&cluster);
     cluster.make_machines().await?;
     fault::revive(&cluster, &node.name)?;
     if node.role == Role::Server {

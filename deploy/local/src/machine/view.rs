@@ -42,7 +42,7 @@ impl Stat {
 impl View {
     /// # Errors
     /// When the node has no mount namespace.
-    pub fn of(profile: &Profile, node: &Machine) -> anyhow::Result<Self> {
+    pub fn new(profile: &Profile, node: &Machine) -> anyhow::Result<Self> {
         let view = Self::Node(Files::of(profile, node).mounts);
         ensure!(
             view.exists(),

@@ -73,11 +73,11 @@ pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
     let view = |node: Option<&str>| match node {
         None => Ok(View::Host),
         // In minikube, the first node has the name of the cluster.
-        Some(name) if name == profile.name || name == "minikube" => View::of(
+        Some(name) if name == profile.name || name == "minikube" => View::new(
             profile,
             profile.with_runtime().next().context("the cluster has no node")?,
         ),
-        Some(name) => View::of(profile, profile.known_machine(name)?),
+        Some(name) => View::new(profile, profile.known_machine(name)?),
     };
     let from = view(source.node)?;
     let to = view(target.node.or(to_first_node.then_some(profile.name.as_str())))?;

@@ -181,7 +181,7 @@ impl Mounts {
             if self.nodes.contains_key(&node.name) || cluster.processes.find(&node.name).is_none() {
                 continue;
             }
-            let view = View::of(&cluster.profile, node)?;
+            let view = View::new(&cluster.profile, node)?;
             self.nodes.insert(node.name.clone(), view.clone());
             self.bind(&view)
                 .with_context(|| format!("failed to mount on node {}", node.name))?;

@@ -29,7 +29,7 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    pub fn of(mut command: &Command, mut matches: &ArgMatches) -> Self {
+    pub fn from_matches(mut command: &Command, mut matches: &ArgMatches) -> Self {
         let mut invocation = Self::default();
         while let Some((name, inner)) = matches.subcommand()
             && let Some(subcommand) = command.find_subcommand(name)

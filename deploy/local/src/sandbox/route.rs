@@ -40,7 +40,7 @@ enum Existing {
 }
 
 /// `cluster` is the local cluster that was chosen for the command.
-pub fn of(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Route> {
+pub fn choose(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Route> {
     let Some(name) = cluster.filter(|_| !stays_outside(invocation)) else {
         return Ok(Route::Here);
     };
@@ -104,7 +104,7 @@ mod tests {
         let mut program = Cli::command();
         let words = ["trireme"].into_iter().chain(line.split(' '));
         let matches = program.try_get_matches_from_mut(words).expect("valid");
-        Invocation::of(&program, &matches)
+        Invocation::from_matches(&program, &matches)
     }
 
     #[test]

@@ -6,7 +6,7 @@ use trireme_host::command::run;
 use trireme_machines::doctor;
 
 /// The pause container runs as 65535.
-const LEAST: u32 = 65_535;
+const MIN_IDS: u32 = 65_535;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Range {
@@ -68,7 +68,7 @@ fn largest(table: &str, user: [&str; 2]) -> Option<Range> {
         })
     });
     ranges
-        .filter(|range| range.count >= LEAST)
+        .filter(|range| range.count >= MIN_IDS)
         .max_by_key(|range| range.count)
 }
 

@@ -86,7 +86,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         existing::refuse_second_cluster(machine, &server).await?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
-            convergence::review::of_new_cluster(&file, &directories.pki)?;
+            convergence::review::check_new_cluster(&file, &directories.pki)?;
             crate::backup::declared::check_founding(&server, &file).await?;
         }
         check::own_server(None, &server)?;

@@ -147,7 +147,7 @@ impl Cluster {
         lines.extend((!changes).then(|| format!("the settings are those of revision {}", state.revision)));
         lines.iter().for_each(|line| println!("{}", printable(line)));
 
-        let mut facts = Facts::of_file(file);
+        let mut facts = Facts::from_file(file);
         facts.add_machines(&machines, &nodes);
         self.approve(access, file, &wanted, facts, options).await?;
         let mut others_change = backup::declared::apply(access, file, options.is_dry_run).await?;
@@ -202,11 +202,11 @@ impl Cluster {
         }
         if self.is_here
             && findings.0.is_empty()
-            && let Err(error) = review::of_own_node(&self.server.keys.pki, wanted, state)
+            && let Err(error) = review::check_own_node(&self.server.keys.pki, wanted, state)
         {
             findings.add(Severity::Implausible, explain(&error));
         }
-        let mut removals = Removals::of_settings(wanted, state);
+        let mut removals = Removals::from_settings(wanted, state);
         let addons = options.removed_addons.iter();
         removals
             .guarded
@@ -214,7 +214,7 @@ impl Cluster {
         if let Some(after) = &file.backups
             && let Some(before) = backup::declared::policy(access).await?
         {
-            findings.include("backups", review::of_backups(&before, after));
+            findings.include("backups", review::check_backups(&before, after));
             removals.add_backups(&before, after);
         }
         match options.refuses.map(|least| findings.refuse(least)) {

@@ -35,14 +35,14 @@ impl Directive {
     }
 
     /// Returns `None` if a server of an earlier release has written the ConfigMap.
-    pub fn of(map: Option<ConfigMap>) -> anyhow::Result<Option<Self>> {
+    pub fn from_config_map(map: Option<ConfigMap>) -> anyhow::Result<Option<Self>> {
         let text = map.and_then(|map| map.data?.remove(KEY));
         let directive = text.map(|text| serde_json::from_str(&text)).transpose();
         directive.context("the nodes' settings are damaged")
     }
 
     pub async fn read(client: &kube::Client) -> anyhow::Result<Option<Self>> {
-        Self::of(bounded(maps(client).get_opt(NAME)).await?)
+        Self::from_config_map(bounded(maps(client).get_opt(NAME)).await?)
     }
 }
 

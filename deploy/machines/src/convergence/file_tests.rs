@@ -85,7 +85,7 @@ fn state(text: &str) -> State {
 }
 
 fn refusal(text: &str, state: &State) -> String {
-    let mut facts = Facts::of_file(&file(text));
+    let mut facts = Facts::from_file(&file(text));
     let node = NodeFacts {
         capacity: NodeResources::parse(&["cpu=4", "memory=8Gi", "ephemeral-storage=100Gi"]).unwrap(),
         requested: NodeResources::parse(&["cpu=3"]).unwrap(),
@@ -129,7 +129,7 @@ fn usual_values_and_improvements_pass() {
 
 #[test]
 fn a_new_cluster_may_take_risks_but_no_machine_gets_nonsense() {
-    let check = |text| review::of_new_cluster(&file(text), Path::new("/p"));
+    let check = |text| review::check_new_cluster(&file(text), Path::new("/p"));
     check("servers: {pod-cidr: 10.1.0.0/16, disable: dns}\nnodes: {cluster-dns: 169.254.20.10}").unwrap();
     assert!(check("machines: [{name: w9, container-log-max-size: 50m}]").is_err());
 }
@@ -167,7 +167,7 @@ fn an_absent_section_keeps_its_settings_and_an_empty_one_removes_them() {
         ("machines: []", 1, 0),
     ] {
         let wanted = wanted(text, &state).unwrap();
-        let removals = Removals::of_settings(&wanted, &state);
+        let removals = Removals::from_settings(&wanted, &state);
         assert_eq!(
             (removals.guarded.len(), removals.others.len()),
             (guarded, others),
@@ -236,7 +236,7 @@ fn a_new_folder_for_backups_must_be_writable() {
     std::fs::write(directory.path().join("file"), "").unwrap();
     let findings = |below: &str| {
         let text = format!("backups: {{folder: {}/{below}}}", directory.path().display());
-        review::of_backups(&Default::default(), &file(&text).backups.unwrap())
+        review::check_backups(&Default::default(), &file(&text).backups.unwrap())
             .0
             .len()
     };

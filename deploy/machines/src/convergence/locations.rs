@@ -14,7 +14,7 @@ use trireme_config::members::DEDICATED;
 pub(super) fn notes(file: &ClusterFile, servers: &[Machine], nodes: &[Node]) -> Vec<String> {
     let mut locations = BTreeMap::new();
     for node in nodes {
-        locations.insert(node.name_any(), Location::of_labels(node.labels()));
+        locations.insert(node.name_any(), Location::from_labels(node.labels()));
     }
     for server in servers {
         let name = server.name.strip_prefix(DEDICATED).unwrap_or(&server.name);

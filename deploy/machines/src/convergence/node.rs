@@ -156,7 +156,10 @@ impl<'a> Follower<'a> {
         // A list has the store's present revision, from which a watch can begin.
         let by_name = ListParams::default().fields(&format!("metadata.name={NAME}"));
         let (version, directive) = match bounded(maps(client).list(&by_name)).await {
-            Ok(mut list) => (list.metadata.resource_version, Directive::of(list.items.pop())?),
+            Ok(mut list) => (
+                list.metadata.resource_version,
+                Directive::from_config_map(list.items.pop())?,
+            ),
             Err(error) if is_status(&error, 403) => (None, None),
             Err(error) => return Err(error),
         };

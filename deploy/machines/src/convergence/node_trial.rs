@@ -14,7 +14,7 @@ use trireme_config::{api, configuration};
 use trireme_host::output::explain;
 
 /// One failure may be chance. With a third, the node wouldn't be Ready, and its pods would lose their traffic.
-const MOST_FAILURES: u32 = 2;
+const MAX_FAILURES: u32 = 2;
 
 /// Returns why the node, which runs with `present`, must not restart as `next`.
 pub(super) async fn objection(
@@ -74,7 +74,7 @@ async fn sandbox_starts(report: &SandboxReport) -> anyhow::Result<()> {
     loop {
         match outcomes.borrow_and_update().clone() {
             Some(TrialOutcome::Passed) => return Ok(()),
-            Some(TrialOutcome::Failed(cause)) if failures + 1 >= MOST_FAILURES => {
+            Some(TrialOutcome::Failed(cause)) if failures + 1 >= MAX_FAILURES => {
                 bail!("no pod can start: {cause}")
             }
             Some(_) => failures += 1,

@@ -12,7 +12,7 @@ use trireme_config::settings::{Setting, entries};
 use trireme_host::output::printable;
 
 /// A shorter interval counts as a removal if backups then reach back less than this share of their time.
-const LEAST_REACH: f64 = 0.1;
+const MIN_REACH: f64 = 0.1;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
@@ -21,7 +21,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    pub fn of_settings(wanted: &Wanted, state: &State) -> Self {
+    pub fn from_settings(wanted: &Wanted, state: &State) -> Self {
         let mut removals = Self::default();
         for (subject, change) in wanted.changes(state) {
             let is_guarded = Setting::named(&change.key).is_none_or(Setting::is_guarded);
@@ -61,7 +61,7 @@ impl Removals {
         }
         let reach =
             |policy: &Policy| policy.interval().unwrap_or_default().as_secs_f64() * policy.kept() as f64;
-        if after.kept() < before.kept() || reach(after) < reach(before) * LEAST_REACH {
+        if after.kept() < before.kept() || reach(after) < reach(before) * MIN_REACH {
             let [was, will] = [before, after].map(|policy| duration::format((reach(policy) * 1e9) as i64));
             add(format!(
                 "all but the last {} are deleted, so they reach back {will} instead of {was}",

@@ -39,12 +39,12 @@ pub(super) struct Facts {
 }
 
 /// Checks the file from which `init` or `up` is about to create a cluster.
-pub fn of_new_cluster(file: &ClusterFile, pki: &Path) -> anyhow::Result<()> {
+pub fn check_new_cluster(file: &ClusterFile, pki: &Path) -> anyhow::Result<()> {
     let state = State::first(Settings {
         values: settings::of_server(&settings::server_with(&file.servers)?)?,
         ..Settings::default()
     });
-    let mut findings = findings(&Wanted::new(file, &state, pki)?, None, &Facts::of_file(file))?;
+    let mut findings = findings(&Wanted::new(file, &state, pki)?, None, &Facts::from_file(file))?;
     // Each machine warns of its own risks.
     findings.0.retain(|finding| finding.severity > Severity::Risky);
     Ok(findings.refuse(Severity::Implausible)?)
@@ -104,7 +104,7 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
 }
 
 /// Checks that the agent of this machine, if it has one, finds the files and programs that it is to use.
-pub(super) fn of_own_node(pki: &Path, wanted: &Wanted, present: &State) -> anyhow::Result<()> {
+pub(super) fn check_own_node(pki: &Path, wanted: &Wanted, present: &State) -> anyhow::Result<()> {
     let file = config(pki, Part::Agent);
     if !file.try_exists()? || wanted.nodes == present.nodes {
         return Ok(());
@@ -120,7 +120,7 @@ pub(super) fn of_own_node(pki: &Path, wanted: &Wanted, present: &State) -> anyho
     }
 }
 
-pub(super) fn of_backups(before: &Policy, after: &Policy) -> Findings {
+pub(super) fn check_backups(before: &Policy, after: &Policy) -> Findings {
     let mut findings = Findings::default();
     let every = after.every.as_ref().filter(|_| before.every != after.every);
     if let Some(every) = every.filter(|every| !BACKUP_INTERVAL.contains(every)) {
@@ -146,7 +146,7 @@ pub(super) fn of_backups(before: &Policy, after: &Policy) -> Findings {
 }
 
 impl Facts {
-    pub fn of_file(file: &ClusterFile) -> Self {
+    pub fn from_file(file: &ClusterFile) -> Self {
         let mut facts = Self::default();
         for machine in &file.machines {
             facts.add_machine(&machine.name, values(&machine.flags, "address").next());

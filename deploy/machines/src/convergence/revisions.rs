@@ -27,7 +27,7 @@ pub async fn print(access: &Access) -> anyhow::Result<()> {
             .unwrap_or_default();
         let mark = if state == present { " (current)" } else { "" };
         println!("revision {}{time}{mark}", state.revision);
-        let changes = before.map(|before| Wanted::of(state).differences(&before.state));
+        let changes = before.map(|before| Wanted::from_state(state).differences(&before.state));
         for line in state
             .undone
             .iter()
@@ -54,7 +54,7 @@ pub async fn return_to(access: &Access, revision: u64, options: &Options) -> any
     if let Some(failure) = failures.find(|failure| failure.revision == revision) {
         eprintln!("warning: {}", printable(&rollout::undone(failure)));
     }
-    let mut wanted = Wanted::of(state);
+    let mut wanted = Wanted::from_state(state);
     wanted.nodes.revision = present.nodes.revision;
     wanted.contents = Contents::recover(&access.client, &state.servers).await?;
     crate::desired::settings::refuse_fixed(&present.servers.values, &state.servers.values)?;

@@ -21,7 +21,7 @@ pub(super) struct Wanted {
 
 impl Wanted {
     /// Returns the settings of a revision, without the contents of its files.
-    pub fn of(state: &State) -> Self {
+    pub fn from_state(state: &State) -> Self {
         Self {
             servers: state.servers.clone(),
             contents: Contents::default(),
@@ -31,9 +31,10 @@ impl Wanted {
 
     /// Reads the files that the servers' settings name from this machine, whose keys are in `pki`.
     pub fn new(file: &ClusterFile, state: &State, pki: &Path) -> anyhow::Result<Self> {
-        let mut wanted = Self::of(state);
+        let mut wanted = Self::from_state(state);
         if file.has(Section::Servers) {
-            (wanted.servers, wanted.contents) = of_servers(&file.servers, state, pki).context("servers")?;
+            (wanted.servers, wanted.contents) =
+                server_settings(&file.servers, state, pki).context("servers")?;
         }
         if file.has(Section::Nodes) {
             wanted.nodes.all = settings::of_nodes(&file.nodes, &Flags::new()).context("nodes")?;
@@ -115,7 +116,7 @@ impl Wanted {
     }
 }
 
-fn of_servers(flags: &Flags, state: &State, pki: &Path) -> anyhow::Result<(Settings, Contents)> {
+fn server_settings(flags: &Flags, state: &State, pki: &Path) -> anyhow::Result<(Settings, Contents)> {
     let mut server = settings::server_with(flags)?;
     (server.keys.pki, server.external) = (pki.to_owned(), Default::default());
     if let Some(path) = crate::named_files::collect(&server, Path::new("/"))?

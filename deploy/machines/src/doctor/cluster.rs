@@ -28,7 +28,7 @@ const CLUSTER: Check = Check("cluster");
 /// Checks the cluster. Returns the findings and `subject`, which describes this machine.
 /// The other machines that this one must be able to reach are added to `subject`.
 pub async fn examine(source: &Source, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
-    let access = Access::of(source)?;
+    let access = Access::from_source(source)?;
     let mut overview = Overview::of(&access, &[]).await;
     let own = subject.address.map(|address| address.to_string());
     let is_other = |address: &str| Some(address) != own.as_deref();

@@ -124,11 +124,11 @@ pub fn address(subject: &Subject) -> Finding {
     let expires = infos
         .iter()
         .any(|info| info.net.addr() == address && info.lifetime.is_some());
-    of_address(subject, address, is_local(address).then_some(expires))
+    check_address(subject, address, is_local(address).then_some(expires))
 }
 
 /// Evaluates the machine's address. `expires` is `None` if the address isn't assigned to the machine.
-fn of_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Finding {
+fn check_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Finding {
     let is_server = subject.member.is_some() || !subject.listen.is_empty();
     match expires {
         None if subject.follows_address => ADDRESS.warning(
@@ -224,7 +224,7 @@ fn name_servers(text: Option<&str>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
-    use super::{ClusterNetwork, Route, Subject, name_servers, of_address, ranges};
+    use super::{ClusterNetwork, Route, Subject, check_address, name_servers, ranges};
 
     fn machine(address: &str) -> Subject {
         Subject {
@@ -318,9 +318,9 @@ mod tests {
             ..worker.clone()
         };
         for (finding, verdict) in [
-            (of_address(&worker, address, Some(true)), Ok),
-            (of_address(&server, address, Some(true)), Warning),
-            (of_address(&server, address, None), Error),
+            (check_address(&worker, address, Some(true)), Ok),
+            (check_address(&server, address, Some(true)), Warning),
+            (check_address(&server, address, None), Error),
             (name_servers(Some("nameserver 127.0.0.53\n")), Ok),
             (name_servers(Some("# nameserver 10.0.0.2\n")), Warning),
         ] {

@@ -52,7 +52,7 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (server, contact) in subject.servers.iter().zip(contacts) {
         match contact {
-            Ok(contact) => findings.extend(of_server(server, &contact)),
+            Ok(contact) => findings.extend(check_server(server, &contact)),
             Err(error) => findings.push(unreachable("API server", server, &error, !has_server)),
         }
     }
@@ -109,7 +109,7 @@ fn ahead(sent: Timestamp, received: Timestamp, date: Timestamp) -> SignedDuratio
         .min(received.duration_since(date))
 }
 
-fn of_server(server: &str, contact: &Contact) -> Vec<Finding> {
+fn check_server(server: &str, contact: &Contact) -> Vec<Finding> {
     let Some(response) = &contact.response else {
         return vec![
             REACH.warning(

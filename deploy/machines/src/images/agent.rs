@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1800);
 pub struct Agent(kube::Client);
 
 impl Agent {
-    pub fn of(access: &Access, node: &Node) -> anyhow::Result<Self> {
+    pub fn new(access: &Access, node: &Node) -> anyhow::Result<Self> {
         let address = api::internal_address(node).context("the node has no internal IP address")?;
         access.client_of(&format!("{address}:10250")).map(Self)
     }

@@ -75,7 +75,7 @@ async fn archives_on_nodes(
     } else {
         on_servers
     } {
-        match async { Agent::of(&access, &node)?.archives().await }.await {
+        match async { Agent::new(&access, &node)?.archives().await }.await {
             Ok(held) => archives.extend(held),
             Err(error) => failure = Some(error.context(format!("failed to ask node {}", node.name_any()))),
         }

@@ -172,7 +172,7 @@ async fn settle(
     catalog: &mut Catalog,
     has_uploaded: &mut bool,
 ) -> anyhow::Result<()> {
-    let agent = Agent::of(access, node)?;
+    let agent = Agent::new(access, node)?;
     let mut failure = None;
     let planned = catalog.clone();
     for archive in planned.to_send(&agent.archives().await?) {
@@ -217,7 +217,7 @@ async fn content(
     anyhow::ensure!(is_checked, "the record of {archive} isn't checked yet");
     for node in nodes(access).await? {
         let fetching = async {
-            let agent = Agent::of(access, &node)?;
+            let agent = Agent::new(access, &node)?;
             // This request has a short timeout, unlike the download.
             anyhow::ensure!(agent.archives().await?.iter().any(|held| held == archive));
             agent.download(archive).await

@@ -71,7 +71,7 @@ impl Copies {
 /// # Errors
 /// Fails if the last copy could be lost and `--delete-cluster` isn't set, or the store has no quorum and
 /// `--force` isn't set.
-pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
+pub fn check_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
     let departure = |member, tells: bool| Departure {
         member,
         tells_cluster: tells && !options.force,
@@ -107,7 +107,7 @@ pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
 
 /// # Errors
 /// Fails if the node has volumes, and neither `--keep-volumes` nor `--delete-volumes` is set.
-pub fn of_volumes(options: &Leave, volumes: &[PathBuf]) -> anyhow::Result<()> {
+pub fn check_volumes(options: &Leave, volumes: &[PathBuf]) -> anyhow::Result<()> {
     if volumes.is_empty() || options.keep_volumes || options.delete_volumes {
         return Ok(());
     }
@@ -121,7 +121,7 @@ pub fn of_volumes(options: &Leave, volumes: &[PathBuf]) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Copies, Membership, of_data, of_volumes};
+    use super::{Copies, Membership, check_data, check_volumes};
     use crate::cli::{AnyCommand, Cli, Command as Bootstrap, Leave};
     use clap::Parser as _;
 
@@ -158,17 +158,19 @@ mod tests {
             Copies::OfKeys { elsewhere: false },
         ] {
             for flags in ["", "--force"] {
-                let rejection = of_data(&leave(flags), &copies).expect_err("refused").to_string();
+                let rejection = check_data(&leave(flags), &copies)
+                    .expect_err("refused")
+                    .to_string();
                 assert!(rejection.contains("only copy"), "{copies:?}: {rejection}");
             }
-            let departure = of_data(&leave("--delete-cluster"), &copies).expect("allowed");
+            let departure = check_data(&leave("--delete-cluster"), &copies).expect("allowed");
             assert_eq!((departure.member, departure.tells_cluster), (None, false));
         }
     }
 
     #[test]
     fn a_member_leaves_by_its_id_and_a_removed_one_needs_no_flag() {
-        let departure = |copies| of_data(&leave(""), &copies).expect("allowed");
+        let departure = |copies| check_data(&leave(""), &copies).expect("allowed");
         assert_eq!(departure(data(true, Membership::OneOfSeveral(7))).member, Some(7));
         let removed = departure(data(true, Membership::Gone));
         assert_eq!((removed.member, removed.tells_cluster), (None, true));
@@ -176,9 +178,9 @@ mod tests {
 
     #[test]
     fn a_minority_needs_force() {
-        let rejection = of_data(&leave(""), &data(true, no_quorum())).expect_err("refused");
+        let rejection = check_data(&leave(""), &data(true, no_quorum())).expect_err("refused");
         assert!(rejection.to_string().contains("--force"), "{rejection}");
-        let forced = of_data(&leave("--force"), &data(true, Membership::Unasked)).expect("allowed");
+        let forced = check_data(&leave("--force"), &data(true, Membership::Unasked)).expect("allowed");
         assert!(!forced.tells_cluster);
     }
 
@@ -186,13 +188,13 @@ mod tests {
     fn volumes_are_named_unless_a_flag_decides() {
         let volumes = ["/v/pvc-1".into(), "/v/pvc-2".into()];
         for flags in ["", "--force --delete-cluster"] {
-            let rejection = of_volumes(&leave(flags), &volumes)
+            let rejection = check_volumes(&leave(flags), &volumes)
                 .expect_err("refused")
                 .to_string();
             assert!(rejection.contains("  /v/pvc-1\n  /v/pvc-2\n"), "{rejection}");
         }
         for flags in ["--keep-volumes", "--delete-volumes"] {
-            of_volumes(&leave(flags), &volumes).expect("allowed");
+            check_volumes(&leave(flags), &volumes).expect("allowed");
         }
     }
 }

@@ -15,7 +15,7 @@ const WITHOUT_RECORD: &str = "Run `trireme doctor` on that machine. If it has be
                               `kubernetes` sends clients there until its lease expires.";
 const ASK_THE_MAJORITY: &str =
     "First run `trireme status` on the silent members, which may be working together. ";
-const MOST_NODES: usize = 10;
+const MAX_NODES: usize = 10;
 
 impl Overview {
     /// Whether the diagnosis finds no failure of the cluster, and has all the facts that it needs.
@@ -137,7 +137,7 @@ impl Overview {
         }
         let cause = format!("{count} of {total} nodes aren't ready.");
         let evidence = unready.map(|node| evidence(&node.name, node.message.as_deref()));
-        (count > 0).then(|| failure("node", cause, evidence.take(MOST_NODES).collect(), ON_ITS_MACHINE))
+        (count > 0).then(|| failure("node", cause, evidence.take(MAX_NODES).collect(), ON_ITS_MACHINE))
     }
 }
 

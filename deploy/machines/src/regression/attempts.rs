@@ -19,8 +19,8 @@ use trireme_config::pki::{Holder, Pki};
 use trireme_host::output::explain;
 
 /// Of so many pods, those of so many workloads are tried.
-const MOST_LISTED: u32 = 500;
-const MOST_WORKLOADS: usize = 32;
+const MAX_LISTED: u32 = 500;
+const MAX_WORKLOADS: usize = 32;
 const NAME: &str = "trireme-trial";
 
 /// The server has accepted a request, with a wrong result.
@@ -46,7 +46,7 @@ impl Subjects {
         let one = ListParams::default().limit(1);
         let running = ListParams::default()
             .fields("status.phase=Running")
-            .limit(MOST_LISTED);
+            .limit(MAX_LISTED);
         let mut pods = with_retries(|| pods.list(&running))
             .await
             .map_or(Vec::new(), |list| list.items);
@@ -58,7 +58,7 @@ impl Subjects {
         // Admission differs mostly by namespace, so one pod of each comes first.
         let mut namespaces = BTreeSet::new();
         pods.sort_by_cached_key(|pod| !namespaces.insert(pod.namespace()));
-        pods.truncate(MOST_WORKLOADS);
+        pods.truncate(MAX_WORKLOADS);
         let path = "/api/v1/namespaces/kube-public/serviceaccounts/default/token";
         let issued = post(admin, path, json!({"spec": {}})).await.unwrap_or_default();
         let nodes = with_retries(|| nodes.list(&one)).await;

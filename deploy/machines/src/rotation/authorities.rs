@@ -309,7 +309,7 @@ mod tests {
         let pki = Pki::new(directory.path());
         let random = Random::from_os();
         let now = Timestamp::now();
-        let names = Names::of(&[]);
+        let names = Names::from_addresses(&[]);
         let before = pki.ca().expect("an authority");
         let encrypted_with = pki.encryption_keys().expect("a key");
         let keys = Keys::make(directory.path(), None, &random, now).expect("made");

@@ -113,7 +113,7 @@ impl Page {
                     Some(short) => format!("-{short}, {flag}"),
                     None => flag.to_string(),
                 };
-                let description = Description::of_flag(flag);
+                let description = Description::from_flag(flag);
                 let line = row(&[&code(&name), &description.default, &description.text]);
                 let first = self
                     .described

@@ -115,7 +115,7 @@ fn flag_row(flag: &Arg) -> String {
         ArgAction::Append => format!("list of {name}"),
         _ => name,
     };
-    let mut description = Description::of_flag(flag);
+    let mut description = Description::from_flag(flag);
     if flag.is_required_set() {
         description.default = "required".to_owned();
     }
@@ -132,7 +132,7 @@ fn property_row(parent: &Value, key: &str) -> String {
     let help = property["description"]
         .as_str()
         .or(property["items"]["description"].as_str());
-    let mut description = Description::of_help(help.unwrap_or_default());
+    let mut description = Description::from_help(help.unwrap_or_default());
     if let Some(default) = property.get("default") {
         description.default = literal(default);
     } else if parent["required"]

@@ -17,7 +17,7 @@ pub struct Description {
 
 impl Description {
     /// Splits off the final `[default: ...]` with which a help text states a default that clap doesn't know.
-    pub fn of_help(help: &str) -> Self {
+    pub fn from_help(help: &str) -> Self {
         let parts = help
             .strip_suffix(']')
             .and_then(|help| help.rsplit_once(" [default: "));
@@ -28,8 +28,8 @@ impl Description {
         }
     }
 
-    pub fn of_flag(flag: &Arg) -> Self {
-        let mut description = Self::of_help(&help(flag));
+    pub fn from_flag(flag: &Arg) -> Self {
+        let mut description = Self::from_help(&help(flag));
         let defaults = flag.get_default_values();
         if flag.get_action().takes_values() && !defaults.is_empty() {
             let defaults = defaults.iter().map(|value| code(&value.to_string_lossy()));
@@ -81,14 +81,14 @@ fn a_description_has_default_values_and_variable() {
         .value_parser(["a", "b"])
         .default_value("a")
         .env("PATH");
-    let description = Description::of_flag(&flag.num_args(1));
+    let description = Description::from_flag(&flag.num_args(1));
     assert_eq!(description.default, "`a`");
     assert_eq!(
         description.text,
         "Mode. Values: `a`, `b`. Environment variable: `PATH`."
     );
     assert_eq!(
-        Description::of_help("Name [default: the host name]").default,
+        Description::from_help("Name [default: the host name]").default,
         "the host name"
     );
 }

@@ -8,7 +8,7 @@ use std::any::TypeId;
 
 /// Returns the schema.
 pub fn schema() -> Value {
-    let mut machine = of_section(
+    let mut machine = section_schema(
         Section::Machines,
         "A machine. Its settings take precedence over those of `nodes`",
     );
@@ -26,8 +26,8 @@ pub fn schema() -> Value {
             "apiVersion": {"const": API_VERSION},
             "kind": {"const": KIND},
             "metadata": super::metadata::schema(),
-            "servers": of_section(Section::Servers, "The settings of all servers"),
-            "nodes": of_section(Section::Nodes, "The settings of all nodes, including those on servers"),
+            "servers": section_schema(Section::Servers, "The settings of all servers"),
+            "nodes": section_schema(Section::Nodes, "The settings of all nodes, including those on servers"),
             "addons": {"type": ["array", "null"], "items": {"type": "string"}, "description": "The add-ons; others are disabled"},
             "release": {
                 "type": ["object", "null"],
@@ -49,11 +49,11 @@ pub fn schema() -> Value {
     })
 }
 
-fn of_section(section: Section, description: &str) -> Value {
+fn section_schema(section: Section, description: &str) -> Value {
     let keys = section.keys();
     let properties = keys
         .iter()
-        .filter_map(|flag| Some((flag.get_long()?.to_owned(), of_flag(flag))));
+        .filter_map(|flag| Some((flag.get_long()?.to_owned(), flag_schema(flag))));
     json!({
         "type": ["object", "null"],
         "description": description,
@@ -62,7 +62,7 @@ fn of_section(section: Section, description: &str) -> Value {
     })
 }
 
-fn of_flag(flag: &Arg) -> Value {
+fn flag_schema(flag: &Arg) -> Value {
     let parsed = flag.get_value_parser().type_id();
     let integers = [
         TypeId::of::<u32>(),

@@ -63,12 +63,12 @@ fn tc(device: &Device, line: &str) -> anyhow::Result<()> {
 /// Returns the interface on which to shape the link's traffic, and the destination MAC address to match.
 /// `None` matches all traffic.
 fn way_out(profile: &Profile, link: &Link) -> anyhow::Result<(Device, Option<String>)> {
-    let own = |machine: &str| Device::of_machine(profile, machine);
+    let own = |machine: &str| Device::for_machine(profile, machine);
     Ok(match (&link.from, &link.to) {
         (Some(from), None) => (own(from), None),
         (Some(from), Some(to)) => (own(from), Some(own(to).hardware_address()?)),
         // All traffic to a machine leaves the switch through that machine's port.
-        (None, Some(to)) if to != CONTROL_PLANE => (Device::of_switch(profile, port(profile, to)?), None),
+        (None, Some(to)) if to != CONTROL_PLANE => (Device::for_switch(profile, port(profile, to)?), None),
         // Packets to the switch itself pass no outgoing port, so the replies are shaped instead.
         _ => (own(CONTROL_PLANE), None),
     })
@@ -76,10 +76,10 @@ fn way_out(profile: &Profile, link: &Link) -> anyhow::Result<(Device, Option<Str
 
 /// Returns every interface that may have a qdisc.
 fn devices(profile: &Profile) -> Vec<Device> {
-    let mut devices = vec![Device::of_machine(profile, CONTROL_PLANE)];
+    let mut devices = vec![Device::for_machine(profile, CONTROL_PLANE)];
     for machine in profile.machines() {
-        devices.push(Device::of_machine(profile, &machine.name));
-        devices.push(Device::of_switch(profile, network::port(machine)));
+        devices.push(Device::for_machine(profile, &machine.name));
+        devices.push(Device::for_switch(profile, network::port(machine)));
     }
     devices
 }

@@ -27,8 +27,8 @@ pub async fn apply(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     let mut addresses = Addresses::new();
     for end in ends {
         let device = match end {
-            HOST => Device::of_host(profile),
-            machine => Device::of_machine(profile, machine),
+            HOST => Device::for_host(profile),
+            machine => Device::for_machine(profile, machine),
         };
         addresses.insert(end, device.hardware_address()?);
     }

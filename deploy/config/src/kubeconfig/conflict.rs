@@ -36,7 +36,7 @@ pub fn is_of_another(path: &Path, name: &str, server: &str, ca_pem: Option<&str>
 ///
 /// # Errors
 /// Fails if the file can't be written.
-pub fn rename_namesake(path: &Path, ours: &Entry<'_>) -> anyhow::Result<Option<String>> {
+pub fn rename_conflicting(path: &Path, ours: &Entry<'_>) -> anyhow::Result<Option<String>> {
     let mut renamed = None;
     if is_of_another(path, ours.name, ours.server, Some(ours.ca_pem)) {
         change(path, |config| {
@@ -83,7 +83,7 @@ fn rename(config: &mut Mapping, old: &str, new: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::rename_namesake;
+    use super::rename_conflicting;
     use crate::kubeconfig::{Entry, add, read_context};
     use kubeclient::Credentials;
     use trireme_tls::Identity;
@@ -119,7 +119,7 @@ contexts:
                 ca_pem,
                 identity: &identity,
             };
-            assert_eq!(rename_namesake(&path, &ours).unwrap().as_deref(), expected);
+            assert_eq!(rename_conflicting(&path, &ours).unwrap().as_deref(), expected);
             add(&path, &ours).unwrap();
         }
         for context in ["trireme.replaced-1", "shop"] {
