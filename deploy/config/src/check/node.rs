@@ -80,7 +80,7 @@ pub fn of_all_nodes(agent: &Agent) -> Findings {
 
 fn check_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
     let runtime = &agent.runtime;
-    let mut findings = Findings::of_values(agent, runtime.check_for_any_machine());
+    let mut findings = Findings::from_values(agent, runtime.check_for_any_machine());
     if thresholds(runtime)
         .iter()
         .flat_map(Thresholds::signals)

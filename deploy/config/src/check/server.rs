@@ -50,7 +50,7 @@ impl Configured<'_> {
             server.timers.check(),
             server.protection.check(),
         ];
-        let mut findings = Findings::of_values(server, checks);
+        let mut findings = Findings::from_values(server, checks);
         addresses(server, facts, &mut findings);
         for checked in [self.authorizers(&mut findings), self.profiles(&mut findings)] {
             if let Err(error) = checked {
