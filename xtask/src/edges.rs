@@ -71,6 +71,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubestream", &["support"]),
     ("http-client", &["url-syntax", "support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
+    ("test-devices", &["proto"]),
+    ("balancer", &["kubeclient", "support", "trireme-tls"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),

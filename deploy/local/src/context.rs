@@ -1,7 +1,6 @@
 //! Writes and removes the kubeconfig context of a local cluster.
 
 use crate::profile;
-use kubeclient::Credentials;
 use std::path::Path;
 use trireme_client::advice::Names;
 use trireme_config::kubeconfig::{self, Destination, Source};
@@ -19,7 +18,7 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     };
     refuse_server_file(pki)?;
     for path in kubeconfig::paths()? {
-        if let Some(renamed) = kubeconfig::rename_namesake(&path, &entry)? {
+        if let Some(renamed) = kubeconfig::rename_conflicting(&path, &entry)? {
             eprintln!(
                 "the context `{}` in {} was another cluster's, and is now called `{renamed}`",
                 entry.name,
@@ -77,15 +76,6 @@ pub fn ensure_own(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the administrator's entry for the cluster with these keys.
-pub fn entry(server: String, pki: &Pki) -> anyhow::Result<kubeconfig::Access> {
-    Ok(kubeconfig::Access {
-        server,
-        ca_pem: pki.ca()?,
-        credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-    })
-}
-
 /// Whether a context leads to the cluster with this address and these keys.
 pub fn leads_to(destination: &Destination, server: &str, pki: &Pki) -> bool {
     destination.server == server && destination.trusts(&pki.ca().unwrap_or_default())
@@ -123,7 +113,7 @@ pub fn names(cluster: &Cluster) -> Names {
     Names {
         trireme: cluster.flags(),
         kubectl: match cluster {
-            Cluster::Local(name) => Source::of_context(&profile::context(name)).flags(),
+            Cluster::Local(name) => Source::from_context(&profile::context(name)).flags(),
             Cluster::Any(source) => source.flags(),
         },
         is_local: matches!(cluster, Cluster::Local(_)),

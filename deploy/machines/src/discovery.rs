@@ -7,6 +7,7 @@
 
 use crate::token::{Token, hash_of};
 use anyhow::{Context as _, bail};
+use apiserver_server::store_health::host;
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
@@ -161,11 +162,6 @@ impl UnverifiedServer {
     }
 }
 
-fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
-}
-
 fn short(hash: &str) -> &str {
     hash.get(..12).unwrap_or(hash)
 }
@@ -225,7 +221,7 @@ mod tests {
         let [ours, other] = [1, 2].map(|seed| crate::token::Token::prepare(&Random::seeded(seed), false));
         let (_directory, pki) = keys();
         let (_other_directory, impostor) = keys();
-        let mut names = trireme_config::pki::Names::of(&[]);
+        let mut names = trireme_config::pki::Names::from_addresses(&[]);
         names
             .own
             .push(ours.proof(&authority_hash(&pki.ca().unwrap()).unwrap()));

@@ -5,12 +5,12 @@
 
 use anyhow::bail;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use trireme_config::config_file::has_flag;
-use trireme_config::flags::Cli;
 use trireme_config::machine::Part;
+use trireme_config::saved::role;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_config::settings::{Mutability, Scope, Setting};
 use trireme_host::yaml_edit;
@@ -34,7 +34,7 @@ pub struct Applied {
 }
 
 impl GivenFlags {
-    pub fn of(command: &Command, matches: &ArgMatches) -> Self {
+    pub fn from_matches(command: &Command, matches: &ArgMatches) -> Self {
         let mut given = BTreeMap::new();
         for argument in command.get_arguments() {
             let (id, Some(flag)) = (argument.get_id().as_str(), argument.get_long()) else {
@@ -191,12 +191,6 @@ fn setting(flag: &Arg) -> Option<&'static Setting> {
     Setting::named(flag.get_long()?).filter(|_| !is_role)
 }
 
-/// Returns the command that runs this part.
-pub fn role(part: Part) -> Command {
-    let role = Cli::command().find_subcommand(part.role()).cloned();
-    role.expect("each part is a command")
-}
-
 /// Whether this key is a flag without a value.
 pub fn is_switch(role: &Command, key: &str) -> bool {
     let mut arguments = role.get_arguments();
@@ -238,7 +232,7 @@ mod tests {
             .clone()
             .get_matches_from(format!("trireme {line}").split(' '));
         let (name, matches) = matches.subcommand().expect("a command");
-        GivenFlags::of(program.find_subcommand(name).expect("it exists"), matches)
+        GivenFlags::from_matches(program.find_subcommand(name).expect("it exists"), matches)
     }
 
     #[test]
