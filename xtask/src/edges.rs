@@ -46,7 +46,10 @@ const TEST_EXCEPTIONS: &[(&str, &str)] = &[
 /// A crate and the workspace crates that it may use.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
-    ("support", &["proto"]),
+    ("support", &[]),
+    ("trireme-tls", &["support"]),
+    ("trireme-grpc", &["support"]),
+    ("trireme-telemetry", &["support"]),
     ("kubeschema", &["jsontree", "duration"]),
     ("jsontree", &[]),
     ("kubekinds", &[]),
@@ -59,14 +62,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("trireme-host", &["disk", "duration", "support", "yaml"]),
     ("duration", &[]),
+    ("url-syntax", &[]),
     ("log-limit", &[]),
     ("netlink", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
-    ("http-client", &["support"]),
+    ("http-client", &["url-syntax", "support"]),
     ("trireme-formats", &["proto", "support", "trireme-host"]),
+    ("test-devices", &["proto"]),
+    ("balancer", &["kubeclient", "support", "trireme-tls"]),
     ("test-s3", &[]),
     ("test-ports", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
@@ -106,6 +112,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "kvstore-cli",
         &[
+            "url-syntax",
             "disk",
             "duration",
             "support",
@@ -114,7 +121,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("kubecel", &["jsontree", "duration", "quantity"]),
+    (
+        "kubecel",
+        &["kuberules", "url-syntax", "jsontree", "duration", "quantity"],
+    ),
     (
         "diagnosis-core",
         &["jsontree", "cron", "kuberules", "kubeview", "quantity"],
@@ -122,6 +132,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-objects-core",
         &[
+            "url-syntax",
             "jsontree",
             "kubecel",
             "kubeschema",
@@ -134,6 +145,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-strategies-core",
         &[
+            "url-syntax",
             "jsontree",
             "cron",
             "kubecel",
@@ -353,6 +365,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("ioctls", &[]),
 ];
+/// A crate that may use `support` may use these too.
+const WITH_SUPPORT: &[&str] = &["trireme-tls", "trireme-grpc", "trireme-telemetry"];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &["apiserver-tests", "kvstore-tests"];
 /// Crates that provide sockets, clocks, threads, disks or random numbers. Core crates must not use them.
@@ -436,7 +450,12 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
             continue;
         };
         for used in dependencies(package) {
-            if members.contains_key(used) && !allowed.contains(&used) {
+            let listed = if WITH_SUPPORT.contains(&used) {
+                "support"
+            } else {
+                used
+            };
+            if members.contains_key(used) && !allowed.contains(&listed) {
                 wrong.push(format!("{name} must not know {used}"));
             }
             if name.ends_with("-core") && EFFECTS.contains(&used) {

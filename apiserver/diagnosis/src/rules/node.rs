@@ -76,7 +76,7 @@ fn silence(context: &Context<'_>, node: &Value) -> String {
 /// Returns the remedy for a node that doesn't report.
 fn check_or_remove(node: &Value) -> String {
     let command = match metadata(node).labels().get(CONTROL_PLANE) {
-        Some(_) => "server remove",
+        Some(_) => "remove --server",
         None => "remove",
     };
     format!(
