@@ -41,6 +41,7 @@ fn main() -> ExitCode {
     let done = match program.file_name().and_then(|name| name.to_str()) {
         Some(ETCD) => return member::run(ETCD, &Vec::from_iter(arguments)),
         Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&Vec::from_iter(arguments)),
+        Some(daemon::DNS_PROGRAM) => return daemon::run_dns_process(),
         _ => foreground::follow_parent()
             .and_then(|()| cli::tree::execute_original())
             .and_then(|()| minikube::accept_leading_profile())

@@ -286,6 +286,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     }
     config.status_interval = options.node_status_update_frequency;
     config.cluster_domain.clone_from(&options.network.cluster_domain);
+    config.dns_program = Some("/proc/self/exe".into());
     config.own_dns = vec![options.network.dns()?.to_string()];
     config.cluster_dns = match options.pods.cluster_dns.as_slice() {
         [] => config.own_dns.clone(),

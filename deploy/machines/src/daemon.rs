@@ -4,7 +4,7 @@
 mod huge_pages;
 mod readiness;
 
-pub use nodeagent_server::SmallPages;
+pub use nodeagent_server::{DNS_PROGRAM, SmallPages, run_dns_process};
 
 use crate::backup::schedule;
 use crate::cli::Output;

@@ -5,7 +5,7 @@
 //! policy. No rules are added to a chain that accepts by default.
 
 use ipnet::IpNet;
-use nodeagent_network_core::Family;
+use nodeagent_network_core::{DNS_LISTEN_PORT, Family};
 use nodeagent_services_core::MASQUERADE_MARK;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256, Sha512};
@@ -37,8 +37,11 @@ impl AllowedTraffic {
             "INPUT" => {
                 let dns = self.dns.iter().filter(|address| fits(**address));
                 dns.flat_map(|address| {
-                    ["udp", "tcp"].map(|kind| format!("-d {address} -p {kind} --dport 53"))
+                    [53, DNS_LISTEN_PORT].map(|port| {
+                        ["udp", "tcp"].map(|kind| format!("-d {address} -p {kind} --dport {port}"))
+                    })
                 })
+                .flatten()
                 .collect()
             }
             // Matching the masquerade mark also admits Service traffic to endpoints that aren't pods.

@@ -54,6 +54,7 @@ pub use keyring::{
 };
 pub use kuberules::folder_volumes;
 pub use kuberules::names::is_extended_resource;
+pub use nodeagent_network_core::DNS_LISTEN_PORT;
 pub use nodeagent_network_core::{
     BridgePort, Carrier, Family, Grant, Held, HostPort, KEY_ANNOTATION, Links, LocalPod, MAX_PEER_WATCHES,
     NamedPeers, OVERLAY, OVERLAY_ID, OVERLAY_PORT, Owner, POD_BRIDGE, POLICY_TABLE, Peer, PeerInterest,
@@ -82,6 +83,9 @@ pub use nodeagent_services_core::{
     ClientMap, DnsCache, DnsOutcome, DnsZone, HealthCheck, MAX_UDP_MESSAGE, PROXY_TABLE, ProxySettings,
     Ruleset, RulesetChange, ServiceLimitError, StaleFlow, UdpEndpoints, control_plane_bypass, finish_chase,
     question_name, respond, server_failure,
+};
+pub use nodeagent_services_core::{
+    DnsOutage, DnsRedirect, ZoneChange, answers_question, dns_rules, is_server_error, refusal,
 };
 pub use port_check::{NOT_LISTENING, PortCheck, ServiceTargets, listens_at, proxied_endpoints};
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};

@@ -294,14 +294,14 @@ impl NodeAgent {
             tasks.spawn(forever(proxy));
         }
         if let Some(nft) = machine_network {
-            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft)));
+            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft.clone())));
             tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
             tasks.spawn(supervised(
                 "name server update",
                 shared(),
                 node::watch_name_servers,
             ));
-            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone())));
+            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone(), nft)));
         }
         let endpoint_slices = slices.store().clone();
         // The task that watches the API servers also keeps the EndpointSlice informer alive for

@@ -25,7 +25,7 @@ pub use nodeagent_core::{
     CgroupDriver, NodeResources, RegistryAuth, SettingError, Signal, Thresholds, node_labels, node_taints,
     unsafe_sysctls,
 };
-pub use nodeagent_core::{NO_POD_STARTS, OVERLAY_PORT, TrialOutcome, WIREGUARD_PORT};
+pub use nodeagent_core::{DNS_LISTEN_PORT, NO_POD_STARTS, OVERLAY_PORT, TrialOutcome, WIREGUARD_PORT};
 pub use nodeagent_server_host::config::{
     ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin,
     NodeAgentConfig, NodeSize, RuntimeHandler,
@@ -40,9 +40,10 @@ pub use nodeagent_server_host::registries::{RegistrySettingsError, RegistrySourc
 pub use nodeagent_server_host::shutdown_notice::ShutdownNotice;
 pub use nodeagent_server_host::small_pages::{SmallPages, as_inherited};
 pub use nodeagent_server_host::{known_servers, programs};
-pub use nodeagent_server_network::dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
+pub use nodeagent_server_network::dns_server::{DNS_PORT, DNS_PROGRAM, run_dns_process};
 pub use nodeagent_server_network::nftables::{Interference, Nft, RulesetSink};
 pub use nodeagent_server_network::pod_routes::{PodRoutesConfig, keep_pod_routes};
+pub use nodeagent_server_network::service_proxy::{PROXY_HEALTH_PORT, PROXY_STATUS_PORT};
 pub use nodeagent_server_runtime::runtime::external::{reach_runtime, remove_pods};
 pub use nodeagent_server_runtime::runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,

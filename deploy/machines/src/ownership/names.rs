@@ -71,6 +71,7 @@ fn patterns(place: Place) -> &'static [&'static str] {
             r"containerd\.(sock|sock\.ttrpc|toml|pid|log|next)|certs\.d|pause",
             r"runc/k8s\.io",
             r"handlers/.+/k8s\.io",
+            r"dns\.sock",
             r"cni/leases|net\.d",
         ],
         Place::Kubelet => &[

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+/// The port of the DNS address on which the node's server listens. Rules lead port 53 there.
+pub const DNS_LISTEN_PORT: u16 = 10253;
 /// The start of the kernel's default range of ephemeral ports (`ip_local_port_range`).
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// The maximum number of ports that are reported. It keeps the node annotation that lists them below 100 KB.

@@ -9,7 +9,7 @@ mod port_mappings;
 mod ranges;
 
 pub use family::Family;
-pub use host_ports::{HostPort, SocketTable, host_ports, listeners, reserved_ports};
+pub use host_ports::{DNS_LISTEN_PORT, HostPort, SocketTable, host_ports, listeners, reserved_ports};
 pub use network_policy::{
     BridgePort, LocalPod, MAX_PEER_WATCHES, NamedPeers, PeerInterest, PeerWatch, PolicyError, PolicyInput,
     PolicyPlan, PolicyScope, TABLE as POLICY_TABLE, bridge_rules_removal, container_ports, exemption_rules,

@@ -12,11 +12,13 @@ mod cache;
 mod encoding;
 mod lookup;
 mod message;
+mod outage;
 mod records;
 mod wire;
 mod zone;
 
 pub use cache::DnsCache;
-pub use message::{DnsOutcome, MAX_UDP_MESSAGE, finish_chase, respond, server_failure};
-pub use wire::question_name;
-pub use zone::DnsZone;
+pub use message::{DnsOutcome, MAX_UDP_MESSAGE, finish_chase, refusal, respond, server_failure};
+pub use outage::DnsOutage;
+pub use wire::{answers_question, is_server_error, question_name};
+pub use zone::{DnsZone, ZoneChange};

@@ -4,11 +4,13 @@ mod dns;
 mod proxy;
 
 pub use dns::{
-    DnsCache, DnsOutcome, DnsZone, MAX_UDP_MESSAGE, finish_chase, question_name, respond, server_failure,
+    DnsCache, DnsOutage, DnsOutcome, DnsZone, MAX_UDP_MESSAGE, ZoneChange, answers_question, finish_chase,
+    is_server_error, question_name, refusal, respond, server_failure,
 };
 pub use proxy::{
-    ClientMap, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset, RulesetChange,
-    ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass,
+    ClientMap, DnsRedirect, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset,
+    RulesetChange, ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass,
+    dns_rules,
 };
 
 // The tests reuse its compiled decoders.

@@ -11,6 +11,7 @@
 
 mod backends;
 mod clients;
+mod dns_hooks;
 mod flows;
 mod frame;
 mod frontends;
@@ -25,10 +26,10 @@ mod tests;
 
 pub use clients::ClientMap;
 pub use flows::{StaleFlow, UdpEndpoints};
-pub use frame::{TABLE, control_plane_bypass};
+pub use frame::{TABLE, control_plane_bypass, dns_rules};
 pub use frontends::PROXY_LABELS;
 pub use health::HealthCheck;
 pub use limits::ServiceLimitError;
 pub use ruleset::{Ruleset, RulesetChange};
-pub use settings::ProxySettings;
+pub use settings::{DnsRedirect, ProxySettings};
 pub use structure::MASQUERADE_MARK;

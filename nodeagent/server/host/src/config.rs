@@ -93,6 +93,9 @@ pub struct NodeAgentConfig {
     /// The addresses at which the agent serves DNS itself. A Service with endpoints at such an address takes
     /// precedence.
     pub own_dns: Vec<String>,
+    /// This program, if it runs the DNS server when it is started under that server's name.
+    /// Otherwise the server is a task, and ends with the agent.
+    pub dns_program: Option<PathBuf>,
     pub cluster_domain: String,
     /// The directory with the manifests of static pods.
     pub static_pods: Option<PathBuf>,
@@ -296,6 +299,7 @@ impl NodeAgentConfig {
             allowed_groups: vec!["system:masters".to_owned()],
             cluster_dns: vec!["10.96.0.10".to_owned()],
             own_dns: vec!["10.96.0.10".to_owned()],
+            dns_program: None,
             cluster_domain: "cluster.local".to_owned(),
             static_pods: None,
             shutdown_grace: Duration::from_secs(45),

@@ -39,6 +39,8 @@ pub struct Metrics {
     pub terminated_containers: IntCounterVec,
     pub evictions: IntCounterVec,
     pub preemptions: IntCounterVec,
+    pub dns_queries: IntCounterVec,
+    pub dns_upstream_failures: IntCounterVec,
     pub client_renewal_errors: IntCounter,
     pub server_renewal_errors: IntCounter,
     pub proxy_syncs: HistogramVec,
@@ -132,6 +134,16 @@ impl Metrics {
                 "kubelet_preemptions",
                 "Pods that the node has ended to admit a critical pod.",
                 &["preemption_signal"],
+            ),
+            dns_queries: counters(
+                "trireme_dns_queries_total",
+                "Queries to cluster DNS.",
+                &["outcome"],
+            ),
+            dns_upstream_failures: counters(
+                "trireme_dns_upstream_failures_total",
+                "Attempts to which an upstream name server didn't respond in time.",
+                &["server"],
             ),
             client_renewal_errors: counter(
                 "kubelet_certificate_manager_client_expiration_renew_errors",

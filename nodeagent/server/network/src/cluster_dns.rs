@@ -1,38 +1,43 @@
-//! Runs the cluster's DNS server in the agent. This module assigns the server's addresses to the node, and
-//! watches the ConfigMap with its settings: upstream name servers, hosts and aliases.
+//! Provides cluster DNS on the node: its addresses, the rules that lead to its server, and that server.
 //!
-//! While the part `dns` is off, the node has neither the addresses nor the sockets.
+//! While the part `dns` is off, the node has none of these.
 
-use crate::dns_server::{DnsServer, DnsServerConfig, Settings};
+mod session;
+mod succession;
+
+use crate::dns_server::DNS_PORT;
+use crate::dns_server::feed::{Sources, watch_settings};
+use crate::dns_server::protocol::Start;
 use crate::network_rules;
+use crate::nftables::{Nft, RulesetSink as _};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource as _;
-use kube::api::Api;
-use kube::runtime::watcher;
-use kubeclient::{EventKind, Informer, Store};
+use kubeclient::{EventKind, Store};
 use kuberules::built_in::{DNS_NAME, NAMESPACE, Part};
-use kuberules::dns_settings::INVALID;
-use nodeagent_core::DnsSettings;
-use nodeagent_server_host::host::network::addresses;
+use kuberules::dns_settings::{CustomNames, Forwarding, INVALID};
+use netlink::Flow;
+use nodeagent_core::{DnsRedirect, ProxySettings, dns_rules};
+use nodeagent_server_host::host::network::{addresses, tools};
 use nodeagent_server_host::tasks;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::rule_states::Rules;
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after a failure, such as a port that another DNS server still has.
+/// The pause after a failure, such as a port that another program has.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Serves cluster DNS while that part is on, until dropped. The node isn't ready while it fails.
-pub fn serve(context: Arc<Context>, slices: Store<EndpointSlice>) -> BoxFuture<'static, ()> {
+/// Serves cluster DNS while that part is on. The server goes on when this is dropped.
+/// The node isn't ready while it fails.
+pub fn serve(context: Arc<Context>, slices: Store<EndpointSlice>, nft: Nft) -> BoxFuture<'static, ()> {
     network_rules::set_pending(&context, Rules::Dns);
     Box::pin(tasks::supervise("DNS server", move || {
-        follow_switch(Arc::clone(&context), slices.clone())
+        follow_switch(Arc::clone(&context), slices.clone(), nft.clone())
     }))
 }
 
@@ -45,7 +50,7 @@ pub fn own_addresses(context: &Context) -> Vec<IpAddr> {
         .collect()
 }
 
-async fn follow_switch(context: Arc<Context>, slices: Store<EndpointSlice>) {
+async fn follow_switch(context: Arc<Context>, slices: Store<EndpointSlice>, nft: Nft) {
     loop {
         let mut is_on = context.switches.runs(Part::Dns);
         let own = own_addresses(&context);
@@ -57,7 +62,7 @@ async fn follow_switch(context: Arc<Context>, slices: Store<EndpointSlice>) {
         tokio::select! {
             biased;
             () = switched => {}
-            failed = serve_at(&context, slices.clone(), &own) => {
+            failed = serve_at(&context, slices.clone(), &nft, &own) => {
                 network_rules::report(&context, Rules::Dns, &failed);
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -66,52 +71,88 @@ async fn follow_switch(context: Arc<Context>, slices: Store<EndpointSlice>) {
 }
 
 /// Serves at exactly these addresses. Returns only after a failure.
-async fn serve_at(context: &Context, slices: Store<EndpointSlice>, own: &[IpAddr]) -> io::Result<()> {
-    let report_success = || network_rules::report(context, Rules::Dns, &io::Result::Ok(()));
+async fn serve_at(
+    context: &Context,
+    slices: Store<EndpointSlice>,
+    nft: &Nft,
+    own: &[IpAddr],
+) -> io::Result<()> {
     addresses::claim(own).await?;
     if own.is_empty() {
         // The node must not become ready before it knows that it needs no server.
         if !context.switches.known(Part::Dns).await || context.config.own_dns.is_empty() {
-            report_success();
+            context.network_health.set_name_servers(None);
+            succession::stop_all(context).await?;
+            network_rules::report(context, Rules::Dns, &io::Result::Ok(()));
         }
         return std::future::pending().await;
     }
-    let mut machine = context.dns.subscribe();
-    let configure = |machine: &DnsSettings| {
-        DnsServerConfig::new(
-            &context.config.own_dns,
-            &machine.cluster_domain,
-            &machine.node.servers,
-        )
+    let start = Start {
+        domain: context.config.cluster_domain.clone(),
+        addresses: own
+            .iter()
+            .map(|address| SocketAddr::new(*address, DNS_PORT))
+            .collect(),
+        handover: context.config.run_dir.join("dns.sock"),
     };
-    let config = configure(&machine.borrow_and_update());
-    let server = DnsServer::new(config, context.services.clone(), slices, context.env.clone());
-    let settings = server.settings();
-    let serving = server.listen().await?;
-    report_success();
-    let watch_machine = async {
-        while machine.changed().await.is_ok() {
-            settings.set_defaults(configure(&machine.borrow_and_update()).upstreams);
-        }
+    let settings = watch_settings(&context.client, &context.env);
+    let sources = Sources {
+        services: context.services.clone(),
+        slices,
+        settings: settings.store().clone(),
     };
-    tokio::join!(serving, watch_machine, watch_config_map(context, &settings));
+    let sockets = succession::sockets(context, &start).await?;
+    // The service proxy writes the same rules and reports a failure, but only once an API server responds.
+    if let Err(error) = redirect(context, nft, start.addresses.clone()).await {
+        tracing::warn!(%error, "failed to redirect DNS queries");
+    }
+    tokio::select! {
+        biased;
+        failed = succession::keep_running(context, &start, &sockets, &sources) => failed,
+        never = report_mistakes(context, &sources.settings) => match never {},
+    }
+}
+
+async fn redirect(context: &Context, nft: &Nft, addresses: Vec<SocketAddr>) -> io::Result<()> {
+    let dns_redirect = nft.dns_redirect();
+    let mut rules = String::new();
+    for family in context.config.families() {
+        rules.push_str(&dns_rules(&ProxySettings {
+            family,
+            served_locally: addresses.iter().map(SocketAddr::ip).collect(),
+            dns_redirect,
+            ..ProxySettings::default()
+        }));
+    }
+    nft.apply(&rules).await?;
+    if dns_redirect == DnsRedirect::Nat {
+        // NAT applies only to new flows, and clients such as nginx keep theirs.
+        let is_untranslated = move |flow: &Flow| addresses.contains(&flow.reply_source);
+        netlink::call(tools::TIMEOUT, move |kernel| {
+            kernel.delete_flows(&is_untranslated)
+        })
+        .await?;
+    }
     Ok(())
 }
 
-async fn watch_config_map(context: &Context, settings: &Settings) {
-    let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), NAMESPACE);
-    let selection = watcher::Config::default().fields(&format!("metadata.name={DNS_NAME}"));
-    let informer = Informer::new(maps, selection, &context.env);
-    let mut changes = informer.subscribe();
+async fn report_mistakes(context: &Context, settings: &Store<ConfigMap>) -> Infallible {
+    let mut changes = settings.subscribe();
     loop {
         let map = changes.recv().await.new.unwrap_or_default();
-        match settings.set(map.data.as_ref().unwrap_or(&BTreeMap::new())) {
-            Ok(()) => tracing::info!("using the DNS settings of the ConfigMap {NAMESPACE}/{DNS_NAME}"),
-            Err(error) => {
+        let data = map.data.clone().unwrap_or_default();
+        let of_servers = Forwarding::default()
+            .update(&data)
+            .first()
+            .map(ToString::to_string);
+        let (_, of_names) = CustomNames::parse(&data, &context.config.cluster_domain);
+        match of_servers.or_else(|| of_names.first().map(ToString::to_string)) {
+            None => tracing::info!("using the DNS settings of the ConfigMap {NAMESPACE}/{DNS_NAME}"),
+            Some(error) => {
                 tracing::warn!(%error, "failed to apply all of the ConfigMap {NAMESPACE}/{DNS_NAME}");
-                let object = map.object_ref(&());
-                let kind = EventKind::Warning;
-                context.recorder.event(object, kind, INVALID, error.to_string());
+                context
+                    .recorder
+                    .event(map.object_ref(&()), EventKind::Warning, INVALID, error);
             }
         }
     }

@@ -1,185 +1,161 @@
-//! The node-local cluster DNS server. It answers cluster names from memory, and forwards all others to the
-//! node's resolvers or to those configured for the cluster.
+//! The node's server for cluster DNS. It answers cluster names from memory, and forwards all others.
 //!
-//! Every node serves the cluster DNS address itself, so a lookup needs no network hop and doesn't
-//! depend on other nodes.
-//!
-//! Invariants:
-//! - Until Services and endpoints are synced, cluster names get SERVFAIL and not NXDOMAIN, which
-//!   clients would cache.
-//! - An unresponsive resolver is skipped for a while, so that it doesn't slow down every query.
+//! It runs in a process that outlives the agent. The agent that has started it sends it the zone. Without
+//! that agent, it watches the API itself until a successor has taken over its sockets.
 
-mod records;
+pub(crate) mod feed;
+mod name_server;
+mod orphan;
+pub(crate) mod protocol;
+mod resolver;
+pub(crate) mod sockets;
 mod tcp;
 mod udp;
 mod upstream;
+mod wire;
 
-use futures::future::{join, join_all};
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kubeclient::Store;
-use nodeagent_core::{DnsOutcome, DnsZone, finish_chase, respond, server_failure};
-use parking_lot::RwLock;
-use records::sync_zone;
-use std::collections::BTreeMap;
+use futures::future::{BoxFuture, join_all};
+use nodeagent_server_host::tasks::supervise;
+use protocol::{ApiAccess, HEARTBEAT, Receiver, Start, Update, send};
+use resolver::Resolver;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use sockets::Sockets;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd as _;
+use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use support::Env;
-use upstream::{Transport, Upstream};
+use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 pub const DNS_PORT: u16 = 53;
+/// The name under which the agent starts the server's program.
+pub const DNS_PROGRAM: &str = "trireme-dns";
+/// An agent that is silent for this long hangs.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server that ends waits for the queries that it has accepted.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Listen addresses and upstream resolvers.
-#[derive(Debug, Clone)]
-pub struct DnsServerConfig {
-    /// The addresses to listen on. They must be assigned to the node.
-    pub listen: Vec<SocketAddr>,
-    /// The cluster domain, such as `cluster.local`.
-    pub domain: String,
-    /// The node's own resolvers, in the order in which they are asked.
-    pub upstreams: Vec<SocketAddr>,
+/// Runs the server's process, whose standard output is its connection to the agent.
+///
+/// It has no log, because a write could block while no agent reads it. The agent logs its reports.
+pub fn run_dns_process() -> ExitCode {
+    let Err(error) = run_process() else {
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("failed to serve DNS: {error}");
+    ExitCode::FAILURE
 }
 
-impl DnsServerConfig {
-    /// Configures a server that listens on port 53 of the `cluster_dns` addresses and forwards to
-    /// `nameservers`. Name servers that are among the listen addresses are left out.
-    pub fn new(cluster_dns: &[String], domain: &str, nameservers: &[String]) -> Self {
-        let parse =
-            |texts: &[String]| -> Vec<IpAddr> { texts.iter().filter_map(|text| text.parse().ok()).collect() };
-        let own = parse(cluster_dns);
-        let others = parse(nameservers)
-            .into_iter()
-            .filter(|address| !own.contains(address));
-        Self {
-            upstreams: others.map(|address| SocketAddr::new(address, DNS_PORT)).collect(),
-            listen: own
-                .iter()
-                .map(|address| SocketAddr::new(*address, DNS_PORT))
-                .collect(),
-            domain: domain.to_owned(),
-        }
-    }
+fn run_process() -> io::Result<()> {
+    rustix::thread::set_name(c"trireme-dns")?;
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    let _stays_lower = setrlimit(Resource::Nofile, files);
+    let agent = std::os::unix::net::UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
+    agent.set_nonblocking(true)?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(2).enable_all().build()?;
+    let result = runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate())?;
+        let stop = CancellationToken::new();
+        let guard = stop.clone().drop_guard();
+        support::spawn(async move {
+            terminate.recv().await;
+            drop(guard);
+        });
+        run(UnixStream::from_std(agent)?, Env::production(), stop).await
+    });
+    runtime.shutdown_background();
+    result
 }
 
-/// The DNS server of one node.
-pub struct DnsServer {
-    shared: Arc<Shared>,
-    listen: Vec<SocketAddr>,
+/// Serves until `stop` is cancelled or another server has taken over.
+pub(crate) fn run(
+    agent: UnixStream,
     env: Env,
+    stop: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(serve(agent, env, stop))
 }
 
-/// A handle for changing the settings of a running server.
-#[derive(Clone)]
-pub struct Settings(Arc<Shared>);
-
-impl Settings {
-    /// Applies the data of the ConfigMap `kube-dns`.
-    ///
-    /// # Errors
-    /// Returns the first mistake. Everything that is valid has been applied nevertheless.
-    pub fn set(&self, data: &BTreeMap<String, String>) -> anyhow::Result<()> {
-        let named = self.0.zone.write().set_custom_names(data);
-        let forwarded = self
-            .0
-            .upstream
-            .set_forwarding(data)
-            .into_iter()
-            .map(anyhow::Error::from);
-        let mut mistakes = forwarded.chain(named.into_iter().map(anyhow::Error::from));
-        mistakes.next().map_or(Ok(()), Err)
-    }
-
-    /// Replaces the node's own resolvers.
-    pub fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
-        self.0.upstream.set_defaults(resolvers);
-    }
-}
-
-/// The state that all queries share.
-struct Shared {
-    zone: RwLock<DnsZone>,
-    /// Whether the zone has the first lists of Services and EndpointSlices.
-    is_complete: AtomicBool,
-    services: Store<Service>,
-    slices: Store<EndpointSlice>,
-    upstream: Upstream,
-}
-
-impl DnsServer {
-    /// Creates a server that reads from existing informer caches.
-    pub fn new(
-        config: DnsServerConfig,
-        services: Store<Service>,
-        slices: Store<EndpointSlice>,
-        env: Env,
-    ) -> Self {
-        let addresses = config.listen.iter().map(SocketAddr::ip).collect();
-        Self {
-            shared: Arc::new(Shared {
-                zone: RwLock::new(DnsZone::new(&config.domain).served_at(addresses)),
-                is_complete: AtomicBool::new(false),
-                services,
-                slices,
-                upstream: Upstream::new(config.upstreams, config.listen.clone(), &env),
-            }),
-            listen: config.listen,
-            env,
+async fn serve(agent: UnixStream, env: Env, stop: CancellationToken) -> io::Result<()> {
+    let sockets = Sockets::receive(&agent).await?;
+    let (updates, reports) = agent.into_split();
+    let mut updates = Receiver::new(updates);
+    let start: Start = updates.next().await?;
+    let resolver = Arc::new(Resolver::new(&start, &env));
+    let mut api = None;
+    // The sockets are shared, so the predecessor must get all queries until the zone is here.
+    take_updates(&mut updates, &resolver, &mut api).await?;
+    let listeners = sockets.listen()?;
+    let serving = join_all(listeners.iter().map(|(datagrams, connections)| {
+        futures::future::join(
+            tcp::serve(connections, &resolver, &stop),
+            udp::serve(datagrams, &resolver),
+        )
+    }));
+    let reporting = async {
+        let mut reports = reports;
+        while send(&mut reports, &[resolver.report()]).await.is_ok() {
+            sleep(HEARTBEAT).await;
         }
-    }
-
-    pub fn settings(&self) -> Settings {
-        Settings(Arc::clone(&self.shared))
-    }
-
-    /// Opens the sockets, and returns a future that serves UDP and TCP until it is dropped.
-    pub async fn listen(self) -> io::Result<impl Future<Output = ()>> {
-        let mut servers = Vec::new();
-        for address in &self.listen {
-            // This is always a real socket, because simulated networks support only TCP.
-            let socket = tokio::net::UdpSocket::bind(*address).await?;
-            let listener = self.env.net.listen(&address.to_string()).await?;
-            servers.push(join(
-                udp::serve(socket, Arc::clone(&self.shared)),
-                tcp::serve(listener, Arc::clone(&self.shared)),
-            ));
+    };
+    let (fed, is_fed) = tokio::sync::oneshot::channel::<()>();
+    let _following = {
+        let resolver = Arc::clone(&resolver);
+        let start = start.clone();
+        // This has its own task, so that a long list delays no query.
+        let task = support::panics::spawn("DNS update", async move {
+            while let Ok(Ok(())) =
+                timeout(AGENT_TIMEOUT, take_updates(&mut updates, &resolver, &mut api)).await
+            {}
+            drop((fed, updates));
+            supervise("DNS update", || {
+                orphan::watch(api.as_ref(), &start, &resolver, &env)
+            })
+            .await;
+        });
+        AbortOnDropHandle::new(task)
+    };
+    let displaced = async {
+        // An agent that gets no reports starts a successor.
+        tokio::select! {
+            biased;
+            _ = is_fed => {}
+            () = reporting => {}
         }
-        let records = sync_zone(
-            Arc::clone(&self.shared),
-            self.shared.services.subscribe(),
-            self.shared.slices.subscribe(),
-        );
-        tracing::info!(listen = ?self.listen, "serving cluster DNS");
-        // Run the server loops in the caller's task, so that a panic in any loop reaches the caller.
-        Ok(async move {
-            join(records, join_all(servers)).await;
-        })
+        orphan::displaced(&start, &resolver).await;
+    };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = sockets.offer(&start.handover) => {}
+        () = displaced => {}
+        _ = serving => {}
     }
+    stop.cancel();
+    resolver.pending.close();
+    let _late = timeout(DRAIN_TIMEOUT, resolver.pending.wait()).await;
+    Ok(())
 }
 
-impl Shared {
-    /// Returns the response to a query, or `None` if the message must be ignored.
-    async fn handle(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let over_udp = transport == Transport::Udp;
-        let known = self.is_complete.load(Ordering::Acquire);
-        let outcome = {
-            let zone = self.zone.read();
-            respond(&zone, query, over_udp)
-        };
-        match outcome {
-            DnsOutcome::Ignore => None,
-            DnsOutcome::Forward => match self.upstream.forward(query, transport).await {
-                Some(response) => Some(response),
-                None => server_failure(query),
-            },
-            _ if !known => server_failure(query),
-            DnsOutcome::Reply(reply) => Some(reply),
-            DnsOutcome::Chase { query: next, reply } => {
-                let answer = self.upstream.forward(&next, transport).await;
-                let whole = answer.and_then(|answer| finish_chase(query, &reply, &answer, over_udp));
-                whole.or_else(|| server_failure(query))
-            }
+/// Applies the agent's updates up to its next heartbeat.
+async fn take_updates(
+    updates: &mut Receiver,
+    resolver: &Resolver,
+    api: &mut Option<ApiAccess>,
+) -> io::Result<()> {
+    loop {
+        match updates.next().await? {
+            Update::Cluster(change) => resolver.apply(change),
+            Update::NameServers(servers) => resolver.upstream.set_defaults(servers),
+            Update::Api(access) => *api = Some(access),
+            Update::Heartbeat => return Ok(()),
         }
     }
 }

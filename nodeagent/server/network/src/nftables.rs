@@ -9,7 +9,7 @@ pub use nft::Nft;
 
 use async_trait::async_trait;
 use netlink::Flow;
-use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
+use nodeagent_core::{BridgePort, ClientMap, DnsRedirect, Family, RulesetChange, StaleFlow, Watched};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
@@ -62,6 +62,11 @@ pub trait RulesetSink: Send + Sync + 'static {
     /// When no port is known for the sandbox.
     async fn bridge_port(&self, _sandbox_id: &str) -> io::Result<Option<BridgePort>> {
         Ok(None)
+    }
+
+    /// The best redirect that the kernel accepts.
+    fn dns_redirect(&self) -> DnsRedirect {
+        DnsRedirect::default()
     }
 
     /// Makes packets between two ports of a bridge pass through netfilter.

@@ -16,6 +16,8 @@ mod flows;
 mod health;
 mod table;
 
+pub use health::{NODE_PORT as PROXY_HEALTH_PORT, STATUS_PORT as PROXY_STATUS_PORT};
+
 use crate::network_rules::{self, RejectionEvents};
 use crate::nftables::{RECHECK_INTERVAL, RulesetSink};
 use futures::future::BoxFuture;
@@ -131,6 +133,7 @@ impl ServiceProxy {
                 Family::V6 => config.service_cidr_v6.map(IpNet::V6),
             },
             served_locally: served_locally.clone(),
+            dns_redirect: sink.dns_redirect(),
         });
         Self {
             serves,

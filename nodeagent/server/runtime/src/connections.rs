@@ -82,6 +82,15 @@ impl Connections {
         self.first.handle.servers()
     }
 
+    /// Returns the settings for another client, with the current servers and credentials.
+    pub fn config(&self) -> ClientConfig {
+        let further = self.further.lock();
+        let mut config = further.config.clone();
+        config.servers.retain(|server| !further.learned.contains(server));
+        config.servers.extend_from_slice(&further.learned);
+        config
+    }
+
     /// Reserves room for a watch, on a new connection if the others are full.
     pub fn watch_slot(&self) -> Result<WatchSlot, ClientError> {
         let mut further = self.further.lock();

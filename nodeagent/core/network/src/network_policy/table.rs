@@ -7,6 +7,7 @@ use super::peers::{Peers, member};
 use super::selection::{Direction, Selection};
 use super::{PolicyInput, PolicyPlan, TABLE, dispatch, replacement};
 use crate::family::Family;
+use crate::host_ports::DNS_LISTEN_PORT;
 use crate::owners::OVERLAY_PORT;
 use crate::pod_routes::OVERLAY_ID;
 use std::collections::BTreeMap;
@@ -163,7 +164,7 @@ fn hooks(input: &PolicyInput, family: Family) -> String {
     for server in input.dns.iter().filter(|server| family.has(**server)) {
         let _ = writeln!(
             dns,
-            "{ip} daddr {server} meta l4proto {{ tcp, udp }} th dport 53 accept"
+            "{ip} daddr {server} meta l4proto {{ tcp, udp }} th dport {{ 53, {DNS_LISTEN_PORT} }} accept"
         );
     }
     format!(

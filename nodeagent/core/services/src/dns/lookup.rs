@@ -89,6 +89,18 @@ impl DnsZone {
         }
     }
 
+    /// Whether a name outside the zone is probably a search for one inside, such as `web-0.web` before that
+    /// pod is ready, or a reverse lookup.
+    pub fn may_be_meant(&self, labels: &[String]) -> bool {
+        let [_, .., last] = labels else {
+            return true;
+        };
+        let mut namespaces = self.services.iter();
+        last == "arpa"
+            || labels.iter().any(|label| label == "svc")
+            || namespaces.any(|(namespace, services)| namespace == last || services.contains_key(last))
+    }
+
     /// Whether a name is in the cluster's domain.
     pub(super) fn contains(&self, labels: &[&str]) -> bool {
         let split = labels.len().checked_sub(self.domain.len());

@@ -156,9 +156,18 @@ pub fn finish_chase(query: &[u8], reply: &[u8], answer: &[u8], over_udp: bool) -
 
 /// Builds a SERVFAIL response to `query`.
 pub fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
+    error_response(query, ResponseCode::ServFail)
+}
+
+/// Builds a REFUSED response to `query`.
+pub fn refusal(query: &[u8]) -> Option<Vec<u8>> {
+    error_response(query, ResponseCode::Refused)
+}
+
+fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
     let mut reply = reply_to(&request);
-    reply.metadata.response_code = ResponseCode::ServFail;
+    reply.metadata.response_code = code;
     reply.to_vec().ok()
 }
 

@@ -35,6 +35,26 @@ pub fn question_name(query: &[u8]) -> Option<Vec<String>> {
     }
 }
 
+/// Whether `response` has the ID and the question of `query`. A server may leave the question out of an error.
+pub fn answers_question(query: &[u8], response: &[u8]) -> bool {
+    let is_same = || {
+        let question = HEADER..question_end(query)? + 4;
+        Some(
+            response
+                .get(question.clone())?
+                .eq_ignore_ascii_case(query.get(question)?),
+        )
+    };
+    response.len() >= HEADER
+        && number(response, 0) == number(query, 0)
+        && (number(response, 4) == Some(0) || is_same() == Some(true))
+}
+
+/// Whether a response says SERVFAIL or REFUSED.
+pub fn is_server_error(response: &[u8]) -> bool {
+    response.get(3).is_some_and(|flags| matches!(flags & 0x0f, 2 | 5))
+}
+
 /// The position after the first question's name.
 pub(super) fn question_end(message: &[u8]) -> Option<usize> {
     skip_name(message, HEADER)

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kuberules::dns_settings::{CustomNameError, CustomNames};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub struct DnsZone {
     by_service: BTreeMap<String, BTreeSet<String>>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ServiceRecords {
     /// The cluster IPs. Empty for a headless Service.
     pub(super) addresses: Vec<IpAddr>,
@@ -32,7 +33,7 @@ pub(super) struct ServiceRecords {
     pub(super) ports: Vec<PortRecord>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct PortRecord {
     pub(super) name: String,
     /// The protocol in lower case.
@@ -56,6 +57,43 @@ pub(super) struct EndpointRecord {
     /// The sorted ports. A slice's endpoints share one list, because there may be thousands of
     /// ports and endpoints.
     pub(super) ports: Arc<[PortRecord]>,
+}
+
+/// What a zone needs to know of a changed or deleted object.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ZoneChange {
+    key: String,
+    content: Content,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Content {
+    Service(Option<ServiceRecords>),
+    Slice(Option<ReadyAddresses>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ReadyAddresses {
+    service: String,
+    ports: Arc<[PortRecord]>,
+    /// Each address with its label.
+    addresses: BTreeSet<(IpAddr, String)>,
+}
+
+impl ZoneChange {
+    pub fn service(key: &str, service: Option<&Service>) -> Self {
+        Self {
+            key: key.to_owned(),
+            content: Content::Service(service.map(service_records)),
+        }
+    }
+
+    pub fn slice(key: &str, slice: Option<&EndpointSlice>) -> Self {
+        Self {
+            key: key.to_owned(),
+            content: Content::Slice(slice.and_then(ready_addresses)),
+        }
+    }
 }
 
 impl DnsZone {
@@ -96,29 +134,29 @@ impl DnsZone {
         mistakes
     }
 
+    pub fn apply(&mut self, ZoneChange { key, content }: ZoneChange) {
+        match content {
+            Content::Service(Some(records)) => self.insert_service(&key, records),
+            Content::Service(None) => self.remove_service(&key),
+            Content::Slice(Some(slice)) => self.insert_slice(&key, slice),
+            Content::Slice(None) => self.remove_slice(&key),
+        }
+    }
+
+    /// Takes the Services and endpoints of `other`. The hosts and aliases stay.
+    pub fn replace_records(&mut self, other: Self) {
+        let custom = std::mem::take(&mut self.custom);
+        *self = Self { custom, ..other };
+    }
+
     pub fn set_service(&mut self, key: &str, service: &Service) {
+        self.apply(ZoneChange::service(key, Some(service)));
+    }
+
+    fn insert_service(&mut self, key: &str, records: ServiceRecords) {
         let Some((namespace, name)) = key.split_once('/') else {
             return;
         };
-        let spec = service.spec.clone().unwrap_or_default();
-        let addresses = if spec.cluster_ips.as_ref().is_some_and(|ips| !ips.is_empty()) {
-            spec.cluster_ips.unwrap_or_default()
-        } else {
-            spec.cluster_ip.into_iter().collect()
-        };
-        let external = spec.type_.as_deref() == Some("ExternalName");
-        let mut records = ServiceRecords {
-            // The cluster IP "None" of a headless Service doesn't parse and is skipped.
-            addresses: addresses.iter().filter_map(|ip| ip.parse().ok()).collect(),
-            external_name: spec.external_name.filter(|_| external),
-            ports: spec
-                .ports
-                .into_iter()
-                .flatten()
-                .filter_map(|port| port_record(port.name, port.protocol, Some(port.port)))
-                .collect(),
-        };
-        records.ports.sort();
         self.services
             .entry(namespace.to_owned())
             .or_default()
@@ -138,49 +176,22 @@ impl DnsZone {
     }
 
     pub fn set_slice(&mut self, key: &str, slice: &EndpointSlice) {
+        self.apply(ZoneChange::slice(key, Some(slice)));
+    }
+
+    fn insert_slice(&mut self, key: &str, slice: ReadyAddresses) {
         self.remove_slice(key);
-        let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
-        let labels = slice.metadata.labels.as_ref();
-        let Some(service) = labels.and_then(|labels| labels.get("kubernetes.io/service-name")) else {
-            return;
-        };
-        let mut ports: Vec<PortRecord> = slice
-            .ports
-            .iter()
-            .flatten()
-            .filter_map(|port| port_record(port.name.clone(), port.protocol.clone(), port.port))
-            .collect();
-        ports.sort();
-        let ports: Arc<[PortRecord]> = ports.into();
-        let mut addresses = BTreeSet::new();
-        for endpoint in slice.endpoints.iter().flatten() {
-            // An unset condition counts as ready. With `publishNotReadyAddresses`, endpoints are already
-            // marked as ready.
-            let ready = endpoint
-                .conditions
-                .as_ref()
-                .and_then(|conditions| conditions.ready);
-            if ready == Some(false) {
-                continue;
-            }
-            for address in &endpoint.addresses {
-                let Ok(address) = address.parse::<IpAddr>() else {
-                    continue;
-                };
-                let label = match endpoint.hostname.as_deref() {
-                    Some(hostname) if !hostname.is_empty() => hostname.to_ascii_lowercase(),
-                    _ => dashed(address),
-                };
-                addresses.insert((address, label));
-            }
-        }
+        let ReadyAddresses {
+            service,
+            ports,
+            addresses,
+        } = slice;
         let record = |(address, label)| EndpointRecord {
             address,
             label,
             ports: Arc::clone(&ports),
         };
         let endpoints = addresses.into_iter().map(record).collect();
-        let service = format!("{namespace}/{service}");
         self.by_service
             .entry(service.clone())
             .or_default()
@@ -233,6 +244,74 @@ impl DnsZone {
             found.map(|endpoint| (endpoint.label.as_str(), slice.service.as_str()))
         })
     }
+}
+
+fn service_records(service: &Service) -> ServiceRecords {
+    let spec = service.spec.clone().unwrap_or_default();
+    let addresses = if spec.cluster_ips.as_ref().is_some_and(|ips| !ips.is_empty()) {
+        spec.cluster_ips.unwrap_or_default()
+    } else {
+        spec.cluster_ip.into_iter().collect()
+    };
+    let external = spec.type_.as_deref() == Some("ExternalName");
+    let mut records = ServiceRecords {
+        // The cluster IP "None" of a headless Service doesn't parse and is skipped.
+        addresses: addresses.iter().filter_map(|ip| ip.parse().ok()).collect(),
+        external_name: spec.external_name.filter(|_| external),
+        ports: spec
+            .ports
+            .into_iter()
+            .flatten()
+            .filter_map(|port| port_record(port.name, port.protocol, Some(port.port)))
+            .collect(),
+    };
+    records.ports.sort();
+    records
+}
+
+/// Returns `None` for a slice that belongs to no Service.
+fn ready_addresses(slice: &EndpointSlice) -> Option<ReadyAddresses> {
+    let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
+    let service = slice
+        .metadata
+        .labels
+        .as_ref()?
+        .get("kubernetes.io/service-name")?;
+    let mut ports: Vec<PortRecord> = slice
+        .ports
+        .iter()
+        .flatten()
+        .filter_map(|port| port_record(port.name.clone(), port.protocol.clone(), port.port))
+        .collect();
+    ports.sort();
+    let ports: Arc<[PortRecord]> = ports.into();
+    let mut addresses = BTreeSet::new();
+    for endpoint in slice.endpoints.iter().flatten() {
+        // An unset condition counts as ready. With `publishNotReadyAddresses`, endpoints are already
+        // marked as ready.
+        let ready = endpoint
+            .conditions
+            .as_ref()
+            .and_then(|conditions| conditions.ready);
+        if ready == Some(false) {
+            continue;
+        }
+        for address in &endpoint.addresses {
+            let Ok(address) = address.parse::<IpAddr>() else {
+                continue;
+            };
+            let label = match endpoint.hostname.as_deref() {
+                Some(hostname) if !hostname.is_empty() => hostname.to_ascii_lowercase(),
+                _ => dashed(address),
+            };
+            addresses.insert((address, label));
+        }
+    }
+    Some(ReadyAddresses {
+        service: format!("{namespace}/{service}"),
+        ports,
+        addresses,
+    })
 }
 
 /// Formats an address as a DNS label, such as `10-0-0-1` or `fd00--1`.

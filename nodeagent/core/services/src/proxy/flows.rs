@@ -5,6 +5,7 @@
 //! when the Service has no endpoints or is gone, so that clients get an error instead of silence.
 
 use netlink::{Flow, Protocol};
+use nodeagent_network_core::DNS_LISTEN_PORT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -96,7 +97,8 @@ impl UdpEndpoints {
         let all = || shares.iter().filter_map(|(_, endpoints)| endpoints.as_ref());
         if all().all(BTreeSet::is_empty) {
             // Keep a flow that has no DNAT, because it goes to a server on the node itself.
-            return frontend != backend;
+            let is_own_dns = port == 53 && backend == (address, DNS_LISTEN_PORT).into();
+            return frontend != backend && !is_own_dns;
         }
         !all().any(|endpoints| endpoints.contains(&(backend.ip(), backend.port())))
     }

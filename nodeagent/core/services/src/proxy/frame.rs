@@ -1,5 +1,6 @@
 //! The fixed part of the proxy's table: its hooks, and the maps and sets that always exist.
 
+use super::dns_hooks::{self, Chain};
 use super::part::{
     ALLOWED, DROPPED, DROPPED_PORTS, HAIRPIN, INSIDE_NODE_PORTS, INSIDE_SERVICES, LIMITED, NODE_PORTS,
     REJECTED, REJECTED_PORTS, SERVICES,
@@ -51,7 +52,10 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
         nat_hook("prerouting", DNAT_PRIORITY, "dispatch"),
         nat_hook("output", DNAT_PRIORITY, "dispatch"),
         nat_hook("postrouting", SNAT_PRIORITY, "hide_source"),
-        own_dns_hooks(settings),
+        dns_hooks::chains(settings)
+            .iter()
+            .map(Chain::definition)
+            .collect(),
     ]
     .concat();
     format!(
@@ -116,28 +120,19 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
     (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())
 }
 
-/// Returns base chains that keep a pod's `hostPort` from taking the node's cluster DNS, whose
-/// address is a local one. They run before the rules for host ports. Translating a connection to
-/// its own destination ends the search.
-fn own_dns_hooks(settings: &ProxySettings) -> String {
-    let ip = settings.family.header();
-    let own = settings
-        .served_locally
-        .iter()
-        .filter(|address| settings.family.has(**address));
-    let rules = Vec::from_iter(own.map(|address| {
-        let query = format!("{ip} daddr {address} meta l4proto {{ tcp, udp }} th dport 53");
-        format!("{query} jump dispatch\n{query} dnat to {address}\n")
-    }))
-    .concat();
-    if rules.is_empty() {
-        return rules;
-    }
-    let priority = DNAT_PRIORITY - 1;
-    let chain = |hook| {
-        format!("chain {hook}_dns {{\ntype nat hook {hook} priority {priority}; policy accept;\n{rules}}}\n")
+/// Returns an `nft` transaction that writes only the rules for the node's DNS server.
+/// The table may be missing, or be that of an earlier release.
+pub fn dns_rules(settings: &ProxySettings) -> String {
+    let table = format!("{} {TABLE}", settings.family.header());
+    let replace = |chain: Chain| {
+        let Chain { name, hook, .. } = chain;
+        format!(
+            "add table {table}\nadd chain {table} dispatch\nadd chain {table} {name} {{ type {hook}; }}\n\
+             flush chain {table} {name}\ntable {table} {{\n{}}}\n",
+            chain.definition()
+        )
     };
-    ["prerouting", "output"].map(chain).concat()
+    dns_hooks::chains(settings).into_iter().map(replace).collect()
 }
 
 /// Returns two base chains that send the first packet of a connection to `chain`.

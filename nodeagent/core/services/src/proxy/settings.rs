@@ -19,4 +19,16 @@ pub struct ProxySettings {
     /// Addresses that the node serves itself, namely cluster DNS.
     /// Traffic to such an address goes to a Service only while that Service has endpoints.
     pub served_locally: Vec<IpAddr>,
+    pub dns_redirect: DnsRedirect,
+}
+
+/// How queries get from port 53 to the port of the node's DNS server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DnsRedirect {
+    /// The port changes after all filters, and changes back before them. So firewalls, the policies of
+    /// network plugins and connection tracking only ever see port 53.
+    #[default]
+    Stateless,
+    /// For user namespaces, in which recent kernels don't let rules edit packets.
+    Nat,
 }

@@ -35,7 +35,7 @@ fn settings() -> ProxySettings {
         zone: Some("a".to_owned()),
         cluster_cidr: "10.244.0.0/16".parse().ok(),
         service_cidr: "10.96.0.0/16".parse().ok(),
-        served_locally: Vec::new(),
+        ..ProxySettings::default()
     }
 }
 

@@ -1,71 +1,66 @@
-//! DNS over TCP, where each message is prefixed with its length.
+//! Serves DNS over TCP.
 
-use super::Shared;
-use super::upstream::Transport;
+use super::resolver::{Answer, Resolver};
+use super::wire::{Transport, read_message, write_message};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{BoxedIo, Listener};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use support::{BoxedIo, panics};
+use tokio::net::TcpListener;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-/// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
-const MAX_CONNECTIONS: usize = 128;
+/// Beyond this, the oldest connection is closed. So those that wait never keep a new client out.
+const MAX_CONNECTIONS: usize = 1024;
 /// A connection that is idle for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same, once the server is ending.
+const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+pub(super) async fn serve(listener: &TcpListener, resolver: &Arc<Resolver>, stop: &CancellationToken) {
+    let mut open: VecDeque<AbortHandle> = VecDeque::new();
     loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-            return;
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
         };
-        match listener.accept().await {
-            Ok((stream, client)) => {
-                let shared = Arc::clone(&shared);
-                support::panics::spawn("DNS query", async move {
-                    if let Err(error) = serve_connection(stream, &shared).await {
-                        tracing::debug!(%client, %error, "a DNS connection ended with an error");
-                    }
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                tracing::debug!(%error, "failed to accept a DNS connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+        open.retain(|task| !task.is_finished());
+        if open.len() >= MAX_CONNECTIONS
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
         }
+        let _only_slower = stream.set_nodelay(true);
+        let serving = serve_connection(Box::new(stream), Arc::clone(resolver), stop.clone());
+        open.push_back(panics::spawn("DNS query", resolver.pending.track_future(serving)).abort_handle());
     }
 }
 
-async fn serve_connection(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
+async fn serve_connection(
+    mut stream: BoxedIo,
+    resolver: Arc<Resolver>,
+    stop: CancellationToken,
+) -> io::Result<()> {
     loop {
-        let query = match timeout(IDLE_TIMEOUT, read_message(&mut stream)).await {
-            Ok(Ok(query)) => query,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Ok(Err(error)) => return Err(error),
-            Err(_) => return Ok(()),
+        let ending = async {
+            stop.cancelled().await;
+            sleep(LAST_IDLE_TIMEOUT).await;
         };
-        let Some(response) = shared.handle(&query, Transport::Tcp).await else {
+        let query = tokio::select! {
+            biased;
+            query = timeout(IDLE_TIMEOUT, read_message(&mut stream)) => query??,
+            () = ending => return Ok(()),
+        };
+        let response = match resolver.answer(&query, Transport::Tcp) {
+            Answer::Now(response) => response,
+            Answer::Later(response) => response.await,
+        };
+        let Some(response) = response else {
             return Ok(());
         };
         timeout(IDLE_TIMEOUT, write_message(&mut stream, &response)).await??;
     }
-}
-
-pub(super) async fn read_message(stream: &mut BoxedIo) -> io::Result<Vec<u8>> {
-    let length = stream.read_u16().await?;
-    let mut message = vec![0; usize::from(length)];
-    stream.read_exact(&mut message).await?;
-    Ok(message)
-}
-
-pub(super) async fn write_message(stream: &mut BoxedIo, message: &[u8]) -> io::Result<()> {
-    let length = u16::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidData)?;
-    let mut framed = Vec::with_capacity(message.len() + 2);
-    framed.extend_from_slice(&length.to_be_bytes());
-    framed.extend_from_slice(message);
-    stream.write_all(&framed).await?;
-    stream.flush().await
 }

@@ -1,157 +1,83 @@
-//! Tests with real sockets on loopback: cluster names, forwarded names, and unresponsive resolvers.
+//! Tests with real sockets on loopback, which play the agent, the clients and the name servers.
 
-use super::upstream::{Transport, Upstream};
-use super::{DnsServerConfig, Shared, sync_zone, tcp, udp};
-use k8s_openapi::api::core::v1::Service;
+use super::feed::Sources;
+use super::protocol::{Change, Outcome, Receiver, Report, Start, Update, send};
+use super::resolver::{Answer, Resolver};
+use super::sockets::Sockets;
+use super::upstream::MAX_WAITING;
+use super::wire::{Transport, exchange, query_for};
 use kubeclient::Writer;
-use nodeagent_core::DnsZone;
-use parking_lot::RwLock;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use support::Env;
-use tokio::net::UdpSocket;
+use tokio::net::{UdpSocket, UnixStream};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 const DEADLINE: Duration = Duration::from_secs(30);
-
-/// Builds a query for the address of `name`, with ID 7.
-fn query(name: &str) -> Vec<u8> {
-    let mut bytes = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in name.split('.') {
-        bytes.push(u8::try_from(label.len()).expect("a short label"));
-        bytes.extend_from_slice(label.as_bytes());
-    }
-    bytes.extend_from_slice(&[0, 0, 1, 0, 1]);
-    bytes
-}
+const WEB: &str = "web.default.svc.cluster.local";
+const SERVFAIL: u8 = 2;
+const NXDOMAIN: u8 = 3;
+const REFUSED: u8 = 5;
 
 fn code(response: &[u8]) -> u8 {
     response[3] & 0x0f
 }
 
-struct World {
-    services: Writer<Service>,
-    shared: Arc<Shared>,
-    address: SocketAddr,
-    tasks: tokio::task::JoinSet<()>,
+fn start(directory: &Path) -> Start {
+    Start {
+        domain: "cluster.local".to_owned(),
+        addresses: Vec::new(),
+        handover: directory.join("dns.sock"),
+    }
 }
 
-async fn world(upstreams: Vec<SocketAddr>) -> World {
-    let env = Env::production();
-    let services = Writer::default();
-    let slices = Writer::default();
-    let shared = Arc::new(Shared {
-        zone: RwLock::new(DnsZone::new("cluster.local")),
-        is_complete: false.into(),
+/// Returns a complete zone with one Service.
+fn zone(name: &str, address: &str) -> Vec<Change> {
+    let (services, slices) = (Writer::default(), Writer::default());
+    let sources = Sources {
         services: services.store().clone(),
         slices: slices.store().clone(),
-        upstream: Upstream::new(upstreams, Vec::new(), &env),
-    });
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    let address = socket.local_addr().expect("an address");
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(udp::serve(socket, Arc::clone(&shared)));
-    tasks.spawn(sync_zone(
-        Arc::clone(&shared),
-        services.store().subscribe(),
-        slices.store().subscribe(),
-    ));
+        settings: Writer::default().store().clone(),
+    };
+    let mut feed = sources.feed();
     slices.replace(Vec::new());
-    World {
-        services,
-        shared,
-        address,
-        tasks,
+    assert!(feed.take().is_empty(), "complete without the Services");
+    let service = json!({"metadata": {"namespace": "default", "name": name}, "spec": {"clusterIP": address}});
+    services.replace(vec![serde_json::from_value(service).expect("a Service")]);
+    feed.take()
+}
+
+fn resolver(servers: &[SocketAddr]) -> Arc<Resolver> {
+    let resolver = Resolver::new(&start(Path::new("")), &Env::production());
+    resolver.upstream.set_defaults(servers.to_vec());
+    Arc::new(resolver)
+}
+
+fn settings(key: &str, value: &str) -> Change {
+    Change::Settings([(key.to_owned(), value.to_owned())].into())
+}
+
+async fn response(answer: Answer) -> Vec<u8> {
+    match answer {
+        Answer::Now(response) => response,
+        Answer::Later(response) => response.await,
     }
+    .expect("a response")
 }
 
-async fn ask(server: SocketAddr, name: &str) -> Vec<u8> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    socket.send_to(&query(name), server).await.expect("sent");
-    let mut buffer = vec![0; 512];
-    let received = timeout(DEADLINE, socket.recv(&mut buffer))
-        .await
-        .expect("in time");
-    buffer.truncate(received.expect("a response"));
-    buffer
+async fn ask(resolver: &Arc<Resolver>, name: &str) -> Vec<u8> {
+    response(resolver.answer(&query_for(name), Transport::Udp)).await
 }
 
-#[tokio::test]
-async fn names_of_the_cluster_are_rejected_until_known_and_then_answered_on_both_transports() {
-    let mut world = world(Vec::new()).await;
-    let name = "web.default.svc.cluster.local";
-    assert_eq!(
-        code(&ask(world.address, name).await),
-        2,
-        "not denied before the list is there"
-    );
-    let service =
-        json!({"metadata": {"namespace": "default", "name": "web"}, "spec": {"clusterIP": "10.96.0.5"}});
-    world
-        .services
-        .replace(vec![serde_json::from_value(service).expect("a service")]);
-    let answered = timeout(DEADLINE, async {
-        loop {
-            let response = ask(world.address, name).await;
-            if code(&response) == 0 {
-                return response;
-            }
-        }
-    });
-    let response = answered.await.expect("in time");
-    assert_eq!(&response[..2], [0, 7]);
-    assert!(response.windows(4).any(|bytes| bytes == [10, 96, 0, 5]));
-
-    let env = Env::production();
-    let listener = env.net.listen("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("an address").to_string();
-    world.tasks.spawn(tcp::serve(listener, Arc::clone(&world.shared)));
-    let mut stream = env.net.connect(&address).await.expect("connected");
-    for _ in 0..2 {
-        tcp::write_message(&mut stream, &query(name)).await.expect("sent");
-        let response = timeout(DEADLINE, tcp::read_message(&mut stream))
-            .await
-            .expect("in time");
-        assert_eq!(code(&response.expect("a response")), 0);
-    }
-}
-
-#[tokio::test]
-async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_without_one() {
-    let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    let resolver = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    let upstreams = vec![
-        silent.local_addr().expect("an address"),
-        resolver.local_addr().expect("an address"),
-    ];
-    let echo = tokio::spawn(async move {
-        let mut buffer = vec![0; 512];
-        while let Ok((length, client)) = resolver.recv_from(&mut buffer).await {
-            buffer[2] |= 0x80;
-            let _ = resolver.send_to(&buffer[..length], client).await;
-        }
-    });
-    let first = world(upstreams).await;
-    let response = ask(first.address, "example.com").await;
-    assert_eq!(
-        (&response[..2], response[2] & 0x80, code(&response)),
-        (&[0, 7][..], 0x80, 0)
-    );
-    // The unresponsive resolver is skipped the second time.
-    let question = query("example.com");
-    let again = first.shared.upstream.forward(&question, Transport::Udp);
-    assert!(timeout(DEADLINE, again).await.expect("in time").is_some());
-    echo.abort();
-    let alone = world(Vec::new()).await;
-    assert_eq!(code(&ask(alone.address, "example.com").await), 2);
-}
-
-/// Starts a resolver that returns `address` for every name. Also returns its query counter.
-async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
+/// Starts a name server that ignores its first `lost` queries, and names that begin with `slow`. It gives all
+/// others the address 192.0.2.`host`. Also returns the number of its queries other than health checks.
+async fn name_server(host: u8, lost: usize) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let local = socket.local_addr().expect("an address");
     let asked = Arc::new(AtomicUsize::new(0));
@@ -159,74 +85,172 @@ async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     tokio::spawn(async move {
         let mut buffer = vec![0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
-            count.fetch_add(1, Ordering::Relaxed);
+            let before = count.fetch_add(usize::from(buffer[12] != 0), Ordering::Relaxed);
+            if before < lost || buffer[13..].starts_with(b"slow") {
+                continue;
+            }
             let mut response = buffer[..length].to_vec();
             (response[2], response[7]) = (0x81, 1);
-            // The name of the question, type A, class IN, 20 s.
-            response.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4]);
-            response.extend(address);
+            // The name of the question, type A, class IN, 30 s.
+            response.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 30, 0, 4, 192, 0, 2, host]);
             let _ = socket.send_to(&response, client).await;
         }
     });
     (local, asked)
 }
 
+/// Starts a server as an agent does, and leaves it without that agent.
+async fn orphan(
+    sockets: &Sockets,
+    start: &Start,
+    web: &str,
+    upstream: SocketAddr,
+) -> JoinHandle<std::io::Result<()>> {
+    let (ours, theirs) = UnixStream::pair().expect("a pair");
+    sockets.send(&ours).expect("sent");
+    let server = tokio::spawn(super::run(theirs, Env::production(), CancellationToken::new()));
+    let (reports, mut ours) = ours.into_split();
+    let mut updates = Vec::from_iter(zone("web", web).into_iter().map(Update::Cluster));
+    updates.extend([Update::NameServers(vec![upstream]), Update::Heartbeat]);
+    send(&mut ours, &[start]).await.expect("sent");
+    send(&mut ours, &updates).await.expect("sent");
+    let _: Report = Receiver::new(reports).next().await.expect("a report");
+    server
+}
+
 #[tokio::test]
-async fn a_domain_has_resolvers_of_its_own_and_answers_are_remembered() {
-    let (usual, usually_asked) = resolver([192, 0, 2, 1]).await;
-    let (special, specially_asked) = resolver([192, 0, 2, 2]).await;
-    let world = world(vec![usual]).await;
-    let stubs = format!(r#"{{"acme.local": ["{special}"]}}"#);
-    let data = BTreeMap::from([("stubDomains".to_owned(), stubs)]);
-    world.shared.upstream.set_forwarding(&data);
-    for _ in 0..3 {
-        assert!(
-            ask(world.address, "db.acme.local")
-                .await
-                .ends_with(&[192, 0, 2, 2])
-        );
-        assert!(ask(world.address, "example.com").await.ends_with(&[192, 0, 2, 1]));
-    }
-    let asked = [usually_asked, specially_asked].map(|count| count.load(Ordering::Relaxed));
-    assert_eq!(asked, [1, 1]);
-    // The resolvers have changed, so the cache is cleared.
-    world.shared.upstream.set_forwarding(&BTreeMap::new());
-    assert!(
-        ask(world.address, "db.acme.local")
+async fn a_server_outlives_its_agent_and_loses_no_query_to_its_successor() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let start = start(directory.path());
+    let sockets = Sockets::bind(&[([127, 0, 0, 1], 0).into()]).expect("ports");
+    let tcp = sockets.listen().expect("listeners")[0]
+        .1
+        .local_addr()
+        .expect("an address");
+    let client = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    client.connect(sockets.addresses()[0]).await.expect("a route");
+    let next_host = async || {
+        let mut buffer = [0; 512];
+        let length = timeout(DEADLINE, client.recv(&mut buffer))
             .await
-            .ends_with(&[192, 0, 2, 1])
-    );
+            .expect("in time");
+        buffer[length.expect("a response") - 1]
+    };
+    // Both queries wait for the first server. The external one is still open when that is replaced.
+    let (upstream, _) = name_server(9, 2).await;
+    for name in ["example.test", WEB] {
+        client.send(&query_for(name)).await.expect("sent");
+    }
+    let first = orphan(&sockets, &start, "10.96.0.5", upstream).await;
+    drop(sockets);
+    assert_eq!(next_host().await, 5);
+
+    let sockets = Sockets::fetch(&start.handover).await.expect("the sockets");
+    let _second = orphan(&sockets, &start, "10.96.0.6", upstream).await;
+    let ended = timeout(DEADLINE, first).await.expect("in time");
+    ended.expect("a task").expect("a clean end");
+    assert_eq!(next_host().await, 9);
+    let over_tcp = exchange(tcp, &query_for(WEB), Transport::Tcp, &Env::production()).await;
+    assert_eq!(over_tcp.expect("a response").last(), Some(&6));
+}
+
+#[tokio::test]
+async fn no_name_is_denied_before_the_zone_is_known_and_a_new_zone_keeps_the_hosts() {
+    let resolver = resolver(&[]);
+    let empty = || start(Path::new("")).empty_zone();
+    assert_eq!(code(&ask(&resolver, WEB).await), SERVFAIL);
+    resolver.apply(settings("hosts", "192.0.2.7 nas.test"));
+    resolver.replace(empty(), zone("web", "10.96.0.5"));
+    assert_eq!(ask(&resolver, WEB).await.last(), Some(&5));
+    resolver.replace(empty(), zone("db", "10.96.0.6"));
+    assert_eq!(code(&ask(&resolver, WEB).await), NXDOMAIN);
+    assert_eq!(ask(&resolver, "nas.test").await.last(), Some(&7));
+}
+
+#[tokio::test]
+async fn a_silent_server_is_reported_and_the_next_one_answers() {
+    let (silent, _) = name_server(1, usize::MAX).await;
+    let resolver = resolver(&[silent, name_server(2, 0).await.0]);
+    assert_eq!(ask(&resolver, "example.test").await.last(), Some(&2));
+    assert!(resolver.report().failures.contains_key(&silent));
+}
+
+#[tokio::test]
+async fn a_server_that_is_down_is_still_asked() {
+    // A connected socket refuses the datagrams of others.
+    let server = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let address = server.local_addr().expect("an address");
+    server.connect(address).await.expect("a route");
+    let resolver = resolver(&[address]);
+    for _ in 0..2 {
+        assert_eq!(code(&ask(&resolver, "example.test").await), SERVFAIL);
+        assert!(resolver.report().failures.contains_key(&address));
+    }
+}
+
+#[tokio::test]
+async fn waiting_queries_keep_out_neither_the_zone_nor_the_cache_nor_other_servers() {
+    let resolver = resolver(&[name_server(1, 0).await.0]);
+    let (special, _) = name_server(2, 0).await;
+    resolver.replace(start(Path::new("")).empty_zone(), zone("web", "10.96.0.5"));
+    resolver.apply(settings(
+        "stubDomains",
+        &format!(r#"{{"acme.test": ["{special}"]}}"#),
+    ));
+    assert_eq!(ask(&resolver, "cached.test").await.last(), Some(&1));
+    let slow = query_for("slow.test");
+    let waiting = Vec::from_iter((0..MAX_WAITING).map(|_| resolver.answer(&slow, Transport::Udp)));
+    assert_eq!(code(&ask(&resolver, "other.test").await), REFUSED);
+    for (name, host) in [(WEB, 5), ("cached.test", 1), ("db.acme.test", 2)] {
+        assert_eq!(ask(&resolver, name).await.last(), Some(&host), "{name}");
+    }
+    assert_eq!(resolver.report().queries[&Outcome::Refused], 1);
+    drop(waiting);
+    assert_eq!(ask(&resolver, "other.test").await.last(), Some(&1));
+    resolver.apply(settings("stubDomains", ""));
+    assert_eq!(ask(&resolver, "db.acme.test").await.last(), Some(&1));
+}
+
+#[tokio::test]
+async fn equal_queries_share_an_exchange_and_keep_their_ids() {
+    let (server, asked) = name_server(1, 0).await;
+    let resolver = resolver(&[server]);
+    let mut query = query_for("example.test");
+    let answers = Vec::from_iter((0..20).map(|id| {
+        query[1] = id;
+        (id, resolver.answer(&query, Transport::Udp))
+    }));
+    for (id, answer) in answers {
+        assert_eq!(response(answer).await[..4], [0, id, 0x81, 0]);
+    }
+    assert!(asked.load(Ordering::Relaxed) < 20);
+}
+
+#[tokio::test]
+async fn the_server_never_forwards_to_itself() {
+    let (own, _) = name_server(1, 0).await;
+    let start = Start {
+        addresses: vec![own],
+        ..start(Path::new(""))
+    };
+    let resolver = Arc::new(Resolver::new(&start, &Env::production()));
+    resolver.upstream.set_defaults(vec![own]);
+    assert_eq!(code(&ask(&resolver, "example.test").await), SERVFAIL);
 }
 
 #[test]
-fn the_server_never_forwards_to_itself() {
-    let texts = |list: &[&str]| list.iter().map(|&text| text.to_owned()).collect::<Vec<_>>();
-    let config = DnsServerConfig::new(
-        &texts(&["10.96.0.10"]),
-        "cluster.local",
-        &texts(&["10.96.0.10", "10.0.0.2"]),
-    );
-    assert_eq!(config.upstreams, ["10.0.0.2:53".parse().expect("an address")]);
-    assert_eq!(config.listen, ["10.96.0.10:53".parse().expect("an address")]);
-}
-
-#[tokio::test]
-async fn a_name_that_times_out_does_not_pause_a_working_resolver() {
-    let resolver = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-    let upstream = Upstream::new(
-        vec![resolver.local_addr().expect("an address")],
-        Vec::new(),
-        &Env::production(),
-    );
-    tokio::spawn(async move {
-        let mut buffer = [0; 512];
-        while let Ok((length, client)) = resolver.recv_from(&mut buffer).await {
-            if !buffer[13..length].starts_with(b"slow") {
-                resolver.send_to(&buffer[..length], client).await.expect("sent");
-            }
-        }
-    });
-    let udp = super::Transport::Udp;
-    assert_eq!(upstream.forward(&query("slow.test"), udp).await, None);
-    assert!(upstream.forward(&query("fast.test"), udp).await.is_some());
+fn searches_for_cluster_names_are_told_from_external_names() {
+    let mut known = start(Path::new("")).empty_zone();
+    known.set_service("shop/web", &Default::default());
+    let is_meant = |name: &str| known.may_be_meant(&Vec::from_iter(name.split('.').map(str::to_owned)));
+    for name in [
+        "db",
+        "db.shop",
+        "web-0.web",
+        "db.a.svc.cluster.local.lan",
+        "1.0.0.10.in-addr.arpa",
+    ] {
+        assert!(is_meant(name), "{name}");
+    }
+    assert!(!is_meant("web.shop.test"));
 }

@@ -1,178 +1,191 @@
-//! Forwards queries for external names to the node's resolvers or to those configured for a domain, and
-//! caches the responses.
+//! Forwards queries for external names to the machine's name servers or to those configured for a domain.
+//!
+//! Each list of servers has its own cache and limits, so a dead stub domain affects no other name.
 
-use super::tcp::{read_message, write_message};
-use kuberules::dns_settings::{Forwarding, ForwardingError};
-use nodeagent_core::{DnsCache, question_name};
-use parking_lot::{Mutex, RwLock};
+use super::name_server::{NameServer, ask};
+use super::protocol::Report;
+use super::wire::Transport;
+use futures::future::BoxFuture;
+use kuberules::dns_settings::Forwarding;
+use nodeagent_core::{DnsCache, DnsOutage};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::Duration;
-use support::Env;
-use tokio::net::UdpSocket;
-use tokio::time::{Instant, timeout};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use support::{Env, panics};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
-/// The timeout for one resolver. It leaves time to ask a second resolver before clients give up after 5 s.
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an unresponsive resolver is skipped.
-const RESOLVER_COOLDOWN: Duration = Duration::from_secs(5);
-/// The health check for a resolver: a non-recursive query for the root zone's NS records, which
-/// is answered at once.
-const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
-/// The largest datagram that resolvers send.
-const BUFFER: usize = 4096;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transport {
-    Udp,
-    Tcp,
-}
+/// How many different queries may wait for one list of servers: `max_concurrent` in kubeadm's Corefile.
+const MAX_EXCHANGES: usize = 1000;
+/// How many clients may wait for them.
+pub(super) const MAX_WAITING: usize = 5000;
 
 pub(super) struct Upstream {
-    /// The node's own resolvers.
-    defaults: RwLock<Vec<SocketAddr>>,
-    /// Addresses of this server, to which it must not forward.
+    /// The addresses of this server, to which it must not forward.
     own: Vec<SocketAddr>,
-    forwarding: RwLock<Forwarding>,
+    routes: Mutex<Routes>,
+    pub env: Env,
+}
+
+#[derive(Default)]
+struct Routes {
+    /// The machine's own name servers.
+    defaults: Vec<SocketAddr>,
+    forwarding: Forwarding,
+    pools: BTreeMap<Vec<SocketAddr>, Arc<Pool>>,
+}
+
+/// A transport, and a query without its ID.
+type Question = (Transport, Vec<u8>);
+
+/// One list of name servers.
+pub(super) struct Pool {
+    servers: Vec<Arc<NameServer>>,
     /// Each transport has its own cache, because TCP responses can be too large for UDP.
-    udp_cache: Mutex<DnsCache>,
-    tcp_cache: Mutex<DnsCache>,
-    /// Unresponsive resolvers, each with the time until which it is skipped.
-    silent: Mutex<BTreeMap<SocketAddr, Instant>>,
-    started: Instant,
+    caches: Mutex<BTreeMap<Transport, DnsCache>>,
+    /// Equal queries share one exchange. That also ends a loop of forwarders.
+    exchanges: Mutex<BTreeMap<Question, watch::Receiver<Vec<u8>>>>,
+    waiting: Arc<Semaphore>,
+    outage: Mutex<DnsOutage>,
+    created: Instant,
     env: Env,
 }
 
 impl Upstream {
-    pub(super) fn new(defaults: Vec<SocketAddr>, own: Vec<SocketAddr>, env: &Env) -> Self {
+    pub fn new(own: Vec<SocketAddr>, env: &Env) -> Self {
         Self {
-            defaults: RwLock::new(defaults),
             own,
-            forwarding: RwLock::default(),
-            udp_cache: Mutex::default(),
-            tcp_cache: Mutex::default(),
-            silent: Mutex::default(),
-            started: Instant::now(),
+            routes: Mutex::default(),
             env: env.clone(),
         }
     }
 
-    /// Takes the resolvers from the ConfigMap's data, clears the caches, and returns the mistakes.
-    pub(super) fn set_forwarding(&self, data: &BTreeMap<String, String>) -> Vec<ForwardingError> {
-        let mistakes = self.forwarding.write().update(data);
-        self.clear_caches();
-        mistakes
+    /// Takes the name servers from the data of the ConfigMap `kube-dns`.
+    pub fn set_forwarding(&self, data: &BTreeMap<String, String>) {
+        let mut routes = self.routes.lock();
+        let _reported_by_the_agent = routes.forwarding.update(data);
+        routes.pools.clear();
     }
 
-    /// Replaces the node's own resolvers, and clears the caches.
-    pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
-        *self.defaults.write() = resolvers;
-        self.clear_caches();
+    pub fn set_defaults(&self, servers: Vec<SocketAddr>) {
+        let mut routes = self.routes.lock();
+        routes.defaults = servers;
+        routes.pools.clear();
     }
 
-    fn clear_caches(&self) {
-        for cache in [&self.udp_cache, &self.tcp_cache] {
-            *cache.lock() = DnsCache::default();
-        }
-    }
-
-    /// Returns a cached response, or that of the first resolver that responds. `None` if none does.
-    pub(super) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let cache = match transport {
-            Transport::Udp => &self.udp_cache,
-            Transport::Tcp => &self.tcp_cache,
+    /// Returns the servers for the name with these labels.
+    pub fn pool(&self, name: &[String]) -> Arc<Pool> {
+        let mut routes = self.routes.lock();
+        let mut servers = match routes.forwarding.resolvers(name) {
+            [] => routes.defaults.clone(),
+            named => named.to_vec(),
         };
-        let now = || self.started.elapsed();
-        let cached = cache.lock().get(query, now());
-        if cached.is_some() {
-            return cached;
-        }
-        let response = self.query_resolvers(query, transport).await?;
-        cache.lock().put(query, &response, now());
-        Some(response)
+        servers.retain(|server| !self.own.contains(server));
+        Arc::clone(routes.pools.entry(servers).or_insert_with_key(|servers| {
+            Arc::new(Pool {
+                servers: servers.iter().copied().map(NameServer::new).collect(),
+                caches: Mutex::default(),
+                exchanges: Mutex::default(),
+                waiting: Arc::new(Semaphore::new(MAX_WAITING)),
+                outage: Mutex::default(),
+                created: Instant::now(),
+                env: self.env.clone(),
+            })
+        }))
     }
 
-    async fn query_resolvers(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        for server in self.resolvers(query) {
-            if self.is_silent(server) {
-                continue;
-            }
-            let exchange = async {
-                match transport {
-                    Transport::Udp => self.over_udp(server, query).await,
-                    Transport::Tcp => self.over_tcp(server, query).await,
-                }
-            };
-            let failure = match timeout(TIMEOUT, exchange).await {
-                Ok(Ok(response)) => return Some(response),
-                Ok(Err(error)) => error,
-                Err(_) => io::ErrorKind::TimedOut.into(),
-            };
-            tracing::debug!(%server, error = %failure, "failed to query an upstream resolver");
-            // Skip the resolver in future only if it also fails a health check.
-            // Otherwise one pod's queries for a slow domain could disable the resolver for all pods.
-            if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
-                continue;
-            }
-            let until = Instant::now() + RESOLVER_COOLDOWN;
-            self.silent.lock().insert(server, until);
-        }
-        None
-    }
-
-    fn resolvers(&self, query: &[u8]) -> Vec<SocketAddr> {
-        let name = question_name(query).unwrap_or_default();
-        let forwarding = self.forwarding.read();
-        let named = forwarding.resolvers(&name);
-        let defaults = self.defaults.read();
-        let all = if named.is_empty() {
-            defaults.as_slice()
-        } else {
-            named
-        };
-        let others = all.iter().filter(|server| !self.own.contains(server));
-        others.copied().collect()
-    }
-
-    fn is_silent(&self, server: SocketAddr) -> bool {
-        let silent = self.silent.lock();
-        silent.get(&server).is_some_and(|until| Instant::now() < *until)
-    }
-
-    /// Queries a resolver over UDP. Each query has a new port and ID, so that responses can't be
-    /// forged by guessing.
-    async fn over_udp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-        let [high, low, ..] = query else {
-            return Err(io::ErrorKind::InvalidInput.into());
-        };
-        let own_id = [*high, *low];
-        let mut fresh_id = [0; 2];
-        self.env.random.fill(&mut fresh_id);
-        let local: SocketAddr = match server {
-            SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-            SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-        };
-        let socket = UdpSocket::bind(local).await?;
-        socket.connect(server).await?;
-        let mut sent = query.to_vec();
-        sent[..2].copy_from_slice(&fresh_id);
-        socket.send(&sent).await?;
-        let mut buffer = vec![0; BUFFER];
-        loop {
-            let length = socket.recv(&mut buffer).await?;
-            if length > 2 && buffer[..2] == fresh_id {
-                buffer.truncate(length);
-                buffer[..2].copy_from_slice(&own_id);
-                return Ok(buffer);
+    pub fn report(&self) -> Report {
+        let routes = self.routes.lock();
+        let mut report = Report::default();
+        for server in routes.pools.values().flat_map(|pool| &pool.servers) {
+            if let Some((count, error)) = server.take_failures() {
+                report.failures.entry(server.address).or_insert((0, error)).0 += count;
             }
         }
+        let problems = Vec::from_iter(routes.pools.values().filter_map(|pool| pool.problem()));
+        report.problem = (!problems.is_empty()).then(|| problems.join("; "));
+        report
+    }
+}
+
+impl Pool {
+    pub fn cached(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        self.caches
+            .lock()
+            .get(&transport)?
+            .get(query, self.created.elapsed())
     }
 
-    async fn over_tcp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-        let mut stream = self.env.net.connect(&server.to_string()).await?;
-        write_message(&mut stream, query).await?;
-        read_message(&mut stream).await
+    /// Returns `None` if too many queries wait. The future returns `None` if no server responds.
+    pub fn forward(
+        self: &Arc<Self>,
+        query: Vec<u8>,
+        transport: Transport,
+    ) -> Option<BoxFuture<'static, Option<Vec<u8>>>> {
+        let permit = Arc::clone(&self.waiting).try_acquire_owned().ok()?;
+        let id = *query.first_chunk::<2>()?;
+        let mut shared = self.join_exchange(query, transport)?;
+        Some(Box::pin(async move {
+            shared.changed().await.ok()?;
+            drop(permit);
+            let mut response = shared.borrow().clone();
+            *response.first_chunk_mut::<2>()? = id;
+            Some(response)
+        }))
+    }
+
+    fn join_exchange(
+        self: &Arc<Self>,
+        query: Vec<u8>,
+        transport: Transport,
+    ) -> Option<watch::Receiver<Vec<u8>>> {
+        let question = (transport, query.get(2..)?.to_vec());
+        let mut exchanges = self.exchanges.lock();
+        if let Some(running) = exchanges.get(&question) {
+            return Some(running.clone());
+        }
+        if exchanges.len() >= MAX_EXCHANGES {
+            return None;
+        }
+        let (sender, receiver) = watch::channel(Vec::new());
+        exchanges.insert(question.clone(), receiver.clone());
+        let pool = Arc::clone(self);
+        panics::spawn("DNS query", async move {
+            let asking = ask(&pool.servers, &query, transport, &pool.env);
+            let response = panics::contained("DNS query", asking).await;
+            pool.exchanges.lock().remove(&question);
+            if let Ok(Some(response)) = response {
+                let now = pool.created.elapsed();
+                pool.caches
+                    .lock()
+                    .entry(transport)
+                    .or_default()
+                    .put(&query, &response, now);
+                sender.send_replace(response);
+            }
+        });
+        Some(receiver)
+    }
+
+    pub fn note_success(&self) {
+        self.outage.lock().succeed();
+    }
+
+    pub fn note_failure(&self, name: Vec<String>) {
+        self.outage.lock().fail(name, self.created.elapsed());
+    }
+
+    fn problem(&self) -> Option<String> {
+        let is_down = self.servers.iter().all(|server| server.is_down());
+        if !self.outage.lock().check(is_down, self.created.elapsed()) {
+            return None;
+        }
+        let servers = Vec::from_iter(self.servers.iter().map(|server| server.address.to_string())).join(", ");
+        Some(match is_down {
+            _ if servers.is_empty() => "the machine has no name server for external names".to_owned(),
+            true => format!("no name server responds: {servers}"),
+            false => format!("all queries fail at these name servers: {servers}"),
+        })
     }
 }

@@ -6,12 +6,13 @@ use super::interference::{Interference, Observer};
 use super::socket::Netlink;
 use async_trait::async_trait;
 use netlink::{Flow, Protocol, call};
-use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
+use nodeagent_core::{BridgePort, ClientMap, DnsRedirect, Family, RulesetChange, StaleFlow, Watched};
 use nodeagent_server_host::host::network::{cni_cache, sysctls, tools};
 use nodeagent_server_host::programs::start_error;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::Stdio;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt as _;
@@ -21,6 +22,8 @@ use tokio::time::timeout;
 /// Each line of an error is truncated to this length, because `nft` quotes the statement, which
 /// can be megabytes long.
 const MAX_ERROR_LINE: usize = 200;
+/// The inode of the initial user namespace: `PROC_USER_INIT_INO` in Linux.
+const INITIAL_USER_NAMESPACE: u64 = 0xefff_fffd;
 
 /// The real [`RulesetSink`], which runs `nft`. The kernel applies each transaction atomically.
 #[derive(Clone, Default)]
@@ -90,6 +93,13 @@ impl RulesetSink for Nft {
 
     async fn bridge_port(&self, sandbox_id: &str) -> io::Result<Option<BridgePort>> {
         cni_cache::port_of_sandbox(sandbox_id).await.map(Some)
+    }
+
+    fn dns_redirect(&self) -> DnsRedirect {
+        match std::fs::metadata("/proc/self/ns/user") {
+            Ok(namespace) if namespace.ino() != INITIAL_USER_NAMESPACE => DnsRedirect::Nat,
+            _ => DnsRedirect::Stateless,
+        }
     }
 
     fn filter_bridges(&self, families: &[Family]) -> io::Result<()> {

@@ -17,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// kube-proxy's health port, which cloud load balancers check for Services with
 /// `externalTrafficPolicy: Cluster`.
-const NODE_PORT: u16 = 10256;
+pub const NODE_PORT: u16 = 10256;
 /// kube-proxy's port for its mode and its metrics.
-const STATUS_PORT: u16 = 10249;
+pub const STATUS_PORT: u16 = 10249;
 /// The proxy is unhealthy once it has failed to write its rules for this long.
 const UNHEALTHY_THRESHOLD: SignedDuration = SignedDuration::from_secs(60);
 /// The size limit for a request. Health checks are short, and their senders wait a few seconds at most.

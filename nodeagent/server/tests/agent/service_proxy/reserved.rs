@@ -2,7 +2,10 @@
 
 use super::packets::send;
 use super::{World, slice};
-use nodeagent_core::{Family, ProxySettings, Reservations, Ruleset, control_plane_bypass};
+use nodeagent_core::{
+    DNS_LISTEN_PORT, DnsRedirect, Family, ProxySettings, Reservations, Ruleset, control_plane_bypass,
+    dns_rules,
+};
 use serde_json::json;
 
 const NODE: usize = 0;
@@ -73,22 +76,35 @@ fn a_pod_does_not_reach_the_loopback_addresses_of_its_node() {
 }
 
 #[test]
-fn a_host_port_does_not_take_the_nodes_cluster_dns() {
+fn neither_a_host_port_nor_the_machines_name_server_takes_cluster_dns() {
+    check_cluster_dns(DnsRedirect::Stateless, 53);
+    check_cluster_dns(DnsRedirect::Nat, DNS_LISTEN_PORT);
+}
+
+/// `filtered` is the port that the machine's firewall sees.
+fn check_cluster_dns(dns_redirect: DnsRedirect, filtered: u16) {
     let world = World::new();
     world.ip(NODE, "address add 10.96.0.10/32 dev lo");
-    let dns = world.socket((NODE, "10.96.0.10"), 53);
+    let dns = world.socket((NODE, "10.96.0.10"), DNS_LISTEN_PORT);
+    let _name_server = world.socket((NODE, "0.0.0.0"), 53);
+    world.apply(&format!(
+        "table ip firewall {{\nchain input {{\ntype filter hook input priority 0; policy drop;\n\
+         ct state established accept\nudp dport {filtered} accept\n}}\n}}\n"
+    ));
     for family in [Family::V4, Family::V6] {
         let served_locally = ["10.96.0.10", "fd00:96::a"]
             .map(|text| text.parse().expect("an address"))
             .into();
-        world.apply(
-            &Ruleset::new(ProxySettings {
-                family,
-                served_locally,
-                ..ProxySettings::default()
-            })
-            .full(),
-        );
+        let settings = ProxySettings {
+            family,
+            served_locally,
+            dns_redirect,
+            ..ProxySettings::default()
+        };
+        let early = dns_rules(&settings);
+        for rules in [&early, &Ruleset::new(settings).full(), &early] {
+            world.apply(rules);
+        }
     }
     // These rules do what those of the plugin portmap do.
     for hook in ["prerouting", "output"] {
@@ -99,7 +115,11 @@ fn a_host_port_does_not_take_the_nodes_cluster_dns() {
     }
     for from in [(POD, "10.244.1.2"), (NODE, "10.244.1.1")] {
         let client = world.socket(from, 0);
-        send(&client, &dns, true);
+        client.connect("10.96.0.10:53").expect("a route");
+        client.send(b"query").expect("sent");
+        dns.set_read_timeout(Some(std::time::Duration::from_secs(20)))
+            .expect("a timeout");
+        dns.recv(&mut [0; 8]).expect("the query");
         send(&dns, &client, true);
     }
 }

@@ -14,7 +14,7 @@ pub async fn parts_leave_the_machine_and_return(world: &World) {
         let ours = [
             "trireme-policies",
             "10.96.0.10/32",
-            "10.96.0.10:53",
+            "10.96.0.10:10253",
             ":10256",
             &world.config.service_cidr,
         ];
@@ -26,7 +26,8 @@ pub async fn parts_leave_the_machine_and_return(world: &World) {
     assert!(shell("ip address").contains("192.0.2.53"));
     world.node_is_ready().await;
 
-    let other_server = std::net::UdpSocket::bind("0.0.0.0:53").expect("a free port");
+    let _name_server = std::net::UdpSocket::bind("0.0.0.0:53").expect("a free port");
+    let other_server = std::net::UdpSocket::bind("0.0.0.0:10253").expect("a free port");
     disable("");
     eventually("a node that says why it isn't ready", || {
         let node = world
@@ -35,7 +36,7 @@ pub async fn parts_leave_the_machine_and_return(world: &World) {
             .expect("a node");
         node["status"]["conditions"]
             .to_string()
-            .contains("failed to serve cluster DNS")
+            .contains("failed to serve cluster DNS: failed to listen on 10.96.0.10:10253")
     })
     .await;
     drop(other_server);

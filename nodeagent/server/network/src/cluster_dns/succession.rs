@@ -1,0 +1,135 @@
+//! Starts DNS servers, and replaces them without a gap.
+//!
+//! An agent never adopts a server. It leaves the one that it finds alone until it has the whole zone, which
+//! takes an API server. Then it starts a successor on the same sockets, and stops the others.
+
+use super::session;
+use crate::dns_server::feed::Sources;
+use crate::dns_server::protocol::Start;
+use crate::dns_server::sockets::Sockets;
+use crate::dns_server::{self, DNS_PROGRAM};
+use futures::future::join_all;
+use nodeagent_core::DNS_LISTEN_PORT;
+use nodeagent_server_host::daemon::{Daemon, Process, Revision};
+use nodeagent_server_runtime::context::Context;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+use support::panics;
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// How long queries wait for the zone if there is no server. External names resolve without it.
+const ZONE_TIMEOUT: Duration = Duration::from_secs(2);
+const PREDECESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const MIN_START_INTERVAL: Duration = Duration::from_secs(1);
+
+fn daemon(context: &Context) -> Daemon {
+    Daemon::new("dns", &context.config.data_dir)
+}
+
+pub(super) async fn stop_all(context: &Context) -> io::Result<()> {
+    join_all(daemon(context).find()?.into_iter().map(Process::stop)).await;
+    Ok(())
+}
+
+/// Returns the sockets of the running server, or new ones.
+pub(super) async fn sockets(context: &Context, start: &Start) -> io::Result<Sockets> {
+    let listen = |address: &SocketAddr| SocketAddr::new(address.ip(), DNS_LISTEN_PORT);
+    let wanted = Vec::from_iter(start.addresses.iter().map(listen));
+    if let Ok(sockets) = Sockets::fetch(&start.handover).await
+        && sockets.addresses() == wanted
+    {
+        return Ok(sockets);
+    }
+    stop_all(context).await?;
+    Sockets::bind(&wanted)
+}
+
+/// Keeps a server running. Returns only if one fails to start, which leaves its predecessor in place.
+pub(super) async fn keep_running(
+    context: &Context,
+    start: &Start,
+    sockets: &Sockets,
+    sources: &Sources,
+) -> io::Result<()> {
+    loop {
+        let unserved = async {
+            while Sockets::fetch(&start.handover).await.is_ok() {
+                sleep(PREDECESSOR_CHECK_INTERVAL).await;
+            }
+            sleep(ZONE_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            () = sources.synced() => {}
+            () = unserved => {}
+        }
+        let rested = Instant::now() + MIN_START_INTERVAL;
+        run_successor(context, start, sockets, sources).await?;
+        sleep_until(rested).await;
+    }
+}
+
+/// Starts a server, and returns when it needs a successor itself.
+async fn run_successor(
+    context: &Context,
+    start: &Start,
+    sockets: &Sockets,
+    sources: &Sources,
+) -> io::Result<()> {
+    let predecessors = daemon(context).find()?;
+    let (ours, theirs) = UnixStream::pair()?;
+    sockets.send(&ours)?;
+    let stop_task = CancellationToken::new();
+    let _task = stop_task.clone().drop_guard();
+    let process = if let Some(program) = &context.config.dns_program {
+        let mut command = Command::new(program);
+        command
+            .arg0(DNS_PROGRAM)
+            .stdout(OwnedFd::from(theirs.into_std()?));
+        Some(daemon(context).start(command, &Revision::default())?)
+    } else {
+        panics::spawn(
+            "DNS server",
+            dns_server::run(theirs, context.env.clone(), stop_task),
+        );
+        None
+    };
+    let starting = CancellationToken::new();
+    let take_over = async {
+        starting.cancelled().await;
+        tracing::info!(addresses = ?start.addresses, "serving cluster DNS");
+        join_all(predecessors.into_iter().map(Process::stop)).await;
+        std::future::pending().await
+    };
+    let error = tokio::select! {
+        biased;
+        error = session::run(context, ours, start, sources, &starting) => error,
+        never = take_over => never,
+    };
+    let has_served = starting.is_cancelled();
+    let mut cause = error.to_string();
+    match process {
+        Some(mut process) if has_served => {
+            support::spawn(async move {
+                let exit = process.exited().await;
+                tracing::info!(%exit, "a DNS server has ended");
+            });
+        }
+        Some(mut process) => match timeout(MIN_START_INTERVAL, process.exited()).await {
+            Ok(exit) => cause = exit.to_string(),
+            Err(_) => process.stop().await,
+        },
+        None => {}
+    }
+    if !has_served {
+        return Err(io::Error::other(format!("its server doesn't start: {cause}")));
+    }
+    tracing::warn!(%error, "failed to reach the DNS server; starting another");
+    Ok(())
+}
