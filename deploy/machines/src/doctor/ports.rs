@@ -4,9 +4,9 @@
 use super::Subject;
 use super::finding::{Check, Finding};
 use crate::processes;
-use nodeagent_server::{OVERLAY_PORT, WIREGUARD_PORT};
+use nodeagent_server::{DNS_LISTEN_PORT, OVERLAY_PORT, PROXY_HEALTH_PORT, PROXY_STATUS_PORT, WIREGUARD_PORT};
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Cni;
 use trireme_config::machine::Part;
@@ -14,6 +14,8 @@ use trireme_config::members::{CLIENT_PORT, PEER_PORT};
 
 pub const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
+/// Stands in for the DNS address, which a new machine lacks. Only a socket on all addresses conflicts with either.
+const LIKE_DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 253);
 
 /// A component's name, the process that runs it (server or agent), and its listen address.
 type Listener = (&'static str, Part, SocketAddr);
@@ -79,7 +81,50 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
     if !listeners.is_empty() {
         findings.push(free(&listeners));
     }
+    let has_stopped_agent = listeners.iter().any(|(_, owner, _)| *owner == Part::Agent);
+    findings.extend(of_optional_parts(subject, has_stopped_agent));
     findings
+}
+
+/// These only warn, because the part may be turned off, and the owner may be its replacement.
+fn of_optional_parts(subject: &Subject, has_stopped_agent: bool) -> Vec<Finding> {
+    let mut wanted = Vec::new();
+    if subject.node.is_some() {
+        wanted.extend(["udp", "tcp"].map(|kind| ("cluster DNS", LIKE_DNS_ADDRESS, (DNS_LISTEN_PORT, kind))));
+    }
+    if has_stopped_agent {
+        wanted.push((
+            "the service proxy",
+            Ipv4Addr::UNSPECIFIED,
+            (PROXY_HEALTH_PORT, "tcp"),
+        ));
+        wanted.push((
+            "the service proxy",
+            Ipv4Addr::LOCALHOST,
+            (PROXY_STATUS_PORT, "tcp"),
+        ));
+    }
+    // The devices of a machine that is set up keep their ports.
+    if subject.pki.is_none() {
+        let tunnels = subject
+            .open_ports()
+            .into_iter()
+            .filter(|(_, kind)| *kind == "udp");
+        wanted.extend(tunnels.map(|port| ("the pod network", Ipv4Addr::UNSPECIFIED, port)));
+    }
+    wanted.retain(|(_, address, (port, kind))| is_busy((*address, *port).into(), kind));
+    Vec::from_iter(wanted.into_iter().map(|(what, _, (port, kind))| {
+        let message = format!("another program has the port {port}/{kind}, which {what} needs");
+        PORTS.warning(message, "stop it; `ss -lntup` shows which one")
+    }))
+}
+
+fn is_busy(at: SocketAddr, protocol: &str) -> bool {
+    let error = match protocol {
+        "udp" => UdpSocket::bind(at).err(),
+        _ => TcpListener::bind(at).err(),
+    };
+    error.is_some_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 fn service(part: Part, runs: bool) -> Finding {
@@ -95,11 +140,10 @@ fn service(part: Part, runs: bool) -> Finding {
 }
 
 fn free(listeners: &[Listener]) -> Finding {
-    let is_busy = |at| TcpListener::bind(at).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
     let named = |(what, _, at): &Listener| format!("{} ({what})", at.port());
     let busy: Vec<String> = listeners
         .iter()
-        .filter(|(.., at)| is_busy(*at))
+        .filter(|(.., at)| is_busy(*at, "tcp"))
         .map(named)
         .collect();
     if busy.is_empty() {
