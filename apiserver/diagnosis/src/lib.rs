@@ -26,5 +26,5 @@ pub use finding::Finding;
 pub use folding::Findings;
 pub use related::related;
 pub use report::{Gap, Log, PATH, Problem, Reference, Report, Scope, Severity, Verdict};
-pub use rules::{ESSENTIAL_PARTS, examine, is_settled};
+pub use rules::{ESSENTIAL_PARTS, POD_NETWORK, examine, is_settled};
 pub use source::{Attempt, Failures, Lookup, Source, is_notable};

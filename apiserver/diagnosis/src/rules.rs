@@ -10,6 +10,7 @@ mod ingress;
 mod limits;
 mod network_policy;
 mod node;
+mod node_network;
 mod pod;
 mod refusals;
 mod replacements;
@@ -20,6 +21,7 @@ mod storage;
 mod volume_directories;
 mod workload;
 
+pub use node_network::POD_NETWORK;
 pub use replacements::ESSENTIAL_PARTS;
 pub(crate) use service::unreachable_pods;
 
@@ -175,6 +177,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         found.extend(service_names::examine(context, object));
     }
     if Kind::of(object) == kind::NODE {
+        found.extend(node_network::examine(context, object));
         found.extend(volume_directories::orphans(context, object));
     }
     found

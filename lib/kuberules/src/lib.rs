@@ -13,6 +13,7 @@ pub mod folder_volumes;
 pub mod hash;
 pub mod host_ports;
 pub mod names;
+pub mod network_conditions;
 pub mod node_affinity;
 pub mod qos;
 pub mod quota;

@@ -28,6 +28,7 @@ use nodeagent_server_runtime::csi::CsiDrivers;
 use nodeagent_server_runtime::device_claims::DeviceClaims;
 use nodeagent_server_runtime::device_plugins::DevicePlugins;
 use nodeagent_server_runtime::image_records::ImageRecords;
+use nodeagent_server_runtime::network_health::NetworkHealth;
 use nodeagent_server_runtime::objects::Objects;
 use nodeagent_server_runtime::plugins;
 use nodeagent_server_runtime::probe_counts::ProbeCounts;
@@ -239,6 +240,7 @@ impl NodeAgent {
             device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
             device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
             trials: Trials::new(config.stall_limit, Arc::clone(&status_due)),
+            network_health: NetworkHealth::new(Arc::clone(&status_due)),
             status_due,
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),

@@ -18,6 +18,23 @@ a dead runtime:
 a failing chained plugin:
   Node a: {status: {conditions: [{type: Ready, status: "True", reason: NetworkPluginFails, message: new pods get no sandbox}]}}
   problems: ["Failing node Node a | a network plugin fails"]
+a node that is cut off from the pod network:
+  Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: PodNetworkFails, status: "True", message: no answer from c}]}}
+  Node b: {like: Node a}
+  Node c: {like: Node a, status: {conditions: [{type: Ready, status: "True"}, {type: PodNetworkFails, status: "True", message: "no answer from a, b"}]}}
+  problems: ["Failing pod-network Node c | the pods of a, b | 8472/udp"]
+a wrong MTU beside nodes that are down, gone or just back:
+  Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: PodNetworkFails, status: "True", message: "no answer from b, d, e; full-size packets don't reach c"}]}}
+  Node b: {like: Node a, status: {conditions: [{type: Ready, status: Unknown}]}}
+  Node c: {like: Node a, status: {conditions: [{type: Ready, status: "True"}]}}
+  Node d: {like: Node a, status: {conditions: [{type: Ready, status: "True", lastTransitionTime: 2 ago}]}}
+  problems: ["Node a: Only small packets reach the pods of c, | MTU", "Node b: It stopped"]
+dead name servers:
+  Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: NameServersFail, status: "True", message: 192.0.2.53 is silent}]}}
+  problems: ["Failing name-servers Node a | 192.0.2.53"]
+a condition that a later release has left:
+  Node a: {status: {conditions: [{type: Ready, status: "True", lastHeartbeatTime: 5 ago}, {type: NameServersFail, status: "True", lastHeartbeatTime: 90 ago}]}}
+  problems: []
 a full disk:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: DiskPressure, status: "True"}]}}
   problems: ["less room than an eviction threshold"]

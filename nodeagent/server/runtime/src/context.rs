@@ -10,6 +10,7 @@ use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::image_records::ImageRecords;
+use crate::network_health::NetworkHealth;
 use crate::objects::Objects;
 use crate::policy_gate::Gate;
 use crate::probe_counts::ProbeCounts;
@@ -75,6 +76,7 @@ pub struct Context {
     /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
     pub rule_states: RuleStates,
+    pub network_health: NetworkHealth,
     pub switches: Switches,
     pub trials: Trials,
     /// The ranges, addresses and ports that no object gets.

@@ -11,6 +11,7 @@ pub mod device_claims;
 pub mod device_plugins;
 pub mod grpc_client;
 pub mod image_records;
+pub mod network_health;
 pub mod objects;
 pub mod plugins;
 pub mod policy_gate;

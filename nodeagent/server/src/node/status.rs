@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::{EventKind, Store, is_unreadable, status_patch};
+use kuberules::network_conditions::{NAME_SERVERS_FAIL, POD_NETWORK_FAILS};
 use kuberules::status::{NETWORK_PLUGIN_FAILS, reports_ready};
 use nodeagent_core::admission::PressureCondition;
 use nodeagent_server_host::host::network::cni;
@@ -227,9 +228,7 @@ fn merged(mut next: NodeStatus, old: NodeStatus) -> NodeStatus {
         }
     }
     let foreign = old.conditions.into_iter().flatten();
-    let foreign: Vec<_> = foreign
-        .filter(|c| !conditions.iter().any(|own| own.type_ == c.type_))
-        .collect();
+    let foreign: Vec<_> = foreign.filter(|c| !OWNED.contains(&c.type_.as_str())).collect();
     conditions.extend(foreign);
     next.volumes_attached = old.volumes_attached;
     next
@@ -292,7 +291,14 @@ fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         || old.runtime_handlers != new.runtime_handlers
 }
 
-const OWNED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
+const OWNED: [&str; 6] = [
+    "MemoryPressure",
+    "DiskPressure",
+    "PIDPressure",
+    "Ready",
+    POD_NETWORK_FAILS,
+    NAME_SERVERS_FAIL,
+];
 
 /// Waits until the disk is slow, and then returns the last status with that fact.
 /// A new status would wait for the disk.
@@ -381,6 +387,8 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         let message = "new pods get no sandbox in the pod network";
         conditions[3] = condition(OWNED[3], true, NETWORK_PLUGIN_FAILS, message, &now);
     }
+    // Scripts take the last condition for `Ready`, as it is with a kubelet.
+    let conditions = [context.network_health.conditions(&now), conditions].concat();
     let volumes = match context.config.simulated {
         // A simulated node has no CSI volumes, and the search for them would take most of its CPU time.
         Some(_) => Vec::new(),
@@ -597,7 +605,7 @@ mod tests {
         let now = "2026-01-02T00:00:00Z";
         let stored = status(json!({
             "conditions": [condition("Ready", "True", then), condition("MemoryPressure", "True", then),
-                condition("NetworkUnavailable", "False", then)],
+                condition("NetworkUnavailable", "False", then), condition("NameServersFail", "True", then)],
             "volumesAttached": [{"name": "v", "devicePath": ""}]}));
         let own = status(json!({
             "conditions": [condition("Ready", "True", now), condition("MemoryPressure", "False", now)]}));

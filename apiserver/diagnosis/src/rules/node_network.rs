@@ -1,0 +1,86 @@
+//! What a ready node reports about its paths to other nodes, and about its name servers.
+
+use crate::context::{Context, condition, holds, metadata};
+use crate::finding::Finding;
+use crate::kind;
+use crate::source::Lookup;
+use crate::words::list;
+use jsontree::Value;
+use kuberules::network_conditions::{NAME_SERVERS_FAIL, POD_NETWORK_FAILS, PROBING, PathFaults};
+use kubeview::meta_v1::Condition;
+
+/// The rule for a node that doesn't reach the pods of another.
+pub const POD_NETWORK: &str = "pod-network";
+/// The seconds in which the others notice that a node is back.
+const RETURN_PERIOD: i64 = 10;
+/// So many peers of one node are looked up for each kind of fault.
+const MAX_PEERS: usize = 32;
+
+pub(super) fn examine(context: &Context<'_>, node: &Value) -> impl Iterator<Item = Finding> {
+    let found = [paths(context, node), name_servers(node)].into_iter().flatten();
+    found.map(|finding| finding.of_cluster().explains_nothing())
+}
+
+/// Returns a condition if it is part of the node's last report. After a roll-back, nobody updates it.
+fn reported<'a>(node: &'a Value, name: &str) -> Option<Condition<'a>> {
+    let all = node["status"]["conditions"].as_array()?;
+    let heartbeat = |name: &str| {
+        let found = all.iter().find(|one| one["type"].as_str() == Some(name));
+        found.map(|one| one["lastHeartbeatTime"].as_str())
+    };
+    (heartbeat(name)? == heartbeat("Ready")? && holds(node, "Ready")).then(|| condition(node, name))
+}
+
+fn paths(context: &Context<'_>, node: &Value) -> Option<Finding> {
+    let state = reported(node, POD_NETWORK_FAILS)?;
+    if state.status() == "Unknown" && state.reason() != PROBING {
+        let cause = "It can't probe the pod network, so a fault there would go unnoticed.";
+        let remedy = "Run `trireme doctor` on it, and read the agent's log.";
+        return Some(Finding::warning(POD_NETWORK, cause, remedy).evidence(state.message()));
+    }
+    let mut faults = PathFaults::parse(state.message());
+    let count = faults.nodes().count();
+    // A peer that is down has its own problem. So has one that misses more nodes than this one does.
+    let is_news = |name: &String| match context.source.get(&kind::NODE.named("", name)) {
+        Lookup::Found(peer) => {
+            let its = reported(&peer, POD_NETWORK_FAILS).unwrap_or_default();
+            let its = PathFaults::parse(its.message());
+            let is_mutual = its.nodes().any(|other| other == metadata(node).name());
+            holds(&peer, "Ready")
+                && context.lasted(&peer, condition(&peer, "Ready")) >= RETURN_PERIOD
+                && !(is_mutual && its.nodes().count() > count)
+        }
+        Lookup::Absent => false,
+        Lookup::Unknown => true,
+    };
+    for names in [&mut faults.silent, &mut faults.narrow] {
+        names.truncate(MAX_PEERS);
+        names.retain(is_news);
+    }
+    faults.nodes().next()?;
+    let (cause, remedy) = if faults.silent.is_empty() {
+        (
+            format!(
+                "Only small packets reach the pods of {}, so large transfers can hang.",
+                list(&faults.narrow)
+            ),
+            "Give the devices with the nodes' addresses the MTU of the network between them, and restart the pods.",
+        )
+    } else {
+        (
+            format!(
+                "It can't reach the pods of {} over the pod network.",
+                list(&faults.silent)
+            ),
+            "Allow 8472/udp (51871/udp with WireGuard) and the pod range in the firewalls on and between these machines.",
+        )
+    };
+    Some(Finding::failing(POD_NETWORK, &cause, remedy).evidence(&format!("{POD_NETWORK_FAILS}: {faults}")))
+}
+
+fn name_servers(node: &Value) -> Option<Finding> {
+    let state = reported(node, NAME_SERVERS_FAIL).filter(|state| state.status() == "True")?;
+    let cause = "Its pods can't look up names outside the cluster, because upstream name servers fail.";
+    let remedy = "Repair these servers, or name others in its /etc/resolv.conf or in the ConfigMap kube-system/kube-dns.";
+    Some(Finding::failing("name-servers", cause, remedy).evidence(state.message()))
+}
