@@ -11,6 +11,7 @@
 
 mod backends;
 mod clients;
+mod detours;
 mod flows;
 mod frame;
 mod frontends;
@@ -24,6 +25,7 @@ mod structure;
 mod tests;
 
 pub use clients::ClientMap;
+pub use detours::DETOUR_RENEWAL;
 pub use flows::{StaleFlow, UdpEndpoints};
 pub use frame::{TABLE, control_plane_bypass};
 pub use frontends::PROXY_LABELS;

@@ -154,6 +154,7 @@ impl ServiceProxy {
         let mut service_changes = context.services.subscribe();
         let mut slice_changes = self.slices.subscribe();
         let mut zones = context.zone.subscribe();
+        let mut avoided = context.network_health.avoided.subscribe();
         tokio::join!(context.services.synced(), self.slices.synced());
         let mut backoff = Backoff::new(INITIAL_BACKOFF, RECHECK_INTERVAL, context.env.random.clone());
         let mut health = HealthServers::new(&context.env);
@@ -175,11 +176,13 @@ impl ServiceProxy {
                 self.take_slice(&change);
             }
             let zone = zones.borrow_and_update().clone();
+            let unreachable = avoided.borrow_and_update().clone();
             let mut result = Ok(());
             // The first round has a change, because it sets the reservations.
             let mut has_health_change = false;
             for table in &mut self.tables {
                 table.rules.set_zone(zone.clone());
+                table.rules.set_avoided(&unreachable);
                 has_health_change |= table.rules.take_health_change();
                 let began = Instant::now();
                 result = result.and(table.sync(self.sink.as_ref()).await);
@@ -200,6 +203,8 @@ impl ServiceProxy {
             } else {
                 backoff.delay()
             };
+            let renewals = self.tables.iter().filter_map(|table| table.renewal_due);
+            let due = renewals.fold(Instant::now() + pause, Instant::min);
             let rested = Instant::now() + DEBOUNCE;
             if self.serves.services && has_health_change {
                 health.set(self.health_checks());
@@ -212,7 +217,8 @@ impl ServiceProxy {
                         table.table_state = table.table_state.min(table_state);
                     }
                 }
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep_until(due) => {}
+                Ok(()) = avoided.changed() => {}
                 () = service_changes.ready() => {}
                 () = slice_changes.ready() => {}
                 Ok(()) = zones.changed() => {}

@@ -317,6 +317,31 @@ fn services_carry_real_traffic() {
 }
 
 #[test]
+fn an_unreachable_endpoint_is_avoided_only_while_the_lease_lasts() {
+    const NODE: usize = 0;
+    let mut world = World::new();
+    world.serve(2, "one");
+    world.serve(3, "two");
+    world.wait_for(NODE, "10.244.1.2:8080");
+    world.wait_for(NODE, "10.244.1.3:8080");
+    let mut rules = Ruleset::new(ProxySettings::default());
+    rules.set_slice("ns/web-1", None, Some(slice(&["10.244.1.2", "10.244.1.3"])));
+    world.apply(&rules.full());
+    let is_from = |name: &str| world.get(NODE, "10.96.0.5").as_deref() == Some(name);
+    for affinity in ["ClientIP", "None"] {
+        rules.set_service("ns/web", Some(service(affinity)));
+        for (lost, left) in [("10.244.1.3/32", "one"), ("10.244.1.2/32", "two")] {
+            rules.set_avoided(&[lost.parse().expect("a range")]);
+            world.change(rules.change().expect("a change"));
+            world.apply(&rules.detour_renewal().expect("a lease").replace("15s", "1h"));
+            assert!((0..8).all(|_| is_from(left)), "{affinity} without {lost}");
+        }
+    }
+    world.apply(&rules.detour_renewal().expect("a lease").replace("15s", "10ms"));
+    assert!((0..200).any(|_| is_from("one")));
+}
+
+#[test]
 fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
     const P1: usize = 2;
     let mut world = World::new();

@@ -1,6 +1,8 @@
 //! The endpoints of one port of a Service, and which of them this node sends to.
 
+use super::detours::covers;
 use super::settings::ProxySettings;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use nodeagent_network_core::port_number;
@@ -25,6 +27,8 @@ pub(super) struct Backends {
     terminating: BTreeSet<Backend>,
     /// The addresses of endpoints on this node or on an unknown node.
     may_be_here: BTreeSet<IpAddr>,
+    /// Whether endpoints that this node can't reach are left out.
+    pub(super) is_detour: bool,
 }
 
 impl Backends {
@@ -97,6 +101,16 @@ impl Backends {
         } else {
             ready
         }
+    }
+
+    /// Leaves out the endpoints of other nodes in `avoided`. Returns `None` if there is none.
+    pub(super) fn without(mut self, avoided: &[IpNet]) -> Option<Self> {
+        for list in [&mut self.ready, &mut self.hinted, &mut self.terminating] {
+            let before = list.len();
+            list.retain(|backend| backend.local || !covers(avoided, backend.address));
+            self.is_detour |= list.len() < before;
+        }
+        self.is_detour.then_some(self)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The fixed part of the proxy's table: its hooks, and the maps and sets that always exist.
 
+use super::detours;
 use super::part::{
     ALLOWED, DROPPED, DROPPED_PORTS, HAIRPIN, INSIDE_NODE_PORTS, INSIDE_SERVICES, LIMITED, NODE_PORTS,
     REJECTED, REJECTED_PORTS, SERVICES,
@@ -36,6 +37,12 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
         .map_or_else(String::new, |pods| format!("{ip} saddr {pods} jump inside"));
     let frontend = format!("{ip} daddr . meta l4proto . th dport");
     let local = "fib daddr type local meta l4proto . th dport";
+    let node_port = format!("fib daddr type local {ip} daddr != {loopback} meta l4proto . th dport");
+    let [inside, dispatch] =
+        [(INSIDE_SERVICES, INSIDE_NODE_PORTS), (SERVICES, NODE_PORTS)].map(|(addresses, ports)| {
+            detours::lookup(&frontend, addresses) + &detours::lookup(&node_port, ports)
+        });
+    let detour_maps = detours::declarations(settings.family);
     let allowed = ALLOWED.map(|(_, set)| {
         format!("set {set} {{ type {address} . inet_service . {address}; flags interval; }}\n")
     });
@@ -62,21 +69,19 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          map {INSIDE_SERVICES} {{ type {address} . inet_proto . inet_service : verdict; }}\n\
          map {INSIDE_NODE_PORTS} {{ type inet_proto . inet_service : verdict; }}\n\
          set {LIMITED} {{ type {address} . inet_proto . inet_service; }}\n\
-         {allowed}\
+         {allowed}{detour_maps}\
          set {HAIRPIN} {{ type {address} . {address}; }}\n\
          set {REJECTED} {{ type {address} . inet_proto . inet_service; }}\n\
          set {REJECTED_PORTS} {{ type inet_proto . inet_service; }}\n\
          set {DROPPED} {{ type {address} . inet_proto . inet_service; }}\n\
          set {DROPPED_PORTS} {{ type inet_proto . inet_service; }}\n\
          chain inside {{\n\
-         {frontend} vmap @{INSIDE_SERVICES}\n\
-         fib daddr type local {ip} daddr != {loopback} meta l4proto . th dport vmap @{INSIDE_NODE_PORTS}\n\
+         {inside}\
          }}\n\
          chain dispatch {{\n\
          {from_pods}\n\
          fib saddr type local jump inside\n\
-         {frontend} vmap @{SERVICES}\n\
-         fib daddr type local {ip} daddr != {loopback} meta l4proto . th dport vmap @{NODE_PORTS}\n\
+         {dispatch}\
          }}\n\
          chain sources {{\ntype filter hook prerouting priority -110; policy accept;\n\
          {not_allowed}}}\n\

@@ -40,6 +40,7 @@ pub(super) fn part<'a>(
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
     refused: &Refusals,
+    avoided: &[IpNet],
 ) -> Part {
     let mut part = Part::default();
     let Some(spec) = served_spec(service, settings.family) else {
@@ -48,6 +49,9 @@ pub(super) fn part<'a>(
     for port in spec.ports.iter().flatten() {
         let backends = Backends::read(slices.clone(), port, settings);
         add_port(&mut part, settings, service, spec, port, &backends, refused);
+        if let Some(reachable) = backends.without(avoided) {
+            add_port(&mut part, settings, service, spec, port, &reachable, refused);
+        }
     }
     part
 }
@@ -184,6 +188,7 @@ fn add_port(
             protocol,
             endpoints: chosen.len(),
             choice,
+            is_detour: backends.is_detour,
             masquerade: Masquerade::Nobody,
         };
         add_frontend(
@@ -201,6 +206,7 @@ fn add_port(
         protocol,
         endpoints: chosen.len(),
         choice,
+        is_detour: backends.is_detour,
         masquerade: if external_local {
             Masquerade::Nobody
         } else {
@@ -215,6 +221,7 @@ fn add_port(
         protocol,
         endpoints: all.len(),
         choice,
+        is_detour: backends.is_detour,
         masquerade: Masquerade::Nodes,
     };
     let short_cut = external_local && !all.is_empty();
@@ -272,11 +279,11 @@ fn add_frontend(
     structure: Structure,
     chosen: &[Backend],
 ) {
-    if chosen.is_empty() {
+    if !chosen.is_empty() {
+        add_endpoints(part, dispatch, frontend, structure, chosen);
+    } else if !structure.is_detour {
         part.insert(fallback_set, frontend.clone(), Value::Member);
-        return;
     }
-    add_endpoints(part, dispatch, frontend, structure, chosen);
 }
 
 fn add_endpoints(
@@ -288,7 +295,7 @@ fn add_endpoints(
 ) {
     part.structures.insert(structure);
     part.insert(
-        dispatch,
+        &structure.own(dispatch.to_owned()),
         frontend.clone(),
         Value::Data(Data::Goto(structure.chain())),
     );

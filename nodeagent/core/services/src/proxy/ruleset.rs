@@ -5,6 +5,7 @@
 //! - The cost of a change depends on the affected Services only, however many others there are.
 
 use super::clients::ClientMap;
+use super::detours;
 use super::flows::{UdpEndpoints, UdpFrontends};
 use super::frame::{TABLE, frame};
 use super::frontends::{claims, part, proxied_service, udp_endpoints};
@@ -13,6 +14,7 @@ use super::limits::{ServiceLimitError, ServiceSizes};
 use super::part::{Part, Value};
 use super::settings::ProxySettings;
 use super::structure::Structure;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use netlink::nftables::{Batch, Tuple};
@@ -38,6 +40,7 @@ struct Inputs {
     /// The Service's EndpointSlices by `namespace/name`.
     slices: BTreeMap<String, Arc<EndpointSlice>>,
     refused: Refusals,
+    avoided: Arc<[IpNet]>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -68,6 +71,7 @@ pub struct Ruleset {
     has_health_change: bool,
     /// The node's zone when the elements were last generated.
     merged_zone: Option<String>,
+    avoided: Arc<[IpNet]>,
     /// The shared chains in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
     owners: FrontendOwners,
@@ -126,6 +130,35 @@ impl Ruleset {
             self.settings.zone = zone;
             self.changed.extend(self.services.keys().cloned());
         }
+    }
+
+    /// Sets the addresses that this node can't reach. It has an effect only with [`Self::detour_renewal`].
+    pub fn set_avoided(&mut self, avoided: &[IpNet]) {
+        if *self.avoided == *avoided {
+            return;
+        }
+        let mut flipped = [&self.avoided[..], avoided].concat();
+        flipped.retain(|range| self.avoided.contains(range) != avoided.contains(range));
+        self.avoided = avoided.into();
+        for (key, tracked) in &self.services {
+            if tracked
+                .now
+                .slices
+                .values()
+                .any(|slice| detours::has_endpoint_in(slice, &flipped))
+            {
+                self.changed.insert(Arc::clone(key));
+            }
+        }
+    }
+
+    /// Returns an `nft` transaction that puts the detours in force for a while. `None` if there is no detour.
+    pub fn detour_renewal(&self) -> Option<String> {
+        let has_detours = self
+            .structures
+            .iter()
+            .any(|(structure, users)| structure.is_detour && *users > 0);
+        has_detours.then(|| detours::renewal(self.settings.family))
     }
 
     /// Sets the addresses and ports that no Service gets.
@@ -380,6 +413,7 @@ impl Ruleset {
                 continue;
             };
             let mut now = tracked.now.clone();
+            now.avoided = Arc::clone(&self.avoided);
             let is_gone = now.service.is_none() && now.slices.is_empty();
             if self.rejected.contains_key(&service) {
                 now = Inputs::default();
@@ -486,7 +520,15 @@ impl Ruleset {
 
 impl Inputs {
     fn part(&self, settings: &ProxySettings) -> Part {
-        let part = |service: &Arc<Service>| part(settings, service, self.slices.values(), &self.refused);
+        let part = |service: &Arc<Service>| {
+            part(
+                settings,
+                service,
+                self.slices.values(),
+                &self.refused,
+                &self.avoided,
+            )
+        };
         self.service.as_ref().map(part).unwrap_or_default()
     }
 

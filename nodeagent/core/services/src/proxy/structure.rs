@@ -1,6 +1,7 @@
 //! The chains and maps that Services share: one for each combination of protocol, endpoint count and
 //! selection method.
 
+use super::detours::DETOUR;
 use nodeagent_network_core::{Family, OVERLAY, TUNNEL};
 use std::fmt::Write as _;
 
@@ -57,9 +58,19 @@ pub(super) struct Structure {
     pub(super) endpoints: usize,
     pub(super) choice: Balancing,
     pub(super) masquerade: Masquerade,
+    pub(super) is_detour: bool,
 }
 
 impl Structure {
+    /// Returns the name that a map or chain has for this structure.
+    pub(super) fn own(self, name: String) -> String {
+        if self.is_detour {
+            format!("{DETOUR}{name}")
+        } else {
+            name
+        }
+    }
+
     pub(super) fn chain(self) -> String {
         let by = match self.by {
             Match::Address => "addr",
@@ -74,7 +85,10 @@ impl Structure {
             Masquerade::Nodes => "_n",
             Masquerade::Everybody => "_m",
         };
-        format!("{}_{by}{}{affinity}{masquerade}", self.protocol, self.endpoints)
+        self.own(format!(
+            "{}_{by}{}{affinity}{masquerade}",
+            self.protocol, self.endpoints
+        ))
     }
 
     /// The map from a frontend and an index to an endpoint.
@@ -86,9 +100,9 @@ impl Structure {
             Match::NodePort => "npep",
         };
         match self.choice {
-            Balancing::Random => format!("{protocol}_{by}{endpoints}"),
+            Balancing::Random => self.own(format!("{protocol}_{by}{endpoints}")),
             // This map is keyed by the endpoint's ID, which doesn't depend on the number of endpoints.
-            Balancing::ClientAffinity(_) => format!("{protocol}_{by}id"),
+            Balancing::ClientAffinity(_) => self.own(format!("{protocol}_{by}id")),
         }
     }
 
@@ -99,7 +113,7 @@ impl Structure {
             Match::NodePort => "npchoose",
         };
         let remembers = matches!(self.choice, Balancing::ClientAffinity(_));
-        remembers.then(|| format!("{}_{by}{}", self.protocol, self.endpoints))
+        remembers.then(|| self.own(format!("{}_{by}{}", self.protocol, self.endpoints)))
     }
 
     /// With session affinity, the map from a client and a frontend to the ID of an endpoint. Packets fill it.

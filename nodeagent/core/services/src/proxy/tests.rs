@@ -63,6 +63,27 @@ fn plain() -> Value {
 }
 
 #[test]
+fn a_detour_leaves_out_unreachable_endpoints_but_never_the_last() {
+    let both = slice(&[("10.244.2.2", "n2", true), ("10.244.3.2", "n3", true)]);
+    let mut rules = ruleset(&service(plain()), &both);
+    let lost = ["10.244.2.0/24", "10.244.3.0/24"].map(|range| range.parse().expect("a range"));
+    for (count, expected) in [
+        (1, vec!["10.244.3.2 . 8080"]),
+        (2, vec![]),
+        (1, vec!["10.244.3.2 . 8080"]),
+        (0, vec![]),
+    ] {
+        rules.set_avoided(&lost[..count]);
+        let change = rules.change().expect("a change").text;
+        assert!(change.lines().all(|line| line.contains(" detour_")), "{change}");
+        for map in ["detour_tcp_ep1", "detour_tcp_npep1"] {
+            assert_eq!(Vec::from_iter(rules.elements_of(map).map(|(_, to)| to)), expected);
+        }
+        assert_eq!(rules.detour_renewal().is_some(), count == 1);
+    }
+}
+
+#[test]
 fn a_slice_that_is_labelled_as_headless_gets_no_traffic() {
     let old = slice(&[("10.244.1.2", "n1", true)]);
     let mut rules = ruleset(&service(plain()), &old);

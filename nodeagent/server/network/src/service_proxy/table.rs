@@ -2,7 +2,7 @@
 
 use super::flows::FlowCleaner;
 use crate::nftables::{RulesetSink, TableState};
-use nodeagent_core::{Family, ProxySettings, Ruleset};
+use nodeagent_core::{DETOUR_RENEWAL, Family, ProxySettings, Ruleset};
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -13,6 +13,8 @@ pub(super) struct Table {
     /// The family's name in metrics.
     pub ip_family: &'static str,
     pub flows: Arc<FlowCleaner>,
+    /// When the lease of the detours must be renewed, if there are any.
+    pub renewal_due: Option<Instant>,
 }
 
 impl Table {
@@ -25,6 +27,7 @@ impl Table {
             flows: Arc::new(FlowCleaner::new(settings.family)),
             rules: Ruleset::new(settings),
             table_state: TableState::Lost,
+            renewal_due: None,
         }
     }
 
@@ -48,6 +51,7 @@ impl Table {
             }
         }
         if self.table_state == TableState::Lost {
+            self.renewal_due = None;
             rewrite(&mut self.rules, sink).await?;
             self.table_state = TableState::Present(Instant::now());
             changes_udp_endpoints = true;
@@ -55,7 +59,22 @@ impl Table {
         if changes_udp_endpoints {
             update.finish(&self.rules.take_udp_changes());
         }
+        self.renew_detours(sink).await;
         Ok(())
+    }
+
+    /// A failure doesn't make the node unready, because Services work without detours.
+    async fn renew_detours(&mut self, sink: &dyn RulesetSink) {
+        let Some(renewal) = self.rules.detour_renewal() else {
+            self.renewal_due = None;
+            return;
+        };
+        if self.renewal_due.is_none_or(|due| due <= Instant::now()) {
+            self.renewal_due = Some(Instant::now() + DETOUR_RENEWAL);
+            if let Err(error) = sink.apply(&renewal).await {
+                tracing::warn!(%error, "failed to lead Services around unreachable endpoints");
+            }
+        }
     }
 }
 
