@@ -12,6 +12,7 @@ pub mod diagnosis;
 pub mod history;
 pub mod leaders;
 pub mod output;
+pub mod pod_network;
 pub mod status;
 mod subject;
 mod undo;

@@ -9,7 +9,7 @@ use crate::setup::as_node;
 use anyhow::{Context as _, bail};
 use attempts::Subjects;
 use diagnosis_core::plane::AUTHENTICATOR;
-use diagnosis_core::{Report, Scope, Severity};
+use diagnosis_core::{POD_NETWORK, Report, Scope, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,8 @@ const REFUSAL_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The rules about machines. Others follow the health of some pod, such as a webhook's, and those that only
 /// a new release has may find what was there before.
-const RULES: [&str; 7] = [
+const RULES: [&str; 8] = [
+    POD_NETWORK,
     "node",
     "unreachable",
     "store",
@@ -78,10 +79,10 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// An upgrade changes no authenticator, and 0.3.0 doesn't report one that already fails.
+    /// 0.3.0 doesn't report an authenticator or a pod network that already fails.
     #[must_use]
     pub fn for_upgrade(mut self) -> Self {
-        self.known.insert(AUTHENTICATOR.to_owned());
+        self.known.extend([AUTHENTICATOR, POD_NETWORK].map(str::to_owned));
         self
     }
 }
@@ -196,6 +197,8 @@ pub fn problems(report: &Report) -> Problems {
             .map(|about| format!("{about}: "))
             .unwrap_or_default();
         let description = format!("{about}{} {}", problem.cause, problem.evidence.join("; "));
+        // Either end of a broken path may report it.
+        let about = if problem.rule == POD_NETWORK { "" } else { &about };
         (
             format!("{about}{}", problem.rule),
             description.trim_end().to_owned(),

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::status::is_terminal_phase;
-use nodeagent_network_core::{KEY_ANNOTATION, container_ports};
+use nodeagent_network_core::{KEY_ANNOTATION, OVERLAY_ANNOTATION, container_ports};
 use nodeagent_services_core::PROXY_LABELS;
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub fn trim_node(node: Node) -> Node {
         metadata: ObjectMeta {
             name: meta.name,
             creation_timestamp: meta.creation_timestamp,
-            annotations: only(meta.annotations, &[KEY_ANNOTATION]),
+            annotations: only(meta.annotations, &[KEY_ANNOTATION, OVERLAY_ANNOTATION]),
             ..ObjectMeta::default()
         },
         spec: node.spec.map(|spec| NodeSpec {

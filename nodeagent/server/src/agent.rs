@@ -295,6 +295,7 @@ impl NodeAgent {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
+        let probed = machine_network.is_some().then(|| slices.store().clone());
         if let Some(nft) = machine_network {
             tasks.spawn(forever(node::reconcile_machine_network(shared(), nft)));
             tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
@@ -377,7 +378,9 @@ impl NodeAgent {
             running(),
             |(context, pods)| pod_resources::serve(context, pods),
         ));
-        tasks.spawn(supervised("route update", shared(), node::sync_pod_routes));
+        tasks.spawn(supervised("route update", shared(), move |context| {
+            node::sync_pod_routes(context, probed.clone())
+        }));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
             node::run_housekeeping(context, pods)
         }));

@@ -15,6 +15,7 @@ pub const POD_NETWORK: &str = "pod-network";
 const RETURN_PERIOD: i64 = 10;
 /// So many peers of one node are looked up for each kind of fault.
 const MAX_PEERS: usize = 32;
+const MAX_NAMED: usize = 9;
 
 pub(super) fn examine(context: &Context<'_>, node: &Value) -> impl Iterator<Item = Finding> {
     let found = [paths(context, node), name_servers(node)].into_iter().flatten();
@@ -54,8 +55,12 @@ fn paths(context: &Context<'_>, node: &Value) -> Option<Finding> {
         Lookup::Unknown => true,
     };
     for names in [&mut faults.silent, &mut faults.narrow] {
-        names.truncate(MAX_PEERS);
-        names.retain(is_news);
+        *names = names
+            .drain(..)
+            .take(MAX_PEERS)
+            .filter(is_news)
+            .take(MAX_NAMED)
+            .collect();
     }
     faults.nodes().next()?;
     let (cause, remedy) = if faults.silent.is_empty() {

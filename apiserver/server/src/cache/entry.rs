@@ -32,6 +32,7 @@ const ROUTES: &[&[&str]] = &[
     &["metadata", "uid"],
     &["metadata", "creationTimestamp"],
     &["metadata", "annotations", "trireme.io/wireguard-public-key"],
+    &["metadata", "annotations", "trireme.io/vxlan-peers"],
     &["spec", "podCIDR"],
     &["spec", "podCIDRs"],
     &["status", "addresses"],

@@ -500,6 +500,9 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
             steps.finish("ready, but the servers can't connect to this node");
             return Ok(());
         }
+        if let Some(client) = setup::as_node(env, &agent)? {
+            trireme_client::pod_network::warn_of_faults(&client, &agent.name).await;
+        }
     }
     steps.finish("ready");
     Ok(())

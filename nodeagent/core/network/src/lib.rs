@@ -4,6 +4,7 @@ mod family;
 mod host_ports;
 mod network_policy;
 mod owners;
+pub mod paths;
 mod pod_routes;
 mod port_mappings;
 mod ranges;
@@ -20,10 +21,10 @@ pub use owners::{
     Refusals, Reservations, WIREGUARD_PORT, protocol_keyword,
 };
 pub use pod_routes::{
-    Carrier, Links, OVERLAY, OVERLAY_ID, POD_BRIDGE, Peer, PodRoute, PodRoutes, ROUTE_PROTOCOL, RouteChanges,
-    RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink, bridge_repairs, device_changes, encrypt,
-    harmful_routes_removal, held, neighbour_changes, plan as plan_pod_routes, route_changes,
-    unreachable_ranges,
+    Carrier, Links, OVERLAY, OVERLAY_ANNOTATION, OVERLAY_ID, OverlayPeers, POD_BRIDGE, Peer, PodRoute,
+    PodRoutes, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink,
+    bridge_repairs, device_changes, encrypt, harmful_routes_removal, held, neighbour_changes,
+    plan as plan_pod_routes, route_changes, unreachable_ranges,
 };
 pub use port_mappings::PortMappings;
 pub use ranges::{Ranges, port_number, range_of};

@@ -32,7 +32,7 @@ pub const WIREGUARD_PORT: u16 = 51871;
 const SSH_PORT: u16 = 22;
 const API_PORT: u16 = 6443;
 const STORE_PORTS: [u16; 2] = [2379, 2380];
-const AGENT_PORT: u16 = 10250;
+pub(crate) const AGENT_PORT: u16 = 10250;
 
 /// The unspecified, loopback, link-local and multicast addresses.
 const SPECIAL: [IpNet; 7] = {

@@ -8,12 +8,14 @@
 mod devices;
 mod leftovers;
 mod links;
+mod overlay_peers;
 mod table;
 mod wireguard;
 
 pub use devices::{bridge_repairs, device_changes, neighbour_changes};
 pub use leftovers::{harmful_routes_removal, held};
 pub use links::{Links, Uplink};
+pub use overlay_peers::{OVERLAY_ANNOTATION, OverlayPeers};
 pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, route_changes, unreachable_ranges};
 pub use wireguard::{Peer, TunnelState, encrypt};
 
@@ -59,6 +61,8 @@ pub struct PodRoute {
     pub node: String,
     pub node_address: Ipv4Addr,
     pub carrier: Carrier,
+    /// Whether both machines are in one subnet.
+    pub is_on_link: bool,
     /// The node's IPv6 pod CIDR. It is always reached through a tunnel, so that nodes need no IPv6 addresses.
     pub range_v6: Option<Ipv6Net>,
 }
@@ -78,6 +82,8 @@ pub struct PodRoutes {
     /// This node's IPv4 pod CIDR.
     pub own: Option<Ipv4Net>,
     pub own_v6: Option<Ipv6Net>,
+    /// What this machine's Node asks for.
+    pub overlay_peers: OverlayPeers,
     /// The routes to other nodes, by their pod CIDR.
     pub others: BTreeMap<Ipv4Net, PodRoute>,
     /// Nodes whose pods can't be reached, with the reason.
@@ -164,6 +170,15 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
         machines: owners.addresses.keys().copied().collect(),
         ..PodRoutes::default()
     };
+    let requests = nodes
+        .iter()
+        .filter_map(|node| Some((node.metadata.name.as_deref()?, OverlayPeers::of(node)?)));
+    let requests: BTreeMap<&str, OverlayPeers> = requests.collect();
+    let own = owners.granted.iter().find(|claim| claim.is_here);
+    plan.overlay_peers = own
+        .and_then(|own| requests.get(own.name))
+        .cloned()
+        .unwrap_or_default();
     for claim in &owners.granted {
         let Some(node_address) = claim.address else {
             continue;
@@ -181,14 +196,20 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
             plan.shared_addresses.insert(node.clone(), (*owner).to_owned());
         }
         let is_on_link = machine.subnets.iter().any(|link| link.contains(&address));
+        // A machine without pods gains nothing by the overlay, because replies to it don't take that way.
+        let is_asked = own.is_some()
+            && requests
+                .get(claim.name)
+                .is_some_and(|peers| peers.has(origin.address));
         let route = PodRoute {
             node,
             node_address,
-            carrier: if is_on_link {
+            carrier: if is_on_link && !is_asked && !plan.overlay_peers.has(node_address) {
                 Carrier::Link
             } else {
                 Carrier::Overlay
             },
+            is_on_link,
             range_v6: claim.range_v6,
         };
         plan.others.insert(claim.range, route);
@@ -273,6 +294,31 @@ mod tests {
             .collect();
         assert_eq!(overlay, [("b", Carrier::Link), ("c", Carrier::Overlay)]);
         assert!(plan.uses_overlay());
+    }
+
+    #[test]
+    fn two_nodes_use_the_overlay_if_one_of_them_asks_for_it() {
+        for (value, expected) in [
+            ("10.0.0.2", true),
+            ("10.0.0.7,10.0.0.1,10.0.0.2", true),
+            ("always", true),
+            ("10.0.0.7", false),
+            ("?", false),
+        ] {
+            let mut nodes = [
+                node("a", "10.244.1.0/24", "10.0.0.1"),
+                node("b", "10.244.2.0/24", "10.0.0.2"),
+            ];
+            Arc::make_mut(&mut nodes[0]).metadata.annotations =
+                Some([(super::OVERLAY_ANNOTATION.to_owned(), value.to_owned())].into());
+            let of_b = RouteOrigin {
+                address: [10, 0, 0, 2].into(),
+                ..origin(Some("b"))
+            };
+            for origin in [origin(Some("a")), origin(None), of_b] {
+                assert_eq!(plan(&nodes, &origin).uses_overlay(), expected, "{value}");
+            }
+        }
     }
 
     #[test]

@@ -6,5 +6,6 @@ pub mod dns_server;
 pub mod network_policy;
 pub mod network_rules;
 pub mod nftables;
+pub mod paths;
 pub mod pod_routes;
 pub mod service_proxy;

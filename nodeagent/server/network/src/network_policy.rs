@@ -35,6 +35,7 @@ use nodeagent_server_runtime::rule_states::Rules;
 use sandboxes::Sandboxes;
 use scopes::Scopes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use support::Backoff;
 use tokio::sync::{Mutex, mpsc};
@@ -151,6 +152,12 @@ impl Writer {
             waiting.retain(|request| !request.reply.is_closed());
             let is_on = self.context.switches.runs(Part::NetworkPolicy);
             let listed = self.watches.begin_round();
+            // If the part is off, another program may enforce policies of its own kinds.
+            let has_none = is_on == Some(true) && listed == Some(false);
+            self.context
+                .network_health
+                .has_no_policies
+                .store(has_none, Ordering::Relaxed);
             let has_policies = is_on.and_then(|is_on| if is_on { listed } else { Some(false) });
             self.scopes
                 .update(&self.context, self.watches.policies.store())

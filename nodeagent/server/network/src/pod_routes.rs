@@ -9,7 +9,7 @@ mod server_addresses;
 mod server_keys;
 
 pub use nodes::{SIMULATED_LABEL, watch_nodes};
-pub use reconciler::{Pass, RouteReconciler, RouteSettings};
+pub use reconciler::{AppliedRoutes, Pass, RouteReconciler, RouteSettings};
 pub use server_addresses::{literal_addresses, resolve};
 
 use crate::nftables::{Nft, RulesetSink as _};

@@ -2,22 +2,36 @@
 //! of other nodes.
 
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::{EventKind, Store};
 use nodeagent_core::{KEY_ANNOTATION, PublicKey};
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_network::network_rules;
+use nodeagent_server_network::paths::probe_paths;
 use nodeagent_server_network::pod_routes::{
-    Pass, RouteReconciler, RouteSettings, SIMULATED_LABEL, watch_nodes,
+    AppliedRoutes, Pass, RouteReconciler, RouteSettings, SIMULATED_LABEL, watch_nodes,
 };
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::rule_states::Rules;
 use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// Keeps the pod network and routes in sync with the Nodes, until dropped.
-pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
+/// With `slices`, which only a real machine passes, it also probes the routes.
+pub(crate) async fn sync_pod_routes(context: Arc<Context>, slices: Option<Store<EndpointSlice>>) {
+    let (applied, routes) = watch::channel(None);
+    let probes = async {
+        if let Some(slices) = slices {
+            probe_paths(&context, slices, routes).await;
+        }
+    };
+    tokio::join!(reconcile(Arc::clone(&context), &applied), probes);
+}
+
+async fn reconcile(context: Arc<Context>, applied: &watch::Sender<Option<AppliedRoutes>>) {
     let config = &context.config;
     let Some(settings) = route_settings(config) else {
         if config.network_plugin.is_none() {
@@ -42,6 +56,7 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
     loop {
         let result = match reconciler.next().await {
             Ok(pass) => {
+                applied.send_replace(reconciler.applied());
                 if let Some(key) = pass.key {
                     reconciler
                         .retry_unless("publish the WireGuard key", publish(&context, nodes.store(), key))

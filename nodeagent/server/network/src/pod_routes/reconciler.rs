@@ -10,6 +10,7 @@ use nodeagent_server_host::host::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
@@ -26,6 +27,8 @@ const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 const SYNC_INTERVAL_PER_NODE: Duration = Duration::from_micros(400);
 /// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub type AppliedRoutes = Arc<(RouteOrigin, PodRoutes)>;
 
 pub struct RouteSettings {
     /// The node's name. `None` in an API server.
@@ -83,7 +86,7 @@ pub struct RouteReconciler<'a> {
     nodes: &'a Store<Node>,
     changes: Changes<Node>,
     servers: Option<ServerKeys>,
-    applied: Option<(RouteOrigin, PodRoutes)>,
+    applied: Option<AppliedRoutes>,
     problems: BTreeMap<String, String>,
     /// When a change of the Nodes or servers was last compared with the routes.
     planned_at: Instant,
@@ -137,6 +140,11 @@ impl<'a> RouteReconciler<'a> {
         pass
     }
 
+    /// Returns the routes of the last pass, unless it has failed.
+    pub fn applied(&self) -> Option<AppliedRoutes> {
+        self.applied.clone()
+    }
+
     /// Schedules another reconciliation after a short delay.
     pub fn retry(&mut self) {
         self.due_at = Instant::now() + RETRY_DELAY;
@@ -180,7 +188,7 @@ impl<'a> RouteReconciler<'a> {
             while self.changes.try_recv().is_some() {}
             self.planned_at = Instant::now();
             let is_same = |(origin, plan): &(RouteOrigin, PodRoutes)| self.plan(origin) == *plan;
-            if self.applied.as_ref().is_some_and(|applied| !is_same(applied)) {
+            if self.applied.as_deref().is_some_and(|applied| !is_same(applied)) {
                 return;
             }
         }
@@ -224,7 +232,7 @@ impl<'a> RouteReconciler<'a> {
             new_problems: problems,
             is_new_key: set.is_new_key,
         };
-        self.applied = Some((origin, plan));
+        self.applied = Some(Arc::new((origin, plan)));
         Ok(pass)
     }
 

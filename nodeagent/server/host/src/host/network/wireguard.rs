@@ -27,6 +27,8 @@ pub(super) async fn create() -> io::Result<()> {
         let null = std::process::Stdio::null;
         command
             .arg(TUNNEL)
+            // The device ends with the daemon, so a signal to our process group must not reach that.
+            .process_group(0)
             .stdin(null())
             .stdout(null())
             .stderr(null())
