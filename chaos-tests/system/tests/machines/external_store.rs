@@ -59,6 +59,8 @@ fn a_stock_etcd_is_the_store_of_five_machines() {
         "{nodes}"
     );
 
+    crate::network::pods_are_reached_through_a_source_check(&machines[0], "hello");
+
     let token = machines[0].trireme("token create --store").trim().to_owned();
     let member = lan.machine(6);
     let refusal = member.refuses(&format!("join {} --store --token {token}", machines[0].address));

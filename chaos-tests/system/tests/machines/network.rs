@@ -103,6 +103,26 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
     holder(servers, Some(second));
 }
 
+/// The server's link drops pod addresses, as a cloud does.
+pub fn pods_are_reached_through_a_source_check(server: &Machine, deployment: &str) {
+    let reasons = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type=='PodNetworkFails')].reason}";
+    server.kubectl_until(reasons, |all| {
+        all.trim().split(' ').all(|one| one == "PeersAnswer")
+    });
+    let check = "add table ip cloud; add chain ip cloud in { type filter hook prerouting priority -300; }; \
+        add rule ip cloud in iifname eth0 ip saddr != 10.77.0.0/24 drop; \
+        add rule ip cloud in iifname eth0 ip daddr != 10.77.0.0/24 drop";
+    server.run("nft", &[check]);
+    wait("routes through VXLAN", || {
+        let routes = server.run("ip", &["route", "show", "proto", "177"]);
+        (routes.contains("trireme-pods") && !routes.contains("eth0"))
+            .then_some(())
+            .ok_or(routes)
+    });
+    first_answer(server, deployment);
+    server.run("nft", &["delete table ip cloud"]);
+}
+
 fn a_host_port_survives_lost_rules_and_routes(server: &Machine, node: &Machine) {
     let ports = [json!({"containerPort": 80, "hostPort": 8080})];
     let pod =
