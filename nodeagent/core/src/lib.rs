@@ -57,12 +57,13 @@ pub use kuberules::names::is_extended_resource;
 pub use nodeagent_network_core::DNS_LISTEN_PORT;
 pub use nodeagent_network_core::{
     BridgePort, Carrier, Family, Grant, Held, HostPort, KEY_ANNOTATION, Links, LocalPod, MAX_PEER_WATCHES,
-    NamedPeers, OVERLAY, OVERLAY_ID, OVERLAY_PORT, Owner, POD_BRIDGE, POLICY_TABLE, Peer, PeerInterest,
-    PeerWatch, PodRoute, PodRoutes, PolicyError, PolicyInput, PolicyPlan, PolicyScope, PortMappings,
-    PublicKey, ROUTE_PROTOCOL, Reservations, RouteChanges, RouteOrigin, SocketTable, TUNNEL, TUNNEL_TABLE,
-    TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, bridge_rules_removal, device_changes, encrypt,
-    exemption_rules, harmful_routes_removal, held, host_ports, listeners, neighbour_changes, peer_interest,
-    plan_pod_routes, plan_policies, policy_rules_probe, reserved_ports, route_changes, unreachable_ranges,
+    NamedPeers, OVERLAY, OVERLAY_ANNOTATION, OVERLAY_ID, OVERLAY_PORT, OverlayPeers, Owner, POD_BRIDGE,
+    POLICY_TABLE, Peer, PeerInterest, PeerWatch, PodRoute, PodRoutes, PolicyError, PolicyInput, PolicyPlan,
+    PolicyScope, PortMappings, PublicKey, ROUTE_PROTOCOL, Reservations, RouteChanges, RouteOrigin,
+    SocketTable, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs,
+    bridge_rules_removal, device_changes, encrypt, exemption_rules, harmful_routes_removal, held, host_ports,
+    listeners, neighbour_changes, paths, peer_interest, plan_pod_routes, plan_policies, policy_rules_probe,
+    reserved_ports, route_changes, unreachable_ranges,
 };
 pub use nodeagent_pod_core::{
     Action, Budget, CONFIG_SOURCE, CapabilitySet, CgroupDriver, ClassShares, ConfigError, ContainerConfig,
@@ -79,6 +80,7 @@ pub use nodeagent_pod_core::{
     linux_resources, may_resume, plan, pod_resources, probe_settings, qos_class, references, resolv_conf,
     resolve_port, sandbox_config, service_environment, totals_as_limits, volume_references, with_default_tag,
 };
+pub use nodeagent_services_core::DETOUR_RENEWAL;
 pub use nodeagent_services_core::{
     ClientMap, DnsCache, DnsOutcome, DnsZone, HealthCheck, MAX_UDP_MESSAGE, PROXY_TABLE, ProxySettings,
     Ruleset, RulesetChange, ServiceLimitError, StaleFlow, UdpEndpoints, control_plane_bypass, finish_chase,

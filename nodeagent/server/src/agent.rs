@@ -28,6 +28,7 @@ use nodeagent_server_runtime::csi::CsiDrivers;
 use nodeagent_server_runtime::device_claims::DeviceClaims;
 use nodeagent_server_runtime::device_plugins::DevicePlugins;
 use nodeagent_server_runtime::image_records::ImageRecords;
+use nodeagent_server_runtime::network_health::NetworkHealth;
 use nodeagent_server_runtime::objects::Objects;
 use nodeagent_server_runtime::plugins;
 use nodeagent_server_runtime::probe_counts::ProbeCounts;
@@ -245,6 +246,7 @@ impl NodeAgent {
             device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
             device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
             trials: Trials::new(config.stall_limit, Arc::clone(&status_due)),
+            network_health: NetworkHealth::new(Arc::clone(&status_due)),
             status_due,
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
@@ -299,6 +301,7 @@ impl NodeAgent {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
+        let probed = machine_network.is_some().then(|| slices.store().clone());
         if let Some(nft) = machine_network {
             tasks.spawn(forever(node::reconcile_machine_network(shared(), nft.clone())));
             tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
@@ -384,7 +387,9 @@ impl NodeAgent {
             running(),
             |(context, pods)| pod_resources::serve(context, pods),
         ));
-        tasks.spawn(supervised("route update", shared(), node::sync_pod_routes));
+        tasks.spawn(supervised("route update", shared(), move |context| {
+            node::sync_pod_routes(context, probed.clone())
+        }));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
             node::run_housekeeping(context, pods)
         }));

@@ -11,6 +11,7 @@
 
 mod backends;
 mod clients;
+mod detours;
 mod dns_hooks;
 mod flows;
 mod frame;
@@ -25,6 +26,7 @@ mod structure;
 mod tests;
 
 pub use clients::ClientMap;
+pub use detours::DETOUR_RENEWAL;
 pub use flows::{StaleFlow, UdpEndpoints};
 pub use frame::{TABLE, control_plane_bypass, dns_rules};
 pub use frontends::PROXY_LABELS;
