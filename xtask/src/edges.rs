@@ -313,6 +313,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "nodeagent-server-host",
             "nodeagent-server-runtime",
             "kubeclient",
+            "log-limit",
             "support",
         ],
     ),
