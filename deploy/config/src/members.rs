@@ -159,7 +159,7 @@ impl Members {
         .map_err(|error| {
             if matches!(error.downcast_ref(), Some(StoreError::Unhealthy { .. })) {
                 return error.context(
-                    "a member is down; start it, or run `trireme server remove NAME` on a server first",
+                    "a member is down; start it, or run `trireme remove --server NAME` on a server first",
                 );
             }
             error
@@ -226,8 +226,8 @@ impl Members {
         for endpoint in &self.endpoints {
             match timeout(REQUEST_TIMEOUT, request(self.channel(endpoint))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => last = StoreError::of_status(endpoint, &status),
-                Err(_) => last = StoreError::of_timeout(endpoint, REQUEST_TIMEOUT),
+                Ok(Err(status)) => last = StoreError::from_status(endpoint, &status),
+                Err(_) => last = StoreError::timeout(endpoint, REQUEST_TIMEOUT),
             }
         }
         Err(last.into())
@@ -272,6 +272,12 @@ impl OwnMember {
 }
 
 impl Server {
+    /// Returns a client for the members that this server knows.
+    pub fn store_members(&self, env: &Env) -> anyhow::Result<Members> {
+        let pki = &self.keys.pki;
+        Members::new(env, &Pki::new(pki), self.store_endpoints(&known(pki)?))
+    }
+
     /// Whether `member` is this server's own in the list that it has saved.
     pub fn runs(&self, member: &KnownMember) -> bool {
         member.name == self.name || member.name.is_empty() && member.peer_urls.contains(&self.peer_url())

@@ -5,11 +5,12 @@
 //! same without it.
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
-use anyhow::Context as _;
-use clap::{Arg, ArgAction, CommandFactory as _};
+use clap::{Arg, ArgAction};
 use std::collections::{BTreeMap, BTreeSet};
-use trireme_config::flags::{Cli, names_file};
+use trireme_config::flags::names_file;
 use trireme_config::kube_apiserver::catalogue::{self, Support};
+use trireme_config::machine::Part;
+use trireme_config::saved::role;
 
 /// Flags that are read separately, or that only connect upstream's components with each other.
 const REPLACED: &str = "advertise-address authentication-kubeconfig authorization-kubeconfig bind-address client-ca-file \
@@ -85,10 +86,8 @@ pub struct Sorted {
 }
 
 impl Sorted {
-    pub fn of(api: &Component, others: [&Component; 2]) -> anyhow::Result<Self> {
-        let program = Cli::command();
-        let server = program.find_subcommand("server");
-        let server = server.context("internal error: no subcommand has the name of this role")?;
+    pub fn new(api: &Component, others: [&Component; 2]) -> Self {
+        let server = role(Part::Server);
         let mut sorted = Self::default();
         for component in [api].into_iter().chain(others) {
             let mut seen = BTreeSet::new();
@@ -132,7 +131,7 @@ impl Sorted {
         {
             sorted.require("disable-admission-plugins", NODE_RESTRICTION);
         }
-        Ok(sorted)
+        sorted
     }
 
     /// Adds a flag that the import can't do without.

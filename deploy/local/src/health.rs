@@ -12,17 +12,13 @@ use trireme_host::output::printable;
 use trireme_machines::cli::{Cluster as Which, Output};
 use trireme_machines::overview::Overview;
 
-const STOPPED: u8 = 3;
-const UNHEALTHY: u8 = 4;
-const ABSENT: u8 = 5;
-
 impl From<State> for ExitCode {
     fn from(state: State) -> Self {
         Self::from(match state {
             State::Healthy => 0,
-            State::Stopped => STOPPED,
-            State::Unhealthy => UNHEALTHY,
-            State::Absent => ABSENT,
+            State::Stopped => 3,
+            State::Unhealthy => 4,
+            State::Absent => 5,
         })
     }
 }
@@ -74,7 +70,7 @@ pub async fn word(name: &str) -> anyhow::Result<&'static str> {
 }
 
 /// Returns the state of each component by its name: `healthy`, or else what is wrong.
-pub async fn of_components(name: &str) -> anyhow::Result<BTreeMap<String, String>> {
+pub async fn component_states(name: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let components = driver::find(name).report().await?.components;
     let state = |component: Component| {
         (

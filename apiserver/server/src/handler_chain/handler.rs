@@ -91,6 +91,7 @@ impl HandlerChain {
     pub(crate) fn new(
         state: Arc<State>,
         health: Arc<Health>,
+        diagnosis: Diagnosis,
         more_metrics: Option<MoreMetrics>,
         audit: Option<Arc<AuditLog>>,
         history: Option<Arc<History>>,
@@ -104,7 +105,7 @@ impl HandlerChain {
                 .map(|budget| WaitingRoom::new(budget.settings())),
             in_flight: InFlight::default(),
             heartbeats: Heartbeats::default(),
-            diagnosis: Diagnosis::new(more_metrics.clone()),
+            diagnosis,
             more_metrics,
             audit,
             history,
@@ -386,7 +387,8 @@ impl HandlerChain {
         if let Ok(body) = tokio::time::timeout(PATIENCE, &mut reading).await {
             return body;
         }
-        let upload = Client::of(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
+        let upload =
+            Client::from_extensions(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
         let (Some(Ok(_upload)), Some(seat)) = (upload, seat) else {
             return reading.await;
         };
