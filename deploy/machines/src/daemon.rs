@@ -71,7 +71,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
                 "trireme-server",
                 options.protection.tracing_config_file.as_deref(),
             );
-            until_stopped(traces, |cancel| huge_pages::once_large(server(*options, cancel)))
+            until_stopped(traces, |cancel| huge_pages::while_large(server(*options, cancel)))
         }
         Command::Kvstore(options) => return Ok(member::run("trireme kvstore", &options.arguments)),
         Command::Apiserver(options) => {
