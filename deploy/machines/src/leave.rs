@@ -255,6 +255,7 @@ impl Leaving {
         }
         // Stop the agent before its pods, because it would start them again.
         processes::stop(pki).await?;
+        nodeagent_server::stop_daemons(&self.directories.agent_data).await?;
         if let Some(agent) = &self.agent {
             match traces::release_runtime(agent).await {
                 Err(error) if options.force => {

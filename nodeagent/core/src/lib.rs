@@ -76,8 +76,8 @@ pub use nodeagent_pod_core::{
     binary_quantity, cgroup_resources, class_shares, container_config, cpu_shares, dns_warnings, environment,
     environment_files, expand, field_value, handler_target, has_files, has_se_linux_options,
     has_strict_groups, hostname, hosts_file, is_critical, is_own_condition, is_read_only, is_static, label,
-    linux_resources, plan, pod_resources, probe_settings, qos_class, references, resolv_conf, resolve_port,
-    sandbox_config, service_environment, totals_as_limits, volume_references, with_default_tag,
+    linux_resources, may_resume, plan, pod_resources, probe_settings, qos_class, references, resolv_conf,
+    resolve_port, sandbox_config, service_environment, totals_as_limits, volume_references, with_default_tag,
 };
 pub use nodeagent_services_core::DETOUR_RENEWAL;
 pub use nodeagent_services_core::{

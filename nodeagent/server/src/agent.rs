@@ -22,7 +22,7 @@ use nodeagent_server_pods::pod::{self, PodManager};
 use nodeagent_server_pods::pod_resources;
 use nodeagent_server_pods::shutdown;
 use nodeagent_server_runtime::connections::{ClientLayer, Connections};
-use nodeagent_server_runtime::containerd::Preload;
+use nodeagent_server_runtime::containerd::{self, Preload};
 use nodeagent_server_runtime::context::{Context, OwnNode, PARALLEL_PULLS};
 use nodeagent_server_runtime::csi::CsiDrivers;
 use nodeagent_server_runtime::device_claims::DeviceClaims;
@@ -160,6 +160,11 @@ impl NodeAgent {
             let running: Option<Running> = running.borrow().clone();
             if let Some((context, pods)) = running {
                 shutdown::end_pods(&context, &pods).await;
+                if context.trials.state().sandbox.problem().is_some() {
+                    containerd::distrust(&context.config, context.host.as_ref()).await;
+                }
+                // The pause lasts until the workers are gone.
+                std::mem::forget(context.pause_starts().await);
             }
         };
         tokio::select! {
@@ -235,6 +240,7 @@ impl NodeAgent {
             pulls: Semaphore::new(PARALLEL_PULLS),
             image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
+            starts: tokio::sync::RwLock::default(),
             probes: ProbeCounts::default(),
             csi_drivers: CsiDrivers::default(),
             device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
@@ -356,6 +362,9 @@ impl NodeAgent {
                 manager.run(Arc::clone(&pods), statics, Arc::clone(&services), stop.clone())
             },
         ));
+        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
+            pod::rotate_logs(context, pods)
+        }));
         node::register(&context).await;
         context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
         let own = watcher::Config::default().fields(&format!("metadata.name={}", context.config.node_name));
@@ -383,9 +392,6 @@ impl NodeAgent {
         }));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
             node::run_housekeeping(context, pods)
-        }));
-        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
-            pod::rotate_logs(context, pods)
         }));
         if context.config.simulated.is_none() {
             tasks.spawn(supervised("volume retention", running(), |(context, pods)| {

@@ -31,6 +31,7 @@ pub use nodeagent_server_host::config::{
     NodeAgentConfig, NodeSize, RuntimeHandler,
 };
 pub use nodeagent_server_host::credential_providers::CredentialProviders;
+pub use nodeagent_server_host::daemon::stop_all as stop_daemons;
 pub use nodeagent_server_host::host::{
     CgroupStatistics, Cgroups, DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad,
     LinuxHost, NodeHost, Ownership, PodNetwork,

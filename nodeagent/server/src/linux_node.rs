@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
-use nodeagent_server_host::host::{Cgroups, LinuxHost, protect_directories};
+use nodeagent_server_host::host::{Cgroups, LinuxHost, NodeHost as _, protect_directories};
 use nodeagent_server_host::tasks;
-use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
+use nodeagent_server_host::{daemon, foreign_files, known_servers, programs, registries};
 use nodeagent_server_network::{disabled_parts, network_policy};
 use nodeagent_server_runtime::containerd::{self, Containerd, Importer, Preload};
 use nodeagent_server_runtime::image_records;
@@ -36,7 +36,18 @@ pub fn run_on_linux(
     report: Option<SandboxReport>,
     cancel: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(live(config, env, report, cancel))
+    Box::pin(async move {
+        let host = LinuxHost::new(&config, &env);
+        let data_dir = config.data_dir.clone();
+        live(config, env, report, cancel).await?;
+        // The daemons would keep the machine from unmounting its disks.
+        if host.shutdown().await.is_some() {
+            daemon::stop_all(&data_dir)
+                .await
+                .context("failed to stop the node's daemons")?;
+        }
+        Ok(())
+    })
 }
 
 async fn live(
@@ -75,6 +86,9 @@ async fn live(
         .await;
     }));
     if is_external {
+        containerd::stop(&config.data_dir)
+            .await
+            .context("failed to stop the private containerd")?;
         return on_external_runtime(config, env, settings, report, cancel).await;
     }
     let snapshotter = containerd::snapshotter::choose(&config.runtime_dir());
@@ -83,34 +97,40 @@ async fn live(
     let containerd = containerd.context("failed to configure containerd")?;
     let runtime = CriRuntime::new(&config.runtime_socket()).with_snapshotter(config.containerd.snapshotter);
     let ready = Arc::new(Notify::new());
-    let (images, preloading) = preload(
+    let (images, _preloading) = preload(
         &config,
         &runtime,
         Importer::Containerd(config.runtime_socket()),
         Arc::clone(&ready),
     );
-    // containerd has its own cancellation token, so that it is stopped only after the agent has finished.
-    let supervised = CancellationToken::new();
-    let stop = supervised.clone();
-    let mut supervisor = support::spawn(async move {
-        let run = || containerd.supervise(stop.clone(), || ready.notify_one());
+    // The agent must not see a containerd that is about to be replaced, or it would report the node as unready.
+    let Some(adopted) = cancel.run_until_cancelled(containerd.adopt()).await else {
+        return Ok(());
+    };
+    let mut first = Some(adopted.context("failed to run containerd")?);
+    let supervisor = AbortOnDropHandle::new(support::spawn(async move {
+        let (containerd, ready) = (&containerd, &ready);
+        let run = || {
+            let first = first.take();
+            async move {
+                let adopted = match first {
+                    Some(adopted) => adopted,
+                    None => containerd.adopt().await?,
+                };
+                containerd.supervise(adopted, || ready.notify_one()).await
+            }
+        };
         tasks::supervise("runtime supervisor", run).await
-    });
+    }));
     let agent = agent(config, env, runtime, settings, report).with_preload(images);
-    let result = tokio::select! {
+    tokio::select! {
         biased;
-        ended = &mut supervisor => {
-            return ended.context("the task that supervises containerd failed")?.context("failed to run containerd");
+        ended = supervisor => {
+            let Err(error) = ended.context("the task that supervises containerd failed")?;
+            Err(error).context("failed to run containerd")
         }
         result = agent.run(cancel) => result,
-    };
-    drop(preloading);
-    supervised.cancel();
-    supervisor
-        .await
-        .context("the task that supervises containerd failed")?
-        .context("failed to stop containerd")?;
-    result
+    }
 }
 
 /// The agent rebuilds these files if it can't use them.

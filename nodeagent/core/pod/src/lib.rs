@@ -20,6 +20,7 @@ mod observation;
 mod pod_model;
 mod pod_state;
 mod probe;
+mod resumption;
 mod runtime_spec;
 mod status;
 
@@ -49,6 +50,7 @@ pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,
 };
+pub use resumption::may_resume;
 pub use runtime_spec::{
     CapabilitySet, ContainerConfig, Device, InvalidRangeStart, LinuxResources, Mount, MountPropagation,
     NamespaceMode, Namespaces, PortMapping, SandboxConfig, SeLinuxLabel, SecurityContext, SecurityProfile,

@@ -13,7 +13,7 @@ use crate::container::pod_resources;
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -364,6 +364,19 @@ impl PodState {
             .retain(|id, _| observed.containers.iter().any(|c| c.id == *id && c.is_running()));
         if self.terminating_since.is_none() && self.must_terminate(model, observed, now) {
             self.terminating_since = Some(now);
+        }
+    }
+
+    /// Keeps the containers ready that are ready in an earlier agent's `record` of the pod.
+    /// The API doesn't tell that of a static pod, or of a container that has started during an outage.
+    pub fn inherit_probes(&mut self, record: Pod, observed: &PodObservation) {
+        let record = PodModel::new(Arc::new(record));
+        for running in observed.containers.iter().filter(|c| c.is_running()) {
+            if let (startup, Some(true)) = reported(&record, &running.name, &running.id) {
+                let state = self.container(&running.name);
+                state.probed_id.clone_from(&running.id);
+                (state.startup, state.ready) = (startup, Some(true));
+            }
         }
     }
 

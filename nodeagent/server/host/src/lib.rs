@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod credential_providers;
+pub mod daemon;
 pub mod foreign_files;
 pub mod host;
 pub mod known_servers;

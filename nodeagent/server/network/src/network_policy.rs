@@ -303,13 +303,13 @@ impl Writer {
     }
 
     /// Lets static pods start while no API server responds, because the API server may itself be a static
-    /// pod. Returns the requests that must keep waiting.
+    /// pod. Containers may restart too. Returns the requests that must keep waiting.
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {
             let response = match &request.static_pod {
                 // The sandbox's rules were written before its first container started.
-                Some(_) if !request.is_first => Ok(()),
+                _ if !request.is_first => Ok(()),
                 Some(pod) if !self.scopes.may_select(pod) => {
                     self.table_state = TableState::Lost;
                     self.sink

@@ -4,7 +4,9 @@
 mod credentials;
 mod directory;
 mod handlers;
+mod handover;
 mod images;
+mod last_known;
 mod log_files;
 mod log_rotation;
 mod manager;

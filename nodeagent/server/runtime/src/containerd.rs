@@ -2,7 +2,8 @@
 //!
 //! - It runs in the agent's network namespace with its own root, state and socket.
 //! - If it dies, it is started again. Pods aren't affected, because their shims keep running.
-//! - When the agent stops, so does containerd. Pods keep running, and the next containerd finds them.
+//! - It outlives the agent, because it drains the containers' output and notes their exit codes. The next
+//!   agent adopts it if it works, and if nothing has changed that it reads at its start.
 //! - Its warnings and errors go to the agent's log.
 
 mod builtin;
@@ -18,33 +19,66 @@ pub use importer::Importer;
 use crate::runtime::{CriRuntime, Runtime as _};
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
+use nodeagent_server_host::daemon::{Daemon, Process, Revision};
 use nodeagent_server_host::foreign_files;
+use nodeagent_server_host::host::NodeHost;
 use nodeagent_server_host::host::network::{cni_directories, tools};
-use nodeagent_server_host::programs::Version;
+use nodeagent_server_host::programs::{self, Version};
 use nodeagent_server_host::small_pages;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
-use support::panics;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep, timeout};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an earlier agent's containerd gets to show that it works.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before a restart: long enough to avoid a busy loop, and short compared with the start of a pod.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
+
+/// The variables that containerd or Go's library reads have one of these in their names.
+const VARIABLES: [&str; 5] = ["TMPDIR", "_PROXY", "SSL_CERT_", "CONTAINERD_", "GODEBUG"];
+/// The machine's trusted certificates, which containerd reads only once.
+const TRUST_STORES: [&str; 3] = [
+    "/etc/ssl/certs",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+];
+const PID_FILE: &str = "containerd.pid";
+const DATABASE: &str = "io.containerd.metadata.v1.bolt/meta.db";
+
+fn daemon(data_dir: &Path) -> Daemon {
+    Daemon::new("containerd", data_dir)
+}
+
+/// Stops the private containerd of a node that now uses the machine's runtime.
+pub async fn stop(data_dir: &Path) -> io::Result<()> {
+    for process in daemon(data_dir).find()? {
+        process.stop().await;
+    }
+    Ok(())
+}
+
+/// Makes the next agent restart the private containerd instead of adopting it.
+pub async fn distrust(config: &NodeAgentConfig, host: &dyn NodeHost) {
+    if config.external_runtime.is_none()
+        && let Err(error) = host.remove_tree(&config.run_dir.join(PID_FILE)).await
+    {
+        tracing::warn!(%error, "failed to remove containerd's PID file");
+    }
+}
 
 pub struct Containerd {
     config: NodeAgentConfig,
     may_lower_scores: bool,
     config_file: PathBuf,
-    /// Only an earlier release reads it, after a rollback.
+    /// It names the process that the next agent may adopt.
     pid_file: PathBuf,
     hosts_dir: PathBuf,
     registries: watch::Receiver<Registries>,
@@ -73,7 +107,7 @@ impl Containerd {
             config.containerd.shares_namespaces = false;
         }
         cni_directories::prepare(config)?;
-        let pid_file = config.run_dir.join("containerd.pid");
+        let pid_file = config.run_dir.join(PID_FILE);
         foreign_files::keep(&pid_file, |old| old.iter().all(u8::is_ascii_digit))?;
         Ok(Self {
             config: config.clone(),
@@ -86,29 +120,82 @@ impl Containerd {
         })
     }
 
-    /// Runs containerd until cancelled, and restarts it if it exits.
+    /// Returns an earlier agent's containerd if that can stay, and stops any other.
+    ///
+    /// # Errors
+    /// When the configuration is invalid or can't be written, or another program has the socket.
+    pub async fn adopt(&self) -> io::Result<Option<Process>> {
+        let settings = self.registries.borrow().clone();
+        let revision = self.configure(&settings).await?;
+        let mut adopted = None;
+        for process in daemon(&self.config.data_dir).find()? {
+            let pid = process.pid();
+            let is_current = process.has(&revision);
+            if is_current && timeout(ADOPTION_TIMEOUT, self.works(pid)).await == Ok(true) {
+                tracing::info!(pid, "adopted the running containerd");
+                adopted = Some(process);
+            } else {
+                self.check_configuration().await?;
+                let why = if is_current {
+                    "it doesn't work"
+                } else {
+                    "its program or settings have changed"
+                };
+                tracing::info!(pid, "restarting containerd because {why}");
+                process.stop().await;
+            }
+        }
+        if adopted.is_none() {
+            predecessor::stop(&self.config.containerd.program, &self.config_file, &self.socket).await?;
+        }
+        Ok(adopted)
+    }
+
+    /// A mistake in a drop-in file must not cost the pods the containerd that they have.
+    async fn check_configuration(&self) -> io::Result<()> {
+        let mut command = tokio::process::Command::new(&self.config.containerd.program);
+        command
+            .arg("--config")
+            .arg(&self.config_file)
+            .args(["config", "dump"]);
+        let outcome = tools::run_command(&mut command, "").await?;
+        match outcome.success {
+            true => Ok(()),
+            false => Err(io::Error::other(format!(
+                "its configuration is invalid: {}",
+                outcome.errors.trim()
+            ))),
+        }
+    }
+
+    /// Whether the process serves our socket from our data, which an operator may have moved away.
+    async fn works(&self, pid: u32) -> bool {
+        let runtime = CriRuntime::new(&self.socket);
+        fs::read_to_string(&self.pid_file).is_ok_and(|text| text == pid.to_string())
+            && predecessor::has_open(pid, &self.config.runtime_dir().join(DATABASE))
+            && predecessor::listener(&self.socket).await == Some(pid)
+            && runtime.health().await.is_ok_and(|health| health.network_ready)
+            && runtime.list_pods().await.is_ok()
+    }
+
+    /// Keeps containerd running until dropped, and leaves it running then.
     /// `ready` is called once, when it first serves the CRI.
     ///
     /// # Errors
     /// When it cannot be started at all.
-    pub async fn supervise(&self, cancel: CancellationToken, ready: impl FnOnce()) -> io::Result<()> {
-        predecessor::stop(&self.config.containerd.program, &self.config_file, &self.socket).await?;
+    pub async fn supervise(&self, adopted: Option<Process>, ready: impl FnOnce()) -> io::Result<Infallible> {
         let mut registries = self.registries.clone();
         let mut settings = registries.borrow_and_update().clone();
         configuration::write_hosts(&self.hosts_dir, &settings)?;
-        let mut child = self.start(&settings).await?;
+        let mut process = match adopted {
+            Some(process) => process,
+            None => self.start(&settings).await?,
+        };
         ready();
         loop {
             tokio::select! {
                 biased;
-                () = cancel.cancelled() => {
-                    stop(&mut child).await;
-                    return Ok(());
-                }
-                status = child.wait() => {
-                    tracing::warn!(?status, "containerd exited; restarting it");
-                    sleep(RESTART_DELAY).await;
-                }
+                exit = process.exited() => tracing::warn!("restarting containerd, which exited {exit}"),
                 Ok(()) = registries.changed() => {
                     let before = std::mem::replace(&mut settings, registries.borrow_and_update().clone());
                     if let Err(error) = configuration::write_hosts(&self.hosts_dir, &settings) {
@@ -118,29 +205,42 @@ impl Containerd {
                         continue;
                     }
                     tracing::info!("restarting containerd because its proxy settings have changed");
-                    stop(&mut child).await;
+                    process.stop().await;
                 }
             }
-            match self.start(&settings).await {
-                Ok(next) => child = next,
-                Err(error) => tracing::error!(%error, "failed to start containerd"),
-            }
+            process = loop {
+                sleep(RESTART_DELAY).await;
+                match self.start(&settings).await {
+                    Ok(next) => break next,
+                    Err(error) => tracing::error!(%error, "failed to start containerd"),
+                }
+            };
         }
     }
 
     /// Writes the configuration. The installed version and the drop-in files may have changed
-    /// since the last start.
-    async fn configure(&self) -> io::Result<()> {
+    /// since the last start. Returns the revision of a containerd that starts now.
+    async fn configure(&self, registries: &Registries) -> io::Result<Revision> {
         let own = &self.config.containerd;
-        let printed = tools::run_command(Command::new(&own.program).arg("--version"), "").await?;
+        let printed =
+            tools::run_command(tokio::process::Command::new(&own.program).arg("--version"), "").await?;
         let version = Version::find(&printed.output).unwrap_or(configuration::OLDEST);
         let imports = configuration::imports(own, version)?;
         let text = configuration::text(&self.config, version, &imports, self.may_lower_scores);
-        configuration::write(&self.config_file, &text)
+        configuration::write(&self.config_file, &text)?;
+
+        let program = programs::find(&own.program.to_string_lossy()).unwrap_or_else(|| own.program.clone());
+        let mut revision = surroundings()?.with(printed.output).with_file(program).with(text);
+        for (name, value) in registries.proxy_variables() {
+            revision = revision.with(name).with(value);
+        }
+        let drop_ins = own.drop_ins.iter().flat_map(fs::read_dir).flatten().flatten();
+        let drop_ins = BTreeSet::from_iter(drop_ins.map(|entry| entry.path()));
+        Ok(drop_ins.into_iter().fold(revision, Revision::with_file))
     }
 
-    async fn start(&self, registries: &Registries) -> io::Result<Child> {
-        self.configure().await?;
+    async fn start(&self, registries: &Registries) -> io::Result<Process> {
+        let revision = self.configure(registries).await?;
         let mut command = Command::new(&self.config.containerd.program);
         for (name, value) in registries.proxy_variables() {
             command.env(name, value).env_remove(name.to_lowercase());
@@ -148,81 +248,54 @@ impl Containerd {
         command
             .arg("--config")
             .arg(&self.config_file)
-            // Unset this variable, or systemd would mistake containerd's readiness and stop
-            // notifications for the agent's.
-            .env_remove("NOTIFY_SOCKET")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            // Use a separate process group, so that a signal to the agent's group doesn't stop
-            // containerd first.
-            .process_group(0);
-        let mut child = small_pages::as_inherited(|| command.spawn())?;
-        let log = child.stderr.take().expect("it is piped");
-        let log = support::spawn(panics::contained("containerd log", forward(log)));
-        if let Some(pid) = child.id() {
-            disk::write(&self.pid_file, pid.to_string().as_bytes(), 0o644)?;
-        }
+            .stdout(Stdio::null());
+        let mut process =
+            small_pages::as_inherited(|| daemon(&self.config.data_dir).start(command, &revision))?;
+        self.note_pid(process.pid());
         let runtime = CriRuntime::new(&self.socket);
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            if runtime.health().await.is_ok() {
-                return Ok(child);
+        let serving = async {
+            let deadline = Instant::now() + START_TIMEOUT;
+            while runtime.health().await.is_err() {
+                if Instant::now() > deadline {
+                    return false;
+                }
+                sleep(POLL_INTERVAL).await;
             }
-            if let Some(status) = child.try_wait()? {
-                let last_line = tokio::time::timeout(STOP_TIMEOUT, log).await;
-                let last_line = last_line
-                    .ok()
-                    .and_then(|ended| ended.ok()?.ok())
-                    .unwrap_or_default();
-                return Err(io::Error::other(format!(
-                    "containerd exited during startup ({status}): {last_line}"
-                )));
+            true
+        };
+        tokio::select! {
+            biased;
+            exit = process.exited() => Err(io::Error::other(format!("containerd exited during startup {exit}"))),
+            serves = serving => {
+                if serves {
+                    return Ok(process);
+                }
+                process.stop().await;
+                Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for containerd to serve the CRI"))
             }
-            if Instant::now() > deadline {
-                stop(&mut child).await;
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "timed out waiting for containerd to serve the CRI",
-                ));
-            }
-            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn note_pid(&self, pid: u32) {
+        if let Err(error) = disk::write(&self.pid_file, pid.to_string().as_bytes(), 0o644) {
+            tracing::warn!(%error, "failed to write containerd's PID file");
         }
     }
 }
 
-/// Copies containerd's log to the agent's log until the stream ends. Returns the last line.
-async fn forward(log: ChildStderr) -> String {
-    let mut lines = BufReader::new(log).split(b'\n');
-    let mut last = String::new();
-    while let Ok(Some(line)) = lines.next_segment().await {
-        last = String::from_utf8_lossy(&line).into_owned();
-        // Log each line at a lower level than its own, because shims ignore the configured log level, and
-        // containerd warns about every container that exits.
-        if last.split(' ').nth(1) == Some("level=info") {
-            tracing::debug!("containerd: {last}");
-        } else {
-            tracing::info!("containerd: {last}");
+/// Returns what containerd gets from the agent's process and from the machine.
+fn surroundings() -> io::Result<Revision> {
+    let mounts = fs::read_link("/proc/thread-self/ns/mnt")?;
+    let mut revision = Revision::default()
+        .with(mounts.as_os_str().as_encoded_bytes())
+        .with(fs::read("/proc/self/limits")?);
+    for (name, value) in BTreeSet::from_iter(std::env::vars_os()) {
+        let name = name.to_string_lossy().to_uppercase();
+        if name == "PATH" || VARIABLES.iter().any(|part| name.contains(part)) {
+            revision = revision.with(name).with(value.as_encoded_bytes());
         }
     }
-    last
-}
-
-async fn stop(child: &mut Child) {
-    if let Some(pid) = child.id() {
-        signal(pid, rustix::process::Signal::TERM);
-    }
-    if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // This only fails if the process has already exited.
-        let _ = child.kill().await;
-    }
-}
-
-fn signal(pid: u32, signal: rustix::process::Signal) {
-    if let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) {
-        // The process may already have exited.
-        let _ = rustix::process::kill_process(pid, signal);
-    }
+    Ok(TRUST_STORES.into_iter().fold(revision, Revision::with_file))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use support::Env;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, RwLock, RwLockWriteGuard, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The maximum number of concurrent image pulls. More would only compete for the registry and the disk.
@@ -44,6 +44,8 @@ pub const PARALLEL_PULLS: usize = 4;
 const MAX_EVENT_BYTES: usize = 4096;
 /// The pods' cgroup limit leaves at least this much memory to the system, because eviction may come too late.
 const MIN_RESERVED_MEMORY_BYTES: i64 = 100 << 20;
+/// How long the containers that are being started can delay the agent's stop.
+const STARTS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 pub struct Context {
     pub config: NodeAgentConfig,
@@ -65,6 +67,8 @@ pub struct Context {
     pub image_records: ImageRecords,
     /// Held while a range of user IDs is assigned to a pod.
     pub user_ranges: tokio::sync::Mutex<()>,
+    /// Held for reading while the runtime starts a container.
+    pub starts: RwLock<()>,
     pub probes: ProbeCounts,
     pub csi_drivers: CsiDrivers,
     pub device_claims: DeviceClaims,
@@ -96,6 +100,14 @@ impl Context {
         let mut pods = self.runtime.list_pods().await?;
         pods.remove(TRIAL_UID);
         Ok(pods)
+    }
+
+    /// Lets the runtime finish the starts of containers, and holds back further ones. The runtime kills a
+    /// container whose start is cancelled, and reports the exit code 128 even if its program has run.
+    pub async fn pause_starts(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        tokio::time::timeout(STARTS_TIMEOUT, self.starts.write())
+            .await
+            .ok()
     }
 
     /// Waits until the image import has reached the stage `wanted`.

@@ -1,6 +1,7 @@
 //! The agent with a private containerd, in a network namespace that the test makes, on a machine that has
 //! containerd, runc, the CNI plugins and a static busybox. Needs root.
 
+mod adoption;
 mod archives;
 mod damage;
 mod isolation;

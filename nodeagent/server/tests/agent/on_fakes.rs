@@ -8,6 +8,7 @@ mod gate;
 mod guards;
 mod handlers;
 mod machine;
+mod outage;
 mod panics;
 mod ports;
 mod readiness;

@@ -369,3 +369,24 @@ fn a_pod_stays_ready_while_its_image_is_replaced_but_not_after_a_crash() {
         assert_eq!(story.reported("/containerStatuses/0/restartCount"), 1);
     }
 }
+
+#[test]
+fn a_record_keeps_a_pod_ready_and_lets_it_resume_only_in_its_sandbox_and_version() {
+    use nodeagent_pod_core::may_resume;
+    let probe = json!({"tcpSocket": {"port": 80}});
+    let mut story = Story::new(json!({"containers": [{"name": "c", "image": "a", "readinessProbe": probe}]}));
+    story.settle();
+    story.state.container("c").ready = Some(true);
+    story.settle();
+    let record = story.model();
+    // A static pod has no stored status.
+    (story.state, story.status) = Default::default();
+    story.state.inherit_probes((*record.pod).clone(), &story.observed);
+    assert!(story.step().status.container_statuses.expect("a list")[0].ready);
+
+    assert!(may_resume(&record, &story.observed));
+    story.pod["spec"]["containers"][0]["image"] = json!("b");
+    assert!(!may_resume(&story.model(), &story.observed));
+    story.observed.sandboxes[0].ready = false;
+    assert!(!may_resume(&record, &story.observed));
+}

@@ -53,6 +53,7 @@ struct State {
     pod_ranges: Vec<IpNet>,
     refuse_connections: bool,
     shutting_down: bool,
+    is_run_dir_in_memory: bool,
     has_sockets: bool,
 }
 
@@ -144,6 +145,10 @@ impl FakeHost {
     /// Returns the paths of all files and directories that currently exist.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.state.lock().files.keys().cloned().collect()
+    }
+
+    pub fn put_run_dir_in_memory(&self) {
+        self.state.lock().is_run_dir_in_memory = true;
     }
 
     pub fn set_disk(&self, disk: FakeDisk) {
@@ -255,6 +260,10 @@ impl NodeHost for FakeHost {
 
     async fn shutdown(&self) -> Option<Shutdown> {
         self.state.lock().shutting_down.then_some(Shutdown::Machine)
+    }
+
+    fn is_run_dir_in_memory(&self) -> bool {
+        self.state.lock().is_run_dir_in_memory
     }
 
     async fn prepare(&self) -> io::Result<()> {

@@ -173,6 +173,11 @@ impl NodeHost for LinuxHost {
         is_stopping.then_some(Shutdown::Machine)
     }
 
+    fn is_run_dir_in_memory(&self) -> bool {
+        const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+        rustix::fs::statfs(&self.run_dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
+    }
+
     async fn prepare(&self) -> io::Result<()> {
         mounts::share(&self.pods_dir)?;
         // CSI drivers mount volumes below the kubelet directory, and expect its subdirectories to exist.

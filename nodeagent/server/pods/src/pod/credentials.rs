@@ -1,5 +1,6 @@
 //! The credentials with which a pod's image is pulled: those in its pull Secrets, then those of the node.
 
+use super::last_known::LastKnown;
 use k8s_openapi::api::core::v1::Secret;
 use nodeagent_core::{
     CredentialId, CredentialsError, DockerFormat, Keyring, PodModel, RegistryAuth, references, registry_of,
@@ -27,11 +28,15 @@ const NODE_FILES: [(&str, DockerFormat); 2] = [
 ];
 
 /// Warns of pull Secrets that are missing or invalid, before a pull needs them.
-pub(super) async fn check_secrets(context: &Context, model: &PodModel) {
-    let _ = tokio::time::timeout(CHECK_TIMEOUT, pod_keyring(context, model)).await;
+pub(super) async fn check_secrets(context: &Context, model: &PodModel, known: &LastKnown) {
+    let _ = tokio::time::timeout(CHECK_TIMEOUT, pod_keyring(context, model, known)).await;
 }
 
-async fn pod_keyring(context: &Context, model: &PodModel) -> Keyring<Option<String>> {
+pub(super) async fn pod_keyring(
+    context: &Context,
+    model: &PodModel,
+    known: &LastKnown,
+) -> Keyring<Option<String>> {
     let mut missing = Vec::new();
     let mut keyring = Keyring::default();
     let mut seen = BTreeSet::new();
@@ -40,7 +45,10 @@ async fn pod_keyring(context: &Context, model: &PodModel) -> Keyring<Option<Stri
         if name.is_empty() || !seen.insert(name.clone()) {
             continue;
         }
-        match context.objects.secret(&model.namespace, &name).await {
+        match known
+            .read(&name, context.objects.secret(&model.namespace, &name))
+            .await
+        {
             Ok(Some(secret)) => {
                 if let Err(error) = add(&mut keyring, &secret) {
                     warn(format!("Unable to use image pull secret {name}: {error}"));
@@ -59,8 +67,13 @@ async fn pod_keyring(context: &Context, model: &PodModel) -> Keyring<Option<Stri
     keyring
 }
 
-pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
-    let keyring = pod_keyring(context, model).await;
+pub(super) async fn of_pod(
+    context: &Context,
+    model: &PodModel,
+    known: &LastKnown,
+    image: &str,
+) -> Vec<PullCredentials> {
+    let keyring = pod_keyring(context, model, known).await;
     let found = keyring.lookup(image).into_iter().take(MAX_CREDENTIALS);
     let credentials = |(auth, secret_uid): &(RegistryAuth, Option<String>)| PullCredentials {
         id: CredentialId {

@@ -1,6 +1,7 @@
 //! Images of containers and of volumes: pull policies and back-off.
 
 use super::credentials;
+use super::last_known::LastKnown;
 use super::steps::{ActionError, sandbox_of};
 use kubeclient::EventKind;
 use nodeagent_core::{CredentialId, PodModel, with_default_tag};
@@ -32,6 +33,8 @@ pub(super) struct Pulls {
     /// The IDs of images that the pod was allowed to use.
     /// This lets its containers restart while Secrets can't be read.
     allowed: Mutex<BTreeSet<String>>,
+    /// The pull Secrets, and the other objects that the start of a container needs.
+    pub last_known: LastKnown,
     /// Cancelled when the pod terminates, which aborts pulls and other waits.
     pub ending: CancellationToken,
 }
@@ -136,7 +139,7 @@ async fn fetch(
             seconds,
         ));
     }
-    match pull(context, model, wanted, &tagged).await {
+    match pull(context, model, &pulls.last_known, wanted, &tagged).await {
         Ok(info) => {
             pulls.failed.lock().remove(image);
             Ok(info)
@@ -164,7 +167,7 @@ async fn may_use(
     if was_allowed || context.image_records.allows(image, &[]).await? {
         return Ok(true);
     }
-    let own = credentials::of_pod(context, model, reference).await;
+    let own = credentials::of_pod(context, model, &pulls.last_known, reference).await;
     let own: Vec<CredentialId> = own.into_iter().map(|found| found.id).collect();
     context.image_records.allows(image, &own).await
 }
@@ -194,6 +197,7 @@ impl Pulls {
 async fn pull(
     context: &Context,
     model: &PodModel,
+    known: &LastKnown,
     wanted: ImageRequest<'_>,
     tagged: &str,
 ) -> Result<ImageInfo, RuntimeError> {
@@ -209,7 +213,7 @@ async fn pull(
         Some(_) => Some(context.runtime.list_images().await?),
         None => None,
     };
-    let info = pull_with_any_credentials(context, model, tagged).await?;
+    let info = pull_with_any_credentials(context, model, known, tagged).await?;
     if before.is_some_and(|images| images.iter().all(|other| other.id != info.id)) {
         context.image_records.adopt(&info).await?;
     }
@@ -228,12 +232,13 @@ async fn pull(
 async fn pull_with_any_credentials(
     context: &Context,
     model: &PodModel,
+    known: &LastKnown,
     image: &str,
 ) -> Result<ImageInfo, RuntimeError> {
     let records = &context.image_records;
     let sandbox = sandbox_of(context, model, 0);
     let mut errors = Vec::new();
-    for credentials in credentials::of_pod(context, model, image).await {
+    for credentials in credentials::of_pod(context, model, known, image).await {
         match records.pull(image, credentials, &sandbox).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),

@@ -5,9 +5,11 @@
 //! only be recognized after the first complete list of pods.
 
 mod admission;
+mod interim;
 mod resizing;
 
 use super::directory;
+use super::handover;
 use super::mirrors::is_mirror;
 use super::worker::{Command, PodView, Worker};
 use admission::Arrivals;
@@ -189,6 +191,7 @@ impl PodManager {
             let mut changes = pods.subscribe();
             let mut static_changes = statics.subscribe();
             let mut overview = Overview::default();
+            let mut interim = interim::Interim::default();
             let mut shares = None;
             let mut sweep_at = Instant::now();
             let mut ticks = interval(self.context.config.observe_interval);
@@ -198,7 +201,10 @@ impl PodManager {
                     biased;
                     () = cancel.cancelled() => return,
                     // Admission must count all pods that already run.
-                    _ = async { (services.synced().await, pods.synced().await) }, if !knows_cluster => knows_cluster = true,
+                    _ = async { (services.synced().await, pods.synced().await) }, if !knows_cluster => {
+                        self.end_interim(&mut interim).await;
+                        knows_cluster = true;
+                    }
                     change = changes.recv(), if knows_cluster => {
                         let mut has_ended = shows_end(&change);
                         self.apply(change).await;
@@ -222,6 +228,12 @@ impl PodManager {
                         }
                     }
                     _ = ticks.tick() => {
+                        // A list of pods is newer than the records, even while the Services are missing.
+                        if pods.store().is_synced() {
+                            self.end_interim(&mut interim).await;
+                        } else {
+                            self.begin_interim(&mut interim).await;
+                        }
                         // Orphans can only be recognized when all pods are known.
                         let complete = knows_cluster && statics.is_synced();
                         let began = Instant::now();
@@ -434,6 +446,7 @@ impl PodManager {
         let config = &self.context.config;
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
         uids.remove(TRIAL_UID);
+        uids.extend(handover::list(&self.context).await);
         for name in host.list_directory(&config.pods_dir()).await.unwrap_or_default() {
             if !self.is_known(&name) && directory::is_own(&self.context, &name).await {
                 uids.insert(name);

@@ -1,6 +1,9 @@
 //! Fetches the ConfigMaps, Secrets and files that environment variables and volumes refer to.
 
+use super::last_known::LastKnown;
+use super::steps::ActionState;
 use anyhow::Context as _;
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Volume};
 use nodeagent_core::{
     Budget, EnvironmentSources, PodContainer, PodModel, PodObservation, TooLarge, environment_files,
@@ -61,22 +64,52 @@ fn copied<K: Clone>(objects: Vec<(String, Arc<K>)>) -> impl Iterator<Item = (Str
 pub(super) async fn of_environment(
     context: &Context,
     model: &PodModel,
+    shared: &ActionState,
     pod_ips: &[String],
 ) -> Result<EnvironmentSources, SourceError> {
+    let fetched = of_variables(context, model, &shared.pulls.last_known).await?;
+    Ok(EnvironmentSources {
+        services: of_services(context, model, shared),
+        ..fetched.into_sources(context, pod_ips)
+    })
+}
+
+pub(super) async fn of_variables(
+    context: &Context,
+    model: &PodModel,
+    known: &LastKnown,
+) -> Result<Fetched, SourceError> {
     let named = references(model);
-    let maps = named.environment_config_maps;
-    let secrets = named.environment_secrets;
-    let mut sources = fetch(context, model, maps, secrets)
-        .await?
-        .into_sources(context, pod_ips);
+    fetch(
+        context,
+        model,
+        Some(known),
+        named.environment_config_maps,
+        named.environment_secrets,
+    )
+    .await
+}
+
+/// Returns the variables for Services.
+pub(super) fn of_services(
+    context: &Context,
+    model: &PodModel,
+    shared: &ActionState,
+) -> BTreeMap<String, String> {
+    if let Some(earlier) = shared
+        .earlier_services
+        .get()
+        .filter(|_| !context.services.is_synced())
+    {
+        return earlier.clone();
+    }
     let links = model.pod.spec.as_ref().and_then(|s| s.enable_service_links) != Some(false);
     let mut services = Vec::from_iter(context.services.get("default/kubernetes"));
     if links {
         services.extend(context.services.list_namespace(&model.namespace));
     }
     let services = services.iter().map(AsRef::as_ref);
-    sources.services = service_environment(services, &model.namespace, links);
-    Ok(sources)
+    service_environment(services, &model.namespace, links)
 }
 
 /// Adds the env files (`fileKeyRef`) from which the container's environment variables are read.
@@ -118,19 +151,25 @@ pub(super) async fn of_volume(
     volume: &Volume,
 ) -> Result<Fetched, SourceError> {
     let named = volume_references(volume);
-    fetch(context, model, named.config_maps, named.secrets).await
+    fetch(context, model, None, named.config_maps, named.secrets).await
 }
 
 async fn fetch(
     context: &Context,
     model: &PodModel,
+    known: Option<&LastKnown>,
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
 ) -> Result<Fetched, SourceError> {
     let mut sources = Fetched::default();
     let mut budget = Budget::new("the ConfigMaps and Secrets", MAX_OBJECT_BYTES);
     for name in config_maps {
-        if let Some(map) = context.objects.config_map(&model.namespace, &name).await? {
+        let request = context.objects.config_map(&model.namespace, &name).boxed();
+        let found = match known {
+            Some(known) => known.read(&name, request).await?,
+            None => request.await?,
+        };
+        if let Some(map) = found {
             budget.spend(size(map.metadata.annotations.as_ref(), String::len))?;
             budget.spend(size(map.data.as_ref(), String::len))?;
             budget.spend(size(map.binary_data.as_ref(), |value| value.0.len()))?;
@@ -138,7 +177,12 @@ async fn fetch(
         }
     }
     for name in secrets {
-        if let Some(secret) = context.objects.secret(&model.namespace, &name).await? {
+        let request = context.objects.secret(&model.namespace, &name).boxed();
+        let found = match known {
+            Some(known) => known.read(&name, request).await?,
+            None => request.await?,
+        };
+        if let Some(secret) = found {
             budget.spend(size(secret.metadata.annotations.as_ref(), String::len))?;
             budget.spend(size(secret.data.as_ref(), |value| value.0.len()))?;
             sources.secrets.push((name, secret));

@@ -56,11 +56,14 @@ pub(super) async fn start(
     if shared.pulls.ending.is_cancelled() {
         return Err(ActionError::ending());
     }
-    if let Err(error) = context
-        .trials
-        .watch_start(context.runtime.start_container(&id))
-        .await
-    {
+    let started = {
+        let _starting = context.starts.read().await;
+        context
+            .trials
+            .watch_start(context.runtime.start_container(&id))
+            .await
+    };
+    if let Err(error) = started {
         let text = error.to_string();
         let event = format!("Error: {}", text.replace(&id, &target.name));
         context.warn(model, Some(&target.name), "Failed", &event);
@@ -116,7 +119,7 @@ async fn create(
     };
     let config_error = |error: &dyn Display| failed("CreateContainerConfigError", format!("{error:#}"));
     let ips = sources::pod_ips(context, model, observed);
-    let mut sources = sources::of_environment(context, model, &ips)
+    let mut sources = sources::of_environment(context, model, shared, &ips)
         .await
         .map_err(|error| config_error(&error))?;
     shared
@@ -141,7 +144,7 @@ async fn create(
     let mut mounts = container.spec.volume_mounts.iter().flatten();
     let recursion = |m: &VolumeMount| m.recursive_read_only.as_deref().is_some_and(|r| r != "Disabled");
     if mounts.any(recursion) {
-        let features = steps::handler_features(context, model).await;
+        let features = steps::handler_features(context, model, shared).await;
         paths.recursive_read_only = features
             .map_err(|error| config_error(&error))?
             .recursive_read_only_mounts;

@@ -29,7 +29,7 @@ use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -139,6 +139,8 @@ pub(super) struct ActionState {
     /// Whether the pod's runtime handler has recursive read-only mounts.
     /// It is set when a container asks for one.
     pub recursive_read_only: OnceLock<bool>,
+    /// An earlier agent's variables for Services, which apply until the Services are listed.
+    pub earlier_services: OnceLock<BTreeMap<String, String>>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
     /// The number of consecutive failures by container name, or under `""` for the sandbox.
@@ -290,7 +292,7 @@ pub(super) async fn create_sandbox(
         let text = format!("Failed to prepare dynamic resources: {error}");
         return failed("FailedPrepareDynamicResources", text);
     }
-    credentials::check_secrets(context, model).await;
+    credentials::check_secrets(context, model, &shared.pulls.last_known).await;
     let warnings = dns_warnings(model, &context.dns.borrow());
     for warning in warnings {
         context.warn(model, None, "DNSConfigForming", &warning);
@@ -307,7 +309,7 @@ pub(super) async fn create_sandbox(
     }
     shared.add_volume_groups(&mut config.supplemental_groups);
     nodeagent_server_network::network_rules::drop_reserved_host_ports(context, model, &mut config);
-    match isolation(context, model).await {
+    match isolation(context, model, shared).await {
         Ok((handler, users)) => {
             config.runtime_handler = handler;
             config.namespaces.users = users;
@@ -344,8 +346,12 @@ pub(super) async fn create_sandbox(
 
 /// Returns the pod's runtime handler, and its range of user IDs if it needs one.
 /// Rejects settings that the runtime would ignore.
-async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(String, Option<UserRange>)> {
-    let handler = handler_of(context, model).await?;
+async fn isolation(
+    context: &Context,
+    model: &PodModel,
+    shared: &ActionState,
+) -> anyhow::Result<(String, Option<UserRange>)> {
+    let handler = handler_of(context, model, shared).await?;
     let wants_users = users::are_wanted(model);
     if !wants_users && !has_strict_groups(model) {
         return Ok((handler, None));
@@ -370,15 +376,29 @@ async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(Strin
     Ok((handler, Some(users)))
 }
 
+/// Reads what a restart of the pod's containers needs, if an earlier agent has started them and left no copies.
+pub(super) async fn read_ahead(context: &Context, model: &PodModel, shared: &ActionState) {
+    let known = &shared.pulls.last_known;
+    // After a failure, there are still no copies, so the next call tries again.
+    if known.copies().is_empty() && sources::of_variables(context, model, known).await.is_ok() {
+        credentials::pod_keyring(context, model, known).await;
+        let _unknown = handler_of(context, model, shared).await;
+    }
+}
+
 /// The features of the runtime handler for the pod.
-pub(super) async fn handler_features(context: &Context, model: &PodModel) -> anyhow::Result<HandlerFeatures> {
-    let handler = handler_of(context, model).await?;
+pub(super) async fn handler_features(
+    context: &Context,
+    model: &PodModel,
+    shared: &ActionState,
+) -> anyhow::Result<HandlerFeatures> {
+    let handler = handler_of(context, model, shared).await?;
     let health = context.runtime.health().await?;
     Ok(health.handlers.get(&handler).copied().unwrap_or_default())
 }
 
 /// Returns the runtime handler of the pod's RuntimeClass, or an empty string for the default handler.
-async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<String> {
+async fn handler_of(context: &Context, model: &PodModel, shared: &ActionState) -> anyhow::Result<String> {
     let name = model
         .pod
         .spec
@@ -388,8 +408,9 @@ async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<Strin
         return Ok(String::new());
     };
     let classes: Api<RuntimeClass> = Api::all(context.client.clone());
-    match classes.get_opt(name).await {
-        Ok(Some(class)) => Ok(class.handler),
+    let request = async { Ok(classes.get_opt(name).await?.map(Arc::new)) };
+    match shared.pulls.last_known.read(name, request).await {
+        Ok(Some(class)) => Ok(class.handler.clone()),
         Ok(None) => Err(anyhow!("runtimeclass.node.k8s.io \"{name}\" not found")),
         Err(error) => Err(anyhow!("RuntimeClass \"{name}\": {error}")),
     }

@@ -85,6 +85,10 @@ impl PodVolumes {
         pod_ips: &[String],
         pulls: &Pulls,
     ) -> Result<(), ActionError> {
+        // A refresh may wait long for the API, and must not hold up the restart of a container.
+        if self.round.try_lock().is_err() && self.table.lock().missing(model).is_none() {
+            return Ok(());
+        }
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
         self.set_up_missing(context, model, pod_ips, pulls).await;

@@ -6,6 +6,7 @@
 //! - After an action, the pod is observed before the next plan, so that no action is planned twice.
 
 mod interruptions;
+mod record;
 mod recovery;
 
 use super::prober::Probers;
@@ -55,6 +56,8 @@ pub(crate) enum Command {
         granted: Arc<Pod>,
         resize_pending: Option<ResizePending>,
     },
+    /// The pod is known only from an earlier agent, so its status must not be written.
+    Interim,
     /// The object is gone from the API server.
     Gone,
     /// The pod's sandboxes or containers have changed in the runtime.
@@ -135,6 +138,8 @@ pub(crate) struct Worker {
     deleted_since: Option<Instant>,
     /// Set until the pod has finished.
     pins: Option<Pins>,
+    recorded: record::Recorded,
+    is_interim: bool,
 }
 
 impl Worker {
@@ -153,6 +158,8 @@ impl Worker {
             model: Arc::new(PodModel::new(pod)),
             deleted_since: None,
             pins: None,
+            recorded: record::Recorded::Unknown,
+            is_interim: false,
             observed: Arc::default(),
             state: PodState::default(),
             shared: Arc::new(ActionState::default()),
@@ -290,6 +297,7 @@ impl Worker {
                 (self.state.resize_pending, self.granted) = (resize_pending, granted);
                 self.set_pod(pod);
             }
+            Command::Interim => self.is_interim = true,
             Command::Gone => self.state.removed = true,
             Command::Observe => self.stale = true,
             Command::Probe {
@@ -350,6 +358,7 @@ impl Worker {
                 self.observed = Arc::new(observed);
                 self.stale = false;
                 self.recall_interruptions().await;
+                self.read_record().await;
                 self.read_termination_messages().await;
             }
             Err(error) => {
@@ -425,7 +434,10 @@ impl Worker {
         } else if self.pins.is_none() {
             self.pins = Some(self.context.objects.pin(&self.model));
         }
-        self.write_status(&status);
+        self.write_record(&status).await;
+        if !self.is_interim {
+            self.write_status(&status);
+        }
         for event in plan.events {
             self.record(event);
         }
@@ -642,6 +654,7 @@ impl Worker {
             {
                 context.warn(&model, None, "FailedMount", &problem);
             }
+            Box::pin(steps::read_ahead(&context, &model, &shared)).await;
             ActionResult::Refreshed
         });
     }

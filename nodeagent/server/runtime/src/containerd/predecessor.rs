@@ -1,14 +1,17 @@
-//! Stops a containerd that was left running when an earlier agent was killed.
+//! Examines a containerd that already runs, and stops one that an earlier release or a person has started.
 //! The kernel tells which process that is, so no file has to be intact.
 
-use super::{POLL_INTERVAL, STOP_TIMEOUT, signal};
+use super::POLL_INTERVAL;
 use rustix::io::Errno;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 use tokio::time::{Instant, sleep};
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stops every containerd of this node that runs with the file `config`.
 ///
@@ -42,7 +45,24 @@ pub(super) async fn stop(program: &Path, config: &Path, socket: &Path) -> io::Re
     Ok(())
 }
 
-async fn listener(socket: &Path) -> Option<u32> {
+fn signal(pid: u32, signal: Signal) {
+    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+        // The process may already have exited.
+        let _ = kill_process(pid, signal);
+    }
+}
+
+/// Whether the process has the file open that is now at `path`.
+pub(super) fn has_open(pid: u32, path: &Path) -> bool {
+    let mut open = fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    path.canonicalize()
+        .is_ok_and(|path| open.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == path)))
+}
+
+pub(super) async fn listener(socket: &Path) -> Option<u32> {
     let stream = tokio::net::UnixStream::connect(socket).await.ok()?;
     stream.peer_cred().ok()?.pid()?.try_into().ok()
 }

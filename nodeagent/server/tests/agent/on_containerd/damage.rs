@@ -77,7 +77,10 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
     }
 
     for damage in sample(&Damage::ALL, 1) {
-        // An agent that is killed leaves its containerd running.
+        nodeagent_server::stop_daemons(&world.config.data_dir)
+            .await
+            .expect("stopped");
+        // A killed agent of an earlier release leaves a containerd without a mark.
         let mut left = tokio::process::Command::new("containerd");
         left.arg("--config").arg(config.run_dir.join("containerd.toml"));
         let mut left = left.kill_on_drop(true).spawn().expect("containerd");

@@ -205,6 +205,9 @@ async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
     // A power loss: all processes end, and the unpacked program has no content.
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
+    nodeagent_server::stop_daemons(&world.config.data_dir)
+        .await
+        .expect("stopped");
     let groups = format!(
         "/sys/fs/cgroup/memory{0} /sys/fs/cgroup{0}",
         world.config.cgroup_root

@@ -94,6 +94,9 @@ async fn a_chained_plugin_a_drop_in_and_the_kubelets_settings_reach_a_pod() {
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 
+    nodeagent_server::stop_daemons(&world.config.data_dir)
+        .await
+        .expect("stopped");
     remove_pods(&world.config).await.expect("removed");
     remove_network(Some(&name), &world.config.run_dir)
         .await

@@ -14,7 +14,7 @@ use test_api::Faults;
 
 const ISOLATES: &str = ": goto rules";
 
-struct Kernel {
+pub(super) struct Kernel {
     runtime: Arc<FakeRuntime>,
     rejects: AtomicBool,
     panics: AtomicBool,
@@ -40,20 +40,24 @@ impl RulesetSink for Kernel {
 }
 
 impl Kernel {
-    /// Starts an agent, and returns when its node is ready.
-    async fn with_agent(world: &World) -> Arc<Self> {
-        let kernel = Arc::new(Self {
+    pub(super) fn new(world: &World) -> Arc<Self> {
+        Arc::new(Self {
             runtime: Arc::clone(&world.runtime),
             rejects: AtomicBool::new(false),
             panics: AtomicBool::new(false),
             log: Mutex::default(),
-        });
+        })
+    }
+
+    /// Starts an agent, and returns when its node is ready.
+    async fn with_agent(world: &World) -> Arc<Self> {
+        let kernel = Self::new(world);
         kernel.start_agent(world);
         node_is(world, "True").await;
         kernel
     }
 
-    fn start_agent(self: &Arc<Self>, world: &World) {
+    pub(super) fn start_agent(self: &Arc<Self>, world: &World) {
         let agent = world.agent().with_service_rules(Arc::clone(self) as _);
         tokio::spawn(agent.run(world.cancel.clone()));
     }

@@ -50,6 +50,7 @@ impl Worker {
         next.state.cause = self.state.cause;
         next.state.shutdown_grace_seconds = self.state.shutdown_grace_seconds;
         next.state.resize_pending = self.state.resize_pending;
+        next.is_interim = self.is_interim;
         next.granted = self.granted;
         next.model = self.model;
         next

@@ -1,0 +1,331 @@
+//! Processes that pods depend on, and that therefore outlive the agent. The next agent finds them again.
+//!
+//! - The kernel tells which processes these are, so no file has to be intact. A daemon is in the node's
+//!   network namespace, has a mark in its environment, and has one pipe as both standard input and standard
+//!   error. Its children inherit the mark, but not the pipe.
+//! - That pipe is its log. It holds both ends, so it gets no SIGPIPE, and its lines wait for the next agent.
+
+use rustix::process::{
+    Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, getpgid, pidfd_open, pidfd_send_signal, waitid,
+};
+use sha2::{Digest as _, Sha256};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{fmt, fs, io};
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncBufReadExt as _, BufReader, Interest};
+use tokio::net::unix::pipe;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The variable with `NAME REVISION DATA_DIRECTORY`. Other releases and the package's `prerm` read it.
+const MARK: &str = "TRIREME_DAEMON";
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the last lines of an ended process are awaited. A child of it may keep the pipe open.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A digest of all that a daemon reads only at its start.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Revision(String);
+
+impl Revision {
+    #[must_use]
+    pub fn with(self, input: impl AsRef<[u8]>) -> Self {
+        Self(hex::encode(
+            Sha256::new().chain_update(self.0).chain_update(input).finalize(),
+        ))
+    }
+
+    /// Adds a file's identity, size and time, or its absence. Links are followed.
+    #[must_use]
+    pub fn with_file(self, path: impl AsRef<Path>) -> Self {
+        self.with(fs::metadata(path).map_or_else(
+            |_| String::new(),
+            |file| {
+                format!(
+                    "{} {} {} {}.{}",
+                    file.dev(),
+                    file.ino(),
+                    file.len(),
+                    file.mtime(),
+                    file.mtime_nsec()
+                )
+            },
+        ))
+    }
+}
+
+/// One kind of daemon of the node with this data directory.
+#[derive(Debug, Clone)]
+pub struct Daemon {
+    name: &'static str,
+    data_dir: PathBuf,
+}
+
+impl Daemon {
+    pub fn new(name: &'static str, data_dir: &Path) -> Self {
+        Self {
+            name,
+            data_dir: data_dir.to_owned(),
+        }
+    }
+
+    /// Returns the running processes, whichever agent has started them.
+    pub fn find(&self) -> io::Result<Vec<Process>> {
+        find(&self.data_dir, Some(self.name))
+    }
+
+    /// The caller sets the standard output, which must not stay the agent's.
+    pub fn start(&self, mut command: Command, revision: &Revision) -> io::Result<Process> {
+        let (reader, writer) = io::pipe()?;
+        let log = pipe::Receiver::from_owned_fd(reader.try_clone()?.into())?;
+        let mut child = command
+            .env(
+                MARK,
+                format!("{} {} {}", self.name, revision.0, self.data_dir.display()),
+            )
+            // systemd would mistake the daemon's notifications for the agent's.
+            .env_remove("NOTIFY_SOCKET")
+            // This would make our own program end with its parent.
+            .env_remove("TRIREME_PARENT")
+            .stdin(reader)
+            .stderr(writer)
+            // A signal to the agent's group must not reach it.
+            .process_group(0)
+            .spawn()?;
+        let pid = Pid::from_child(&child);
+        let handle = open(pid).inspect_err(|_| {
+            let _gone = child.kill().and_then(|()| child.wait());
+        })?;
+        Ok(Process::new(
+            pid,
+            handle,
+            self.name.to_owned(),
+            revision.clone(),
+            log,
+        ))
+    }
+}
+
+/// Stops all daemons of a node whose agent has stopped.
+///
+/// # Errors
+/// When the processes can't be listed.
+pub async fn stop_all(data_dir: &Path) -> io::Result<()> {
+    futures::future::join_all(find(data_dir, None)?.into_iter().map(Process::stop)).await;
+    Ok(())
+}
+
+/// A running daemon, whose log goes to the agent's. Dropping this leaves it running.
+pub struct Process {
+    pid: Pid,
+    /// A pidfd, which becomes readable when the process ends.
+    handle: AsyncFd<OwnedFd>,
+    revision: Revision,
+    last_line: watch::Receiver<String>,
+    _log: AbortOnDropHandle<()>,
+}
+
+/// How a daemon has ended. Only its parent learns the code or the signal.
+#[derive(Debug)]
+pub struct Exit {
+    code: Option<i32>,
+    signal: Option<i32>,
+    last_line: String,
+}
+
+impl fmt::Display for Exit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.code, self.signal) {
+            (Some(code), _) => write!(formatter, "(exit status: {code})")?,
+            (None, Some(signal)) => write!(formatter, "(signal: {signal})")?,
+            (None, None) => write!(formatter, "(unknown status)")?,
+        }
+        write!(formatter, ": {}", self.last_line)
+    }
+}
+
+impl Process {
+    fn new(
+        pid: Pid,
+        handle: AsyncFd<OwnedFd>,
+        name: String,
+        revision: Revision,
+        log: pipe::Receiver,
+    ) -> Self {
+        let (lines, last_line) = watch::channel(String::new());
+        let log = support::spawn(async move {
+            let _logged = support::panics::contained("daemon log", forward(name, log, lines)).await;
+        });
+        Self {
+            pid,
+            handle,
+            revision,
+            last_line,
+            _log: AbortOnDropHandle::new(log),
+        }
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.pid.as_raw_nonzero().get().unsigned_abs()
+    }
+
+    pub fn has(&self, revision: &Revision) -> bool {
+        self.revision == *revision
+    }
+
+    /// Waits until the process has ended. This is cancel safe.
+    pub async fn exited(&mut self) -> Exit {
+        // This only fails while the runtime shuts down.
+        let _ended = self.handle.readable().await.map(drop);
+        let log = async { while self.last_line.changed().await.is_ok() {} };
+        let _is_open = timeout(LOG_TIMEOUT, log).await;
+        // An agent that has re-executed itself is still the parent, and must collect the process.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
+        let status = waitid(WaitId::PidFd(self.handle.as_fd()), options).ok().flatten();
+        Exit {
+            code: status.and_then(|status| status.exit_status()),
+            signal: status.and_then(|status| status.terminating_signal()),
+            last_line: self.last_line.borrow().clone(),
+        }
+    }
+
+    /// Sends SIGTERM, and SIGKILL if that doesn't end the process.
+    pub async fn stop(mut self) {
+        for signal in [Signal::TERM, Signal::KILL] {
+            let _gone = pidfd_send_signal(&self.handle, signal);
+            // A suspended process wouldn't handle SIGTERM.
+            let _gone = pidfd_send_signal(&self.handle, Signal::CONT);
+            if timeout(STOP_TIMEOUT, self.exited()).await.is_ok() {
+                return;
+            }
+        }
+        tracing::error!(
+            pid = self.pid(),
+            "failed to stop a process: it is stuck in the kernel"
+        );
+    }
+}
+
+fn open(pid: Pid) -> io::Result<AsyncFd<OwnedFd>> {
+    AsyncFd::with_interest(pidfd_open(pid, PidfdFlags::empty())?, Interest::READABLE)
+}
+
+fn find(data_dir: &Path, wanted: Option<&str>) -> io::Result<Vec<Process>> {
+    let network = fs::read_link("/proc/thread-self/ns/net")?;
+    let mut found = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        let entry = entry?;
+        let Some(pid) = entry
+            .file_name()
+            .to_string_lossy()
+            .parse()
+            .ok()
+            .and_then(Pid::from_raw)
+        else {
+            continue;
+        };
+        let mark = || {
+            let mark = mark_of(&entry.path(), &network, data_dir);
+            mark.filter(|(name, _)| {
+                wanted.is_none_or(|wanted| wanted == name) && getpgid(Some(pid)) == Ok(pid)
+            })
+        };
+        if mark().is_none() {
+            continue;
+        }
+        let handle = open(pid);
+        let log = pipe::OpenOptions::new().open_receiver(entry.path().join("fd/0"));
+        // The process may have ended meanwhile, and another may have its PID.
+        if let Some((name, revision)) = mark() {
+            found.push(Process::new(pid, handle?, name, revision, log?));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the name and the revision of a directory in `/proc` that is a daemon of this node.
+fn mark_of(process: &Path, network: &Path, data_dir: &Path) -> Option<(String, Revision)> {
+    let link = |name: &str| fs::read_link(process.join(name)).ok();
+    let input = link("fd/0").filter(|input| input.to_string_lossy().starts_with("pipe:"))?;
+    // A pod can have the node's network, and any environment, but not the node's root.
+    let root = |process: &Path| {
+        fs::metadata(process.join("root"))
+            .ok()
+            .map(|root| (root.dev(), root.ino()))
+    };
+    if link("fd/2")? != input || link("ns/net")? != network || root(process)? != root("/proc/self".as_ref())?
+    {
+        return None;
+    }
+    if fs::metadata(process).ok()?.uid() != rustix::process::geteuid().as_raw() {
+        return None;
+    }
+    let variables = fs::read(process.join("environ")).ok()?;
+    let variables = String::from_utf8_lossy(&variables);
+    let mark = variables
+        .split('\0')
+        .find_map(|variable| variable.strip_prefix(MARK)?.strip_prefix('='))?;
+    let (name, rest) = mark.split_once(' ')?;
+    let (revision, owner) = rest.split_once(' ')?;
+    (Path::new(owner) == data_dir).then(|| (name.to_owned(), Revision(revision.to_owned())))
+}
+
+async fn forward(name: String, log: pipe::Receiver, last_line: watch::Sender<String>) {
+    let mut lines = BufReader::new(log).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        let line = String::from_utf8_lossy(&line).into_owned();
+        // Log each line at a lower level than its own, because shims ignore the configured log level, and
+        // containerd warns about every container that exits.
+        if line.split(' ').nth(1) == Some("level=info") {
+            tracing::debug!("{name}: {line}");
+        } else {
+            tracing::info!("{name}: {line}");
+        }
+        last_line.send_replace(line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Command, Daemon, Revision, fs, stop_all};
+
+    fn shell(script: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        command
+    }
+
+    #[tokio::test]
+    async fn a_daemon_is_found_again_and_stopped_only_by_its_own_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let daemon = Daemon::new("a", dir.path());
+        let revision = Revision::default().with("1");
+        let mut first = daemon.start(shell("echo >&2; kill -STOP $$"), &revision).unwrap();
+        first.last_line.changed().await.unwrap();
+        let pid = first.pid();
+        drop(first);
+        stop_all(&dir.path().join("other")).await.unwrap();
+        assert!(Daemon::new("b", dir.path()).find().unwrap().is_empty());
+        let mut found = daemon.find().unwrap().pop().unwrap();
+        assert_eq!(found.pid(), pid);
+        assert!(found.has(&revision) && !found.has(&revision.with("2")));
+        stop_all(dir.path()).await.unwrap();
+        found.exited().await;
+        assert!(!fs::exists(format!("/proc/{pid}")).unwrap());
+    }
+
+    #[tokio::test]
+    async fn an_exit_tells_the_status_and_the_last_line() {
+        let script = shell("echo one >&2; echo two >&2; exit 3");
+        let mut process = Daemon::new("a", "/d".as_ref())
+            .start(script, &Revision::default())
+            .unwrap();
+        assert_eq!(process.exited().await.to_string(), "(exit status: 3): two");
+    }
+}
