@@ -7,7 +7,7 @@ use crate::etcd::{self, Change, Etcd};
 use crate::kubeadm::{API_SERVER, Component, ETCD};
 use crate::progress::Progress;
 use crate::settings::ENCRYPTION_FLAG;
-use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
+use crate::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
 use crate::{export, handover};
 use anyhow::{Context as _, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
@@ -15,6 +15,7 @@ use std::path::Path;
 use support::Env;
 use trireme_config::machine::{Directories, Part};
 use trireme_config::{api, kubeconfig};
+use trireme_host::files::rename;
 use trireme_host::steps::{self, Steps};
 use trireme_host::{command, files, sudo};
 use trireme_machines::access::Access;
@@ -247,7 +248,7 @@ impl WayBack<'_> {
     /// Makes this machine's etcd a member of the cluster at `first`, as `kubeadm join` does.
     async fn join(&self, first: &str) -> anyhow::Result<()> {
         self.renew_certificates().await?;
-        let local = Etcd::of(self.env, self.pods.0)?;
+        let local = Etcd::new(self.env, self.pods.0)?;
         let url = etcd::peer_url(&self.manifest)?;
         let other = local.at(&if first.contains(':') {
             first.to_owned()
@@ -332,7 +333,7 @@ impl WayBack<'_> {
 
     /// Starts the control plane, and waits for its API server.
     async fn start(&self) -> anyhow::Result<()> {
-        let etcd = Etcd::of(self.env, self.pods.0)?;
+        let etcd = Etcd::new(self.env, self.pods.0)?;
         let api = Component::read(self.pods.0, API_SERVER)?;
         self.pods.start(&[ETCD])?;
         self.steps
@@ -351,7 +352,7 @@ impl WayBack<'_> {
         self.steps
             .step(
                 "waiting for kube-apiserver",
-                handover::wait_until_ready(&client, STATIC_POD_TIMEOUT),
+                api::wait_until_ready(&client, STATIC_POD_TIMEOUT),
             )
             .await
     }

@@ -43,8 +43,7 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
         )
     })?;
     crate::cluster::require_root(&options.selected.profile)?;
-    let cluster = Cluster::open(&options.selected.profile)?;
-    cluster.ensure_started()?;
+    let cluster = Cluster::open_started(&options.selected.profile)?;
     let profile = &cluster.profile;
     ensure!(
         !source.starts_with(resolved(&profile.directory()))
@@ -182,7 +181,7 @@ impl Mounts {
             if self.nodes.contains_key(&node.name) || cluster.processes.find(&node.name).is_none() {
                 continue;
             }
-            let view = View::of(&cluster.profile, node)?;
+            let view = View::new(&cluster.profile, node)?;
             self.nodes.insert(node.name.clone(), view.clone());
             self.bind(&view)
                 .with_context(|| format!("failed to mount on node {}", node.name))?;

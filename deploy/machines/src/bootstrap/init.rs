@@ -86,7 +86,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         existing::refuse_second_cluster(machine, &server).await?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
-            convergence::review::of_new_cluster(&file, &directories.pki)?;
+            convergence::review::check_new_cluster(&file, &directories.pki)?;
             crate::backup::declared::check_founding(&server, &file).await?;
         }
         check::own_server(None, &server)?;
@@ -109,14 +109,9 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
 
-/// Starts the server and its agent, if it has one, and waits until they are ready.
-pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
-    start_then(steps, options, async || {}, cancel).await
-}
-
-/// Like [`start`], and runs `then` once they are ready.
+/// Starts the server and its agent, if it has one, and runs `then` once they are ready.
 /// In the foreground, this returns only when they have stopped.
-pub async fn start_then(
+pub async fn start(
     steps: &Steps,
     options: &Init,
     then: impl AsyncFnOnce(),

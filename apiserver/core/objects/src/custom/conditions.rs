@@ -106,7 +106,7 @@ pub enum Approval {
 
 impl Approval {
     /// Reads the annotation, and also returns the message for its state.
-    pub fn of(crd: &Value) -> (Self, String) {
+    pub fn for_crd(crd: &Value) -> (Self, String) {
         let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default();
         let demand = |form: &str| {
             format!(
@@ -118,7 +118,7 @@ impl Approval {
             (Self::Missing, demand(""))
         } else if annotation.starts_with("unapproved") {
             (Self::Bypassed, format!("not approved: {}", quote(annotation)))
-        } else if kubecel::parse_url(annotation).is_ok_and(|url| !url.host().is_empty()) {
+        } else if url_syntax::Reference::parse_request(annotation).is_ok_and(|url| !url.host().is_empty()) {
             (Self::Approved, format!("approved in {annotation}"))
         } else {
             (
@@ -133,7 +133,7 @@ fn approval(crd: &mut Value, now: &str) {
     if !is_protected(Crd::new(crd).spec().group()) {
         return;
     }
-    let (state, message) = Approval::of(crd);
+    let (state, message) = Approval::for_crd(crd);
     let (status, reason) = match state {
         Approval::Missing => ("False", "MissingAnnotation"),
         Approval::Invalid => ("False", "InvalidAnnotation"),
