@@ -325,6 +325,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "nodeagent-server-host",
             "nodeagent-server-runtime",
             "kubeclient",
+            "log-limit",
             "support",
         ],
     ),

@@ -12,6 +12,7 @@ mod ingress;
 mod limits;
 mod network_policy;
 mod node;
+mod node_network;
 mod placement;
 mod pod;
 mod refusals;
@@ -23,6 +24,7 @@ mod storage;
 mod volume_directories;
 mod workload;
 
+pub use node_network::POD_NETWORK;
 pub use replacements::ESSENTIAL_PARTS;
 pub(crate) use service::unreachable_pods;
 
@@ -179,6 +181,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         found.extend(configuration::examine(context, object));
     }
     if Kind::of(object) == kind::NODE {
+        found.extend(node_network::examine(context, object));
         found.extend(volume_directories::orphans(context, object));
     }
     found

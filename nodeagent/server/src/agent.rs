@@ -22,12 +22,13 @@ use nodeagent_server_pods::pod::{self, PodManager};
 use nodeagent_server_pods::pod_resources;
 use nodeagent_server_pods::shutdown;
 use nodeagent_server_runtime::connections::{ClientLayer, Connections};
-use nodeagent_server_runtime::containerd::Preload;
+use nodeagent_server_runtime::containerd::{self, Preload};
 use nodeagent_server_runtime::context::{Context, OwnNode, PARALLEL_PULLS};
 use nodeagent_server_runtime::csi::CsiDrivers;
 use nodeagent_server_runtime::device_claims::DeviceClaims;
 use nodeagent_server_runtime::device_plugins::DevicePlugins;
 use nodeagent_server_runtime::image_records::ImageRecords;
+use nodeagent_server_runtime::network_health::NetworkHealth;
 use nodeagent_server_runtime::objects::Objects;
 use nodeagent_server_runtime::plugins;
 use nodeagent_server_runtime::probe_counts::ProbeCounts;
@@ -159,6 +160,11 @@ impl NodeAgent {
             let running: Option<Running> = running.borrow().clone();
             if let Some((context, pods)) = running {
                 shutdown::end_pods(&context, &pods).await;
+                if context.trials.state().sandbox.problem().is_some() {
+                    containerd::distrust(&context.config, context.host.as_ref()).await;
+                }
+                // The pause lasts until the workers are gone.
+                std::mem::forget(context.pause_starts().await);
             }
         };
         tokio::select! {
@@ -234,11 +240,13 @@ impl NodeAgent {
             pulls: Semaphore::new(PARALLEL_PULLS),
             image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
+            starts: tokio::sync::RwLock::default(),
             probes: ProbeCounts::default(),
             csi_drivers: CsiDrivers::default(),
             device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
             device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
             trials: Trials::new(config.stall_limit, Arc::clone(&status_due)),
+            network_health: NetworkHealth::new(Arc::clone(&status_due)),
             status_due,
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
@@ -293,15 +301,16 @@ impl NodeAgent {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
+        let probed = machine_network.is_some().then(|| slices.store().clone());
         if let Some(nft) = machine_network {
-            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft)));
+            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft.clone())));
             tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
             tasks.spawn(supervised(
                 "name server update",
                 shared(),
                 node::watch_name_servers,
             ));
-            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone())));
+            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone(), nft)));
         }
         let endpoint_slices = slices.store().clone();
         // The task that watches the API servers also keeps the EndpointSlice informer alive for
@@ -353,6 +362,9 @@ impl NodeAgent {
                 manager.run(Arc::clone(&pods), statics, Arc::clone(&services), stop.clone())
             },
         ));
+        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
+            pod::rotate_logs(context, pods)
+        }));
         node::register(&context).await;
         context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
         let own = watcher::Config::default().fields(&format!("metadata.name={}", context.config.node_name));
@@ -375,12 +387,11 @@ impl NodeAgent {
             running(),
             |(context, pods)| pod_resources::serve(context, pods),
         ));
-        tasks.spawn(supervised("route update", shared(), node::sync_pod_routes));
+        tasks.spawn(supervised("route update", shared(), move |context| {
+            node::sync_pod_routes(context, probed.clone())
+        }));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
             node::run_housekeeping(context, pods)
-        }));
-        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
-            pod::rotate_logs(context, pods)
         }));
         if context.config.simulated.is_none() {
             tasks.spawn(supervised("volume retention", running(), |(context, pods)| {

@@ -4,12 +4,13 @@ mod family;
 mod host_ports;
 mod network_policy;
 mod owners;
+pub mod paths;
 mod pod_routes;
 mod port_mappings;
 mod ranges;
 
 pub use family::Family;
-pub use host_ports::{HostPort, SocketTable, host_ports, listeners, reserved_ports};
+pub use host_ports::{DNS_LISTEN_PORT, HostPort, SocketTable, host_ports, listeners, reserved_ports};
 pub use network_policy::{
     BridgePort, LocalPod, MAX_PEER_WATCHES, NamedPeers, PeerInterest, PeerWatch, PolicyError, PolicyInput,
     PolicyPlan, PolicyScope, TABLE as POLICY_TABLE, bridge_rules_removal, container_ports, exemption_rules,
@@ -20,10 +21,10 @@ pub use owners::{
     Refusals, Reservations, WIREGUARD_PORT, protocol_keyword,
 };
 pub use pod_routes::{
-    Carrier, Links, OVERLAY, OVERLAY_ID, POD_BRIDGE, Peer, PodRoute, PodRoutes, ROUTE_PROTOCOL, RouteChanges,
-    RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink, bridge_repairs, device_changes, encrypt,
-    harmful_routes_removal, held, neighbour_changes, plan as plan_pod_routes, route_changes,
-    unreachable_ranges,
+    Carrier, Links, OVERLAY, OVERLAY_ANNOTATION, OVERLAY_ID, OverlayPeers, POD_BRIDGE, Peer, PodRoute,
+    PodRoutes, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink,
+    bridge_repairs, device_changes, encrypt, harmful_routes_removal, held, neighbour_changes,
+    plan as plan_pod_routes, route_changes, unreachable_ranges,
 };
 pub use port_mappings::PortMappings;
 pub use ranges::{Ranges, port_number, range_of};

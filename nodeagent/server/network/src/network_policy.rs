@@ -35,6 +35,7 @@ use nodeagent_server_runtime::rule_states::Rules;
 use sandboxes::Sandboxes;
 use scopes::Scopes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use support::Backoff;
 use tokio::sync::{Mutex, mpsc};
@@ -151,6 +152,12 @@ impl Writer {
             waiting.retain(|request| !request.reply.is_closed());
             let is_on = self.context.switches.runs(Part::NetworkPolicy);
             let listed = self.watches.begin_round();
+            // If the part is off, another program may enforce policies of its own kinds.
+            let has_none = is_on == Some(true) && listed == Some(false);
+            self.context
+                .network_health
+                .has_no_policies
+                .store(has_none, Ordering::Relaxed);
             let has_policies = is_on.and_then(|is_on| if is_on { listed } else { Some(false) });
             self.scopes
                 .update(&self.context, self.watches.policies.store())
@@ -296,13 +303,13 @@ impl Writer {
     }
 
     /// Lets static pods start while no API server responds, because the API server may itself be a static
-    /// pod. Returns the requests that must keep waiting.
+    /// pod. Containers may restart too. Returns the requests that must keep waiting.
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {
             let response = match &request.static_pod {
                 // The sandbox's rules were written before its first container started.
-                Some(_) if !request.is_first => Ok(()),
+                _ if !request.is_first => Ok(()),
                 Some(pod) if !self.scopes.may_select(pod) => {
                     self.table_state = TableState::Lost;
                     self.sink

@@ -35,7 +35,7 @@ fn settings() -> ProxySettings {
         zone: Some("a".to_owned()),
         cluster_cidr: "10.244.0.0/16".parse().ok(),
         service_cidr: "10.96.0.0/16".parse().ok(),
-        served_locally: Vec::new(),
+        ..ProxySettings::default()
     }
 }
 
@@ -60,6 +60,27 @@ fn element(ruleset: &Ruleset, map: &str, key: &str) -> Option<String> {
 
 fn plain() -> Value {
     json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": 30080}]})
+}
+
+#[test]
+fn a_detour_leaves_out_unreachable_endpoints_but_never_the_last() {
+    let both = slice(&[("10.244.2.2", "n2", true), ("10.244.3.2", "n3", true)]);
+    let mut rules = ruleset(&service(plain()), &both);
+    let lost = ["10.244.2.0/24", "10.244.3.0/24"].map(|range| range.parse().expect("a range"));
+    for (count, expected) in [
+        (1, vec!["10.244.3.2 . 8080"]),
+        (2, vec![]),
+        (1, vec!["10.244.3.2 . 8080"]),
+        (0, vec![]),
+    ] {
+        rules.set_avoided(&lost[..count]);
+        let change = rules.change().expect("a change").text;
+        assert!(change.lines().all(|line| line.contains(" detour_")), "{change}");
+        for map in ["detour_tcp_ep1", "detour_tcp_npep1"] {
+            assert_eq!(Vec::from_iter(rules.elements_of(map).map(|(_, to)| to)), expected);
+        }
+        assert_eq!(rules.detour_renewal().is_some(), count == 1);
+    }
 }
 
 #[test]

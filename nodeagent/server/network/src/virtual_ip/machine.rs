@@ -2,6 +2,7 @@
 
 use super::{Address, Neighbours, Proxy, arp};
 use crate::nftables::Nft;
+use crate::service_proxy::PROXY_HEALTH_PORT;
 use anyhow::{Context as _, bail, ensure};
 use ipnet::IpNet;
 use netlink::{Change, Verb, call};
@@ -26,8 +27,6 @@ const PROBES: usize = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Each frame is sent so many times, because a link may lose some.
 const COPIES: usize = 3;
-/// Where the agent's proxy, or kube-proxy, reports its health.
-const PROXY_HEALTH: &str = "127.0.0.1:10256";
 const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
@@ -52,7 +51,7 @@ impl Address for Machine {
 
     async fn proxy(&self, env: &Env) -> Proxy {
         let is_live = async {
-            let mut stream = env.net.connect(PROXY_HEALTH).await?;
+            let mut stream = env.net.connect(&format!("127.0.0.1:{PROXY_HEALTH_PORT}")).await?;
             stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await?;
             let mut status = [0; "HTTP/1.1 200".len()];
             stream.read_exact(&mut status).await?;
