@@ -65,6 +65,11 @@ impl Lan {
         machine
     }
 
+    /// The machine whose address ends in 1 is connected to its `port1`.
+    pub fn switch(&self) -> &Switch {
+        &self.switch
+    }
+
     /// Creates a machine in a network namespace that is connected to the switch.
     fn add<B: Backend + 'static>(
         &self,

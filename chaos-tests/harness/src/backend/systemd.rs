@@ -4,7 +4,7 @@
 //! is on a real disk.
 
 use super::Backend;
-use crate::host::{Daemon, quietly, remove_cgroups};
+use crate::host::{self, Daemon, quietly, remove_cgroups, run};
 use crate::switch::Namespace;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,7 +15,10 @@ const ENTER: &str = r#"
 set -e
 for folder in $(findmnt -rno TARGET -t cgroup,cgroup2); do
     mkdir -p "$folder/$2"
-    # A new cpuset has no processors and accepts no process; systemd doesn't need one.
+    # A new cpuset of cgroup v1 has no processors, and accepts no process.
+    case $folder in */cpuset)
+        for file in cpuset.cpus cpuset.mems; do cat "$folder/$file" > "$folder/$2/$file"; done ;;
+    esac
     echo $$ > "$folder/$2/cgroup.procs" 2> /dev/null || rmdir "$folder/$2"
 done
 exec unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagation private sh -c "$BOOT" sh "$@"
@@ -23,9 +26,8 @@ exec unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagatio
 const BOOT: &str = r#"
 set -e
 root="$1/root"
-mkdir "$1/over" "$1/root"
-mount -t tmpfs tmpfs "$1/over"
-mkdir "$1/over/upper" "$1/over/work"
+[ -e "$root" ] && is_new=false || is_new=true
+mkdir -p "$root" "$1/over/upper" "$1/over/work"
 mount -t overlay overlay -o "lowerdir=/,upperdir=$1/over/upper,workdir=$1/over/work" "$root"
 mount --rbind /dev "$root/dev"
 mount -t proc proc "$root/proc"
@@ -48,6 +50,8 @@ cd "$root"
 mkdir -p old
 pivot_root . old
 umount -l /old
+init() { exec env -i container=other PATH="$PATH" /lib/systemd/systemd --unit=basic.target; }
+$is_new || init
 # Hide what other tests have left on the host, because `trireme leave` would keep it. Only the overlay changes.
 rm -rf /etc/trireme /var/log/pods /var/lib/kubelet /etc/cni/net.d /opt/cni/bin /var/lib/trireme /var/lib/trireme-server \
     /etc/systemd/system/trireme* /etc/systemd/system/*/trireme*
@@ -57,28 +61,53 @@ for unit in systemd-udevd.service systemd-udev-trigger.service getty.target syst
     systemd-resolved.service systemd-timesyncd.service containerd.service; do
     ln -sf /dev/null "/etc/systemd/system/$unit"
 done
-exec env -i container=other PATH="$PATH" /lib/systemd/systemd --unit=basic.target
+init
+"#;
+/// Replaces a network namespace with one that has only its link and its first address.
+const RESET_NETWORK: &str = r#"
+address=$(ip -n $0 -4 -brief address show eth0 | awk '{print $3}')
+exec 9< /run/netns/$0
+ip netns delete $0
+ip netns add $0
+nsenter --net=/proc/self/fd/9 ip link set eth0 netns $0
+ip -n $0 link set lo up
+ip -n $0 link set eth0 up
+ip -n $0 address add $address dev eth0
+ip -n $0 route add default via 10.77.0.254
 "#;
 
 pub struct Systemd {
     namespace: Namespace,
     directory: PathBuf,
+    data: String,
     /// The parent process of systemd.
     parent: Daemon,
 }
 
 impl Systemd {
     pub fn new(directory: PathBuf, namespace: Namespace, data: &str) -> Self {
-        let mut boot = namespace.command("sh");
-        boot.args(["-c", ENTER, "sh"]).arg(&directory);
-        boot.args([namespace.name(), data]).env("BOOT", BOOT);
-        let parent = boot.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        // It is mounted on the host, so that the machine's files outlast a power cut.
+        let changes = host::directory(&directory.join("over"));
+        run("mount", &["-t", "tmpfs", "tmpfs", &changes.to_string_lossy()]);
         Self {
+            parent: boot(&directory, &namespace, data).expect("nsenter"),
             namespace,
             directory,
-            parent: Daemon(parent.expect("nsenter")),
+            data: data.to_owned(),
         }
     }
+}
+
+fn boot(directory: &Path, namespace: &Namespace, data: &str) -> std::io::Result<Daemon> {
+    remove_cgroups(&format!("*/{}/*", namespace.name()));
+    remove_cgroups(&format!("*/{}", namespace.name()));
+    let mut boot = namespace.command("sh");
+    boot.args(["-c", ENTER, "sh"]).arg(directory);
+    boot.args([namespace.name(), data]).env("BOOT", BOOT);
+    boot.stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .spawn()
+        .map(Daemon)
 }
 
 impl Backend for Systemd {
@@ -101,14 +130,24 @@ impl Backend for Systemd {
     }
 
     fn cut_power(&mut self) {
+        // Otherwise, the kernel would close the machine's connections and refuse new ones.
+        let _unplugged = self.namespace.ip("link set eth0 down");
         // systemd is killed with its parent, and all other processes with systemd.
         let _ended = self.parent.0.kill().and_then(|()| self.parent.0.wait());
+    }
+
+    fn power_on(&mut self, clock: Option<&str>) -> anyhow::Result<()> {
+        anyhow::ensure!(clock.is_none(), "this kind of machine has the host's clock");
+        host::output(Command::new("sh").args(["-ec", RESET_NETWORK, self.namespace.name()]))?;
+        self.parent = boot(&self.directory, &self.namespace, &self.data)?;
+        Ok(())
     }
 }
 
 impl Drop for Systemd {
     fn drop(&mut self) {
         remove_cgroups(&format!("*/{}*", self.namespace.name()));
+        quietly("umount", &["-l", &self.directory.join("over").to_string_lossy()]);
         remove(&self.directory);
     }
 }

@@ -14,7 +14,7 @@ impl Machine {
     /// Turns the machine on. `clock` sets its hardware clock to a time such as `2020-01-01T00:00:00`.
     ///
     /// # Errors
-    /// When it isn't a Debian machine, or a container is to have a clock.
+    /// When it has no systemd, or is to have a clock and isn't virtual.
     pub fn power_on(&mut self, clock: Option<&str>) -> anyhow::Result<()> {
         self.backend.power_on(clock)
     }
