@@ -124,6 +124,8 @@ jobs:
             needs: bash .github/fetch-kubernetes server
           - command: cargo xtask nodediff --binary bin/trireme --kubelet bin/kubelet --kube-proxy bin/kube-proxy
             needs: bash .github/fetch-kubernetes server
+          - command: cargo xtask matrix --binary bin/trireme --kubernetes bin
+            needs: bash .github/fetch-kubernetes client server coredns && cp /usr/bin/etcd bin && cp bin/kubectl /usr/local/bin
           - command: >-
               cargo xtask e2e conformance --binary bin/trireme --e2e-test bin/e2e.test --ginkgo bin/ginkgo
               --kubectl bin/kubectl --images images/*.tar

@@ -62,6 +62,7 @@ tasks:
   bucket           destroy a cluster, and restore it from a real S3 server; needs root
   apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
   nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
+  matrix --binary FILE  compare applications' outages with those on Kubernetes; --help lists the options; needs root
   e2e conformance|beyond-conformance|slow-and-storage|csi-mock --binary FILE  run upstream's end-to-end tests;
                    --help lists the options; needs root
   fix              format the code and apply the suggestions of lints
@@ -129,7 +130,7 @@ fn run() -> anyhow::Result<()> {
         ["advisories"] => deny::advisories(root),
         ["fix"] => verify::fix(root),
         all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
-        all @ ["apidiff" | "nodediff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
+        all @ ["apidiff" | "nodediff" | "matrix" | "e2e", ..] => run_crate(root, "chaos-compat", all),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),
     }

@@ -1,4 +1,4 @@
-//! Lints and type-checks the Python packages `apidiff` and `nodediff`.
+//! Lints and type-checks the Python packages `apidiff`, `matrix` and `nodediff`.
 //! The settings are in `setup.cfg` beside them.
 
 use crate::shell;
@@ -12,6 +12,6 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         // Another Python on the PATH wouldn't see Debian's packages.
         let mut python = Command::new("/usr/bin/python3");
         python.current_dir(root.join("chaos-tests/compat"));
-        shell::run(python.args(["-m", checker, "apidiff", "nodediff"]))
+        shell::run(python.args(["-m", checker, "apidiff", "matrix", "nodediff"]))
     })
 }

@@ -30,6 +30,7 @@ const TIERS: &[(&str, &[&str])] = &[
             "bench instructions",
             "apidiff",
             "nodediff",
+            "matrix",
             "e2e",
         ],
     ),

@@ -2,6 +2,7 @@
 
 mod apidiff;
 mod e2e;
+mod matrix;
 mod nodediff;
 mod run;
 
@@ -16,6 +17,8 @@ enum Task {
     Apidiff(apidiff::Options),
     /// Run upstream's end-to-end tests on a new local cluster
     E2e(e2e::Options),
+    /// Run applications through faults on Trireme and on Kubernetes, and count the requests that fail
+    Matrix(matrix::Options),
     /// Run the same scenarios on a kubelet and on the agent, and count those that are alike
     Nodediff(nodediff::Options),
 }
@@ -26,12 +29,15 @@ async fn main() -> anyhow::Result<()> {
     match task {
         // Storage tests enter the mounts of process 1, which must not be the machine's.
         Task::E2e(_) => Isolation::Processes.enter()?,
+        // No machine outlives the task.
+        Task::Matrix(_) => Isolation::Processes.enter()?,
         _ => Isolation::Network.enter()?,
     }
     let work = async {
         match &task {
             Task::Apidiff(options) => apidiff::run(options).await,
             Task::E2e(options) => e2e::run(options).await,
+            Task::Matrix(options) => matrix::run(options).await,
             Task::Nodediff(options) => nodediff::run(options).await,
         }
     };

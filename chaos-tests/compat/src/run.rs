@@ -6,7 +6,7 @@ use clap::Args;
 use results::Results;
 use std::path::{Path, PathBuf};
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Run {
     /// The build of Trireme to test
     #[arg(long, value_name = "FILE", value_parser = existing)]
