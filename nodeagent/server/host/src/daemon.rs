@@ -273,7 +273,8 @@ fn mark_of(process: &Path, network: &Path, data_dir: &Path) -> Option<(String, R
         .find_map(|variable| variable.strip_prefix(MARK)?.strip_prefix('='))?;
     let (name, rest) = mark.split_once(' ')?;
     let (revision, owner) = rest.split_once(' ')?;
-    (Path::new(owner) == data_dir).then(|| (name.to_owned(), Revision(revision.to_owned())))
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    (real(owner.as_ref()) == real(data_dir)).then(|| (name.to_owned(), Revision(revision.to_owned())))
 }
 
 async fn forward(name: String, log: pipe::Receiver, last_line: watch::Sender<String>) {

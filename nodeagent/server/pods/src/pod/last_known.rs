@@ -15,7 +15,8 @@ const API_TIMEOUT: Duration = Duration::from_secs(4);
 /// The limit for the copies of one pod.
 const MAX_BYTES: usize = 1 << 20;
 
-/// JSON by `RESOURCE/NAME`. It is `null` for an object that didn't exist, and empty for one that is too large.
+/// JSON by `RESOURCE/NAME`. It is `null` for an object that didn't exist, and empty for one that is too large
+/// or was refused.
 pub(super) type Copies = BTreeMap<String, String>;
 
 #[derive(Default)]
@@ -57,6 +58,7 @@ impl LastKnown {
             Some(copy) => match timeout(API_TIMEOUT, request).await {
                 Ok(Ok(object)) => object,
                 Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
+                    self.keep(key, String::new());
                     return Err(kube::Error::Api(status));
                 }
                 failed => {
@@ -111,6 +113,8 @@ mod tests {
             assert_eq!(known.read("s", failure(503)).await.unwrap(), response);
         }
         known.read("s", failure(403)).await.unwrap_err();
+        known.read("s", failure(503)).await.unwrap_err();
+        known.read("s", ready(Ok(secret("new")))).await.unwrap();
         assert_eq!(known.read::<Secret>("s", pending()).await.unwrap(), secret("new"));
     }
 
