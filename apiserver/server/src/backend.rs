@@ -2,6 +2,7 @@
 
 mod path;
 mod service;
+mod staggered;
 mod webhook;
 
 pub(crate) use path::backend_path;

@@ -1,6 +1,7 @@
 //! The endpoints behind a Service. Follows `ResourceLocation` in `pkg/registry/core/service/storage` (1.36).
 
 use super::Backend;
+use super::staggered::first_success;
 use crate::cache::Filter;
 use crate::state::State;
 use crate::store::read_object;
@@ -11,6 +12,9 @@ use kubeview::core_v1::{Pod, Service};
 use kubeview::discovery_v1::EndpointSlice;
 use std::sync::Arc;
 use support::BoxedIo;
+
+/// How many endpoints are tried for one connection.
+const MAX_ATTEMPTS: usize = 8;
 
 struct Endpoint {
     address: String,
@@ -116,9 +120,10 @@ async fn ready_endpoints(
 }
 
 /// Opens a TCP connection to a ready endpoint of a Service. `port` is the Service's port number.
+/// Several are tried, because the endpoints of a dead node stay ready for a while.
 ///
 /// # Errors
-/// 503 when there is no such Service, port or endpoint, or the connection fails.
+/// 503 when there is no such Service, port or endpoint, or all attempts fail.
 pub(crate) async fn connect_to_service(
     state: &State,
     namespace: &str,
@@ -130,6 +135,9 @@ pub(crate) async fn connect_to_service(
         Reason::NotFound => ApiError::service_unavailable(error.message),
         _ => error,
     })?;
-    let endpoint = endpoints.first().ok_or_else(|| no_endpoints(name))?;
-    endpoint.backend()?.connect(state).await
+    let mut attempts = Vec::new();
+    for endpoint in endpoints.into_iter().take(MAX_ATTEMPTS) {
+        attempts.push(async move { endpoint.backend()?.connect(state).await });
+    }
+    first_success(attempts).await.ok_or_else(|| no_endpoints(name))?
 }

@@ -61,7 +61,11 @@ pub(crate) async fn call_webhook(
             Err(WebhookError::Status(status, text.chars().take(1024).collect()))
         }
         Ok(Err(why)) => Err(failed(why)),
-        Err(_) => Err(failed(TransportError::Deadline)),
+        Err(_) => {
+            // If the endpoint's node has died, each idle connection to it would fail another call.
+            state.webhooks.pool.close_idle(&target);
+            Err(failed(TransportError::Deadline))
+        }
     }
 }
 

@@ -49,6 +49,12 @@ impl Pool {
         }
     }
 
+    pub(crate) fn close_idle(&self, target: &Target) {
+        if let Some(known) = self.targets.lock().get_mut(target) {
+            known.idle.clear();
+        }
+    }
+
     /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
     pub(crate) fn tls(&self, target: &Target) -> Result<ClientTls, TransportError> {
         let mut targets = self.targets.lock();
