@@ -1,4 +1,4 @@
-# CoreDNS with kubeadm's replicas, plugins and readiness probe.
+# CoreDNS with kubeadm's replicas, plugins and readiness probe. It caches only external names.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: coredns}
@@ -18,7 +18,7 @@ data:
         forward . /etc/resolv.conf {
             max_concurrent 1000
         }
-        cache 30
+        cache 30 test
         loop
         loadbalance
     }

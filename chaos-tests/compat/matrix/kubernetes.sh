@@ -85,6 +85,7 @@ boot() {
         mount --bind "/run/${setting##*/}" "/proc/sys/$setting"
     done
     echo 1 >/proc/sys/net/ipv4/ip_forward
+    echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables
     for peer in 1 2 3; do
         [ $peer = "$number" ] || ip route add 10.244.$peer.0/24 via 10.77.0.$peer
     done

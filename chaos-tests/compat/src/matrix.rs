@@ -96,7 +96,7 @@ fn compare(options: &Options, timer: &Timer) -> anyhow::Result<()> {
                     let row = fault.row.to_owned();
                     results.rounds.push(Round { row, side, figures });
                     results.write(&directory.join("matrix.json"))?;
-                    healthy = Some(cluster);
+                    healthy = placement::settled_pods(&cluster).is_ok().then_some(cluster);
                 }
                 Err(error) => println!("  failed to measure the fault: {error:#}"),
             }

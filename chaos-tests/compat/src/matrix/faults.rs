@@ -38,8 +38,8 @@ pub enum Kind {
 pub const FAULTS: &[Fault] = &[
     Fault::new("leader-dies", Kind::LeaderDies, 70, "the leader's machine is off for 70 s"),
     Fault::new("dies", Kind::Dies, 120, "a machine is off for 2 minutes"),
-    Fault::new("hangs-5", Kind::Hangs, 5, "a machine hangs for 5 s"),
-    Fault::new("hangs-25", Kind::Hangs, 25, "a machine hangs for 25 s"),
+    Fault::new("hangs-5", Kind::Hangs, 5, "a machine's processes hang for 5 s"),
+    Fault::new("hangs-25", Kind::Hangs, 25, "a machine's processes hang for 25 s"),
     Fault::new("cut-15", Kind::Cut, 15, "a machine is cut off for 15 s"),
     Fault::new("cut-70", Kind::Cut, 70, "a machine is cut off for 70 s"),
     Fault::new("loss", Kind::Loss, 30, "a machine loses 30% of its packets for 30 s"),
@@ -49,7 +49,7 @@ pub const FAULTS: &[Fault] = &[
     Fault::new("quorum", Kind::NoQuorum, 45, "no quorum for a minute, while an agent and a container restart"),
     Fault::new("boot", Kind::BootWithoutApi, 30, "a machine boots, and has no API for 30 s"),
     Fault::new("resolver", Kind::Resolver, 20, "the resolver is silent for 20 s, under many queries"),
-    Fault::new("registry", Kind::Registry, 25, "the registry is silent, and a machine hangs for 25 s"),
+    Fault::new("registry", Kind::Registry, 25, "the registry is silent, and a machine's processes hang for 25 s"),
     Fault::new("webhook", Kind::Webhook, 30, "a webhook for all resources is down for 30 s"),
     Fault::new("overload", Kind::Overload, 45, "all processors are overloaded for 45 s"),
 ];
