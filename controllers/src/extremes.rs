@@ -50,6 +50,7 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
             now,
         }),
         "ReplicaSet" => replicaset::plan(&replicaset::Observed {
+            losses: replicaset::Losses::default(),
             set: one(owner)?,
             sets,
             pods,
@@ -87,7 +88,7 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
             now,
         }),
         _ => taint_eviction::plan(&taint_eviction::Observed {
-            is_held_up: false,
+            head_start: 0,
             pod: Arc::clone(&pods[0]),
             taints: vec![Default::default()],
             tainted_since: now,

@@ -87,7 +87,7 @@ pub(crate) fn controllers(
         NodeLifecycleController::new(informers, config.node)
     });
     enabled.add("taint-eviction-controller", |informers| {
-        TaintEvictionController::new(informers, config.leader_election.as_ref())
+        TaintEvictionController::new(informers, config.node, config.leader_election.as_ref())
     });
     enabled.add(
         "device-taint-eviction-controller",

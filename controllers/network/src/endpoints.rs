@@ -4,6 +4,7 @@ mod legacy;
 mod mirror;
 mod pods;
 mod service_slices;
+mod serving;
 mod slices;
 #[cfg(test)]
 mod tests;

@@ -3,12 +3,16 @@
 use jiff::SignedDuration;
 use std::time::Duration;
 
+/// Upstream's defaults for `--node-monitor-grace-period` and `--node-monitor-period`.
+pub(crate) const UPSTREAM_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(50);
+pub(crate) const UPSTREAM_MONITOR_PERIOD: SignedDuration = SignedDuration::from_secs(5);
+
 /// Timing and rate limits of the node lifecycle controller.
 ///
 /// Upstream marks a silent node unreachable after 50 s, and by default evicts its pods 300 s later. Here
 /// agents renew their leases every 3 s, so the grace period of 12 s equals four missed renewals. With a check
-/// every second and the API server's default toleration of 4 s for unreachable nodes, a lost node's pods are
-/// replaced within 17 s, if nothing else is slow. If agents use a longer lease duration, the grace period
+/// every second and the API server's default toleration of 4 s for unreachable nodes, a lost node's pods get
+/// replacements within 17 s, if nothing else is slow. If agents use a longer lease duration, the grace period
 /// must be longer too.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeConfig {

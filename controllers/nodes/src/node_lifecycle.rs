@@ -16,22 +16,23 @@ pub use zones::takes_pods;
 
 use crate::config::NodeConfig;
 use controllers_runtime::action::Plan;
+use controllers_runtime::node_state;
 use controllers_runtime::object::{Key, MetaView};
+use controllers_runtime::pod_state::{self, Silence};
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches};
-use controllers_runtime::{node_state, pod_state};
 use heartbeats::{Heartbeat, Heartbeats};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubeclient::Index;
 use parking_lot::Mutex;
-use plan::{is_settled, is_starting, is_unreachable};
+use plan::{due_marks, is_settled, is_starting, is_unreachable, lacks_mark};
 use registrations::Registrations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LEASE_NAMESPACE: &str = "kube-node-lease";
+pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The name and the only value of the index of the nodes that aren't [settled](is_settled).
 const UNSETTLED: &str = "unsettled";
 /// How many pods, and how many added or removed nodes, one plan takes on.
@@ -65,8 +66,8 @@ struct State {
 #[derive(Default)]
 struct Backlog {
     added_or_removed: BTreeSet<String>,
-    /// Unreachable nodes that may have ready pods.
-    with_ready_pods: BTreeSet<String>,
+    /// Unreachable nodes whose pods may lack a mark, each with the mark that all of them are known to have.
+    unmarked: BTreeMap<String, Option<Silence>>,
     registrations: Registrations,
 }
 
@@ -74,9 +75,9 @@ impl Backlog {
     /// Notes a node's change. A standby never plans, so a deleted node stays only if it is due an event.
     fn note(&mut self, name: &str, old: Option<&Node>, new: Option<&Node>) {
         if new.is_some_and(is_unreachable) {
-            self.with_ready_pods.insert(name.to_owned());
-        } else if new.is_none() {
-            self.with_ready_pods.remove(name);
+            self.unmarked.insert(name.to_owned(), None);
+        } else {
+            self.unmarked.remove(name);
         }
         if new.is_none() && !self.registrations.contains(name) {
             self.added_or_removed.remove(name);
@@ -121,19 +122,24 @@ impl NodeLifecycleController {
             .collect()
     }
 
-    /// A batch of the ready pods on unreachable nodes. A node stays in the backlog until it has none.
-    fn ready_pods_of_unreachable_nodes(&self, context: &Context) -> Vec<Arc<Pod>> {
+    /// A batch of the pods that lack the mark that is due for their node.
+    fn pods_to_mark(&self, observed: &Observed, context: &Context) -> Vec<Arc<Pod>> {
         let mut backlog = self.backlog.lock();
         let mut pods = Vec::new();
-        for name in context.rotated_after_failure(backlog.with_ready_pods.iter().cloned().collect()) {
-            let node = self.nodes.get(&Key::cluster(&name));
+        let marks = due_marks(observed, observed.was_fully_disrupted);
+        for (name, mark) in context.rotated_after_failure(Vec::from_iter(marks)) {
+            let Some(known) = backlog
+                .unmarked
+                .get_mut(name)
+                .filter(|known| **known < Some(mark))
+            else {
+                continue;
+            };
             let before = pods.len();
-            if node.is_some_and(|node| is_unreachable(&node)) {
-                let here = self.pods_by_node.get(&name).into_iter();
-                pods.extend(here.filter(|pod| pod_state::is_ready(pod)));
-            }
+            let here = self.pods_by_node.get(name).into_iter();
+            pods.extend(here.filter(|pod| lacks_mark(pod, mark)));
             if pods.len() == before {
-                backlog.with_ready_pods.remove(&name);
+                *known = Some(mark);
             } else if pods.len() > BATCH {
                 break;
             }
@@ -158,10 +164,10 @@ impl NodeLifecycleController {
             let count = self.groups.count(&group);
             (count > 0).then_some((group, count))
         };
-        Observed {
+        let mut observed = Observed {
             nodes: nodes.into_values().collect(),
             census: self.groups.values().into_iter().filter_map(counted).collect(),
-            pods: self.ready_pods_of_unreachable_nodes(context),
+            pods: Vec::new(),
             last_seen,
             leased,
             evicted: state.evicted.clone(),
@@ -169,7 +175,9 @@ impl NodeLifecycleController {
             config: self.config,
             at,
             now: context.now,
-        }
+        };
+        observed.pods = self.pods_to_mark(&observed, context);
+        observed
     }
 }
 
@@ -213,8 +221,8 @@ impl Controller for NodeLifecycleController {
             if let Some(node) = node.filter(|node| is_unreachable(node)) {
                 backlog
                     .lock()
-                    .with_ready_pods
-                    .insert(node.metadata.name().to_owned());
+                    .unmarked
+                    .insert(node.metadata.name().to_owned(), None);
             }
             Vec::new()
         });

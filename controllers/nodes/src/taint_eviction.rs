@@ -1,38 +1,33 @@
 //! Taint eviction: deletes pods on nodes with `NoExecute` taints that they don't tolerate, or whose
 //! toleration has expired. Source: `pkg/controller/tainteviction/taint_eviction.go` (1.36).
 //!
-//! The default tolerations are shorter than upstream's, but apply only to pods that can be replaced on
-//! another node. Other pods gain nothing from being deleted, and stay for upstream's 300 s.
-//! A replaceable pod that waits for a stalled disk is deleted at once.
+//! No default toleration ends before upstream's would. A pod that leaves sooner is deleted by its ReplicaSet,
+//! once its replacement is available.
 
-mod defaults;
 mod outages;
-mod replacement;
-mod stalled_disk;
 #[cfg(test)]
 mod tests;
 
+use crate::config::{NodeConfig, UPSTREAM_GRACE_PERIOD};
+use crate::node_lifecycle::LEASE_NAMESPACE;
 use controllers_runtime::action::{Action, Plan, time_left};
+use controllers_runtime::default_tolerations::{self, UNREACHABLE, UPSTREAM_SECONDS};
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::runner::{Cache, Context, Controller, Informers, Labeled, Watches};
+use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches};
 use controllers_runtime::{node_state, pod_state};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 use kubeclient::{Index, LeaderElectionConfig, LeaseRecord};
 use kuberules::toleration::tolerates;
 use outages::Outages;
 use parking_lot::Mutex;
-use replacement::{Loads, ReplacementContext};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// How often to recheck a pod whose eviction is delayed because no other node could run its replacement.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Observed {
     pub pod: Arc<Pod>,
@@ -40,22 +35,14 @@ pub struct Observed {
     pub taints: Vec<Taint>,
     /// When the pod was first seen on a tainted node. This time is used for taints that have no `timeAdded`.
     pub tainted_since: Timestamp,
-    /// The short default tolerations to treat as lasting upstream's 300 s, because no other node
-    /// can take the pod.
+    /// The short default tolerations, which count as upstream's 300 s.
     pub extended: Vec<Toleration>,
-    /// Whether the pod has both short default tolerations, and can't start because the node's
-    /// disk is stalled.
-    pub is_held_up: bool,
+    /// How many seconds sooner than upstream the node is marked as unreachable.
+    pub head_start: i64,
     pub now: Timestamp,
 }
 
 pub fn plan(observed: &Observed) -> Plan {
-    if observed.is_held_up && observed.extended.is_empty() {
-        return evict(&observed.pod, observed.now, &stalled_disk::EVICTION).into();
-    }
-    if observed.is_held_up && observed.taints.is_empty() {
-        return Plan::wait(RECHECK_INTERVAL);
-    }
     let pod = observed.pod.as_ref();
     if observed.taints.is_empty() || pod.metadata.is_terminating() || pod_state::is_finished(pod) {
         return Plan::nothing();
@@ -64,8 +51,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     };
     match time_left(deadline.duration_since(observed.now)) {
-        Some(left) if observed.extended.is_empty() => Plan::wait(left),
-        Some(left) => Plan::wait(left.min(RECHECK_INTERVAL)),
+        Some(left) => Plan::wait(left),
         None => evict(pod, observed.now, &EVICTION).into(),
     }
 }
@@ -92,10 +78,16 @@ fn deadline(observed: &Observed) -> Option<Timestamp> {
         // For a pod that was bound after the taint was added, the toleration period starts at the binding.
         let since = since.max(scheduled_at(&observed.pod).unwrap_or(since));
         let seconds = |toleration: &&Toleration| match observed.extended.contains(toleration) {
-            true => Some(defaults::UPSTREAM_SECONDS),
+            true => Some(UPSTREAM_SECONDS),
             false => toleration.toleration_seconds,
         };
         for seconds in matching.iter().filter_map(seconds) {
+            let is_default = taint.key == UNREACHABLE && seconds == UPSTREAM_SECONDS;
+            let seconds = if is_default {
+                seconds + observed.head_start
+            } else {
+                seconds
+            };
             let until = since
                 .saturating_add(SignedDuration::from_secs(seconds.max(0)))
                 .ok()?;
@@ -153,14 +145,9 @@ pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Actio
 pub struct TaintEvictionController {
     pods: Cache<Pod>,
     pods_by_node: Index<Pod>,
-    labeled_pods: Labeled<Pod>,
     nodes: Cache<Node>,
     replica_sets: Cache<ReplicaSet>,
-    claims: Cache<PersistentVolumeClaim>,
-    volumes: Cache<PersistentVolume>,
-    /// The cached resource usage of nodes. Computing it is expensive, so it is reused for all
-    /// pods of a lost node.
-    loads: Mutex<Option<(Instant, Arc<Loads>)>>,
+    grace_period: SignedDuration,
     /// When each pod was first seen on a tainted node, by pod uid.
     tainted_since: Arc<Mutex<BTreeMap<String, Timestamp>>>,
     leases: Cache<Lease>,
@@ -171,16 +158,13 @@ pub struct TaintEvictionController {
 }
 
 impl TaintEvictionController {
-    pub fn new(informers: &Informers, election: Option<&LeaderElectionConfig>) -> Self {
+    pub fn new(informers: &Informers, config: NodeConfig, election: Option<&LeaderElectionConfig>) -> Self {
         Self {
             pods: informers.of(),
             pods_by_node: node_state::pods_by_node(&informers.of()),
-            labeled_pods: Labeled::new(&informers.of()),
             nodes: informers.of(),
             replica_sets: informers.of(),
-            claims: informers.of(),
-            volumes: informers.of(),
-            loads: Mutex::default(),
+            grace_period: config.monitor_grace_period,
             tainted_since: Arc::default(),
             leases: informers.of(),
             election: election.map(|lease| format!("{}/{}", lease.namespace, lease.name)),
@@ -191,7 +175,7 @@ impl TaintEvictionController {
 
     /// Makes the taint of a lost node younger by the time in which the node couldn't have reported back.
     fn without_outages(&self, mut taint: Taint, now: Timestamp) -> Taint {
-        if defaults::is_of_lost_node(&taint.key)
+        if default_tolerations::is_of_lost_node(&taint.key)
             && let Some(added) = &mut taint.time_added
             && let Ok(age) = Duration::try_from(now.duration_since(added.0))
         {
@@ -207,37 +191,11 @@ impl TaintEvictionController {
         owner.filter(|owner| pod.metadata.is_controlled_by(owner.metadata.uid()))
     }
 
-    /// Returns the pod's short default tolerations, or an empty list if another node can run the
-    /// pod's replacement.
-    fn extended(&self, pod: &Pod) -> Vec<Toleration> {
-        let key = |name: &str| Key::new(pod.metadata.namespace(), name);
-        let owner = self.owner(pod);
-        let short = defaults::short(pod, owner.as_deref());
-        let Some(owner) = owner.filter(|_| !short.is_empty()) else {
-            return short;
-        };
-        let cluster = ReplacementContext {
-            nodes: &self.nodes.list(),
-            loads: &self.loads(),
-            volume_of: &|claim| {
-                let claim = self.claims.get(&key(claim))?;
-                self.volumes
-                    .get(&Key::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))
-            },
-            pods_on: &|node| self.pods_by_node.peek(node),
-            pods_in: &|namespace, selector| self.labeled_pods.matching(namespace, selector),
-        };
-        if replacement::is_possible(pod, &owner, &cluster) {
-            return Vec::new();
-        }
-        short
-    }
-
-    fn loads(&self) -> Arc<Loads> {
-        let mut kept = self.loads.lock();
-        kept.take_if(|(since, _)| since.elapsed() >= RECHECK_INTERVAL);
-        let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::default()));
-        Arc::clone(loads)
+    fn head_start(&self, node: &str) -> i64 {
+        let lease = self.leases.get(&Key::new(LEASE_NAMESPACE, node));
+        let leased = lease.and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
+        let grace = self.grace_period.as_secs().max(leased.unwrap_or(0).into());
+        (UPSTREAM_GRACE_PERIOD.as_secs() - grace).max(0)
     }
 }
 
@@ -258,7 +216,7 @@ impl Controller for TaintEvictionController {
     }
 
     fn deletion_log_message(&self) -> Option<&'static str> {
-        Some("evicted a pod because its node has a NoExecute taint or a stalled disk")
+        Some("evicted a pod because its node has a NoExecute taint")
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
@@ -291,9 +249,7 @@ impl Controller for TaintEvictionController {
             // If the node's taint reaches the cache later, the watch of nodes finds the pod.
             let is_exposed = |pod: &&Pod| {
                 let node = nodes.get(&Key::cluster(pod_state::node(pod)));
-                node.is_some_and(|node| {
-                    !no_execute_taints(&node).is_empty() || stalled_disk::holds_up(&node, pod)
-                })
+                node.is_some_and(|node| !no_execute_taints(&node).is_empty())
             };
             Vec::from_iter(new.filter(is_exposed).map(|pod| Key::of(&pod.metadata)))
         });
@@ -301,11 +257,7 @@ impl Controller for TaintEvictionController {
         watches.on(&self.nodes, move |change| {
             let taints =
                 |node: &Option<Arc<Node>>| node.as_deref().map(no_execute_taints).unwrap_or_default();
-            let is_stalled =
-                |node: &Option<Arc<Node>>| node.as_deref().and_then(stalled_disk::taint).is_some();
-            if taints(&change.old) == taints(&change.new)
-                && is_stalled(&change.old) == is_stalled(&change.new)
-            {
+            if taints(&change.old) == taints(&change.new) {
                 return Vec::new();
             }
             pods.get(&change.key)
@@ -321,29 +273,23 @@ impl Controller for TaintEvictionController {
         };
         let node = self.nodes.get(&Key::cluster(pod_state::node(&pod)));
         let taints = node.as_deref().map(no_execute_taints).unwrap_or_default();
-        let is_held_up = node.is_some_and(|node| stalled_disk::holds_up(&node, &pod))
-            && defaults::has_both(&pod, self.owner(&pod).as_deref());
         let mut since = self.tainted_since.lock();
         let uid = pod.metadata.uid();
-        let tainted_since = if taints.is_empty() || pod.metadata.is_terminating() {
+        if taints.is_empty() || pod.metadata.is_terminating() {
             since.remove(uid);
-            if !is_held_up {
-                return Plan::nothing();
-            }
-            context.now
-        } else {
-            *since.entry(uid.to_owned()).or_insert(context.now)
-        };
+            return Plan::nothing();
+        }
+        let tainted_since = *since.entry(uid.to_owned()).or_insert(context.now);
         drop(since);
         plan(&Observed {
-            extended: self.extended(&pod),
+            extended: default_tolerations::short(&pod, self.owner(&pod).as_deref()),
+            head_start: self.head_start(pod_state::node(&pod)),
             pod,
             taints: taints
                 .into_iter()
                 .map(|taint| self.without_outages(taint, context.now))
                 .collect(),
             tainted_since,
-            is_held_up,
             now: context.now,
         })
     }

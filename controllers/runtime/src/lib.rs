@@ -3,6 +3,7 @@
 pub mod action;
 pub mod compacting;
 pub mod count;
+pub mod default_tolerations;
 #[cfg(not(test))]
 pub mod instances;
 pub mod invalid_writes;

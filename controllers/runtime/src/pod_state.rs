@@ -33,6 +33,32 @@ pub fn conditions(pod: &Pod) -> &[PodCondition] {
     conditions.unwrap_or_default()
 }
 
+/// Why the node controller has marked a ready pod as not ready. The pod may still work.
+/// The mark is the reason of its `Ready` condition, so the node's next report removes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Silence {
+    /// Upstream wouldn't have noticed yet that the node is silent.
+    Short,
+    Long,
+}
+
+impl Silence {
+    pub fn of(pod: &Pod) -> Option<Self> {
+        let ready = condition(pod, "Ready").filter(|ready| ready.status == "False")?;
+        let reason = ready.reason.as_deref()?;
+        [Self::Short, Self::Long]
+            .into_iter()
+            .find(|silence| silence.reason() == reason)
+    }
+
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Short => "NodeStatusUnknown",
+            Self::Long => "NodeNotReady",
+        }
+    }
+}
+
 /// The pod's conditions with a new `DisruptionTarget` condition, which replaces any earlier one.
 pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<PodCondition> {
     let mut conditions = conditions(pod).to_vec();

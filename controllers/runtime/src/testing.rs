@@ -6,6 +6,7 @@ pub use client::TestClient;
 
 use crate::action::{Action, Plan};
 use crate::object::Object;
+use crate::pod_state::Silence;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -65,6 +66,11 @@ pub fn pod(name: &str, owner: Option<Value>, over: Value) -> Arc<Pod> {
         }),
         over,
     ))
+}
+
+/// The changes to [`pod`] with which the node controller marks it.
+pub fn marked(silence: Silence) -> Value {
+    json!({"status": {"conditions": [{"type": "Ready", "status": "False", "reason": silence.reason()}]}})
 }
 
 /// The controller reference `kind/name` with uid `uid-<name>`.

@@ -182,6 +182,7 @@ impl Cluster {
                     let sets = sets.clone();
                     let pods = pods.clone();
                     replicaset::plan(&replicaset::Observed {
+                        losses: replicaset::Losses::default(),
                         set,
                         pods,
                         sets,

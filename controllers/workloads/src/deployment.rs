@@ -25,6 +25,12 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::sync::Arc;
 
+/// Whether the Deployment's strategy allows more pods than its replicas.
+pub(crate) fn surges(deployment: &Deployment) -> bool {
+    let spec = deployment.spec.as_ref();
+    spec.is_some_and(|spec| observed::Desired::from_spec(spec).max_surge > 0)
+}
+
 pub struct DeploymentController {
     deployments: Cache<Deployment>,
     sets: Cache<ReplicaSet>,

@@ -1,13 +1,16 @@
 //! ReplicaSet and ReplicationController: maintain a number of identical pods.
 
 mod backoff;
+mod losses;
 mod plan;
 mod ranking;
 mod replication_controller;
+mod stalled_disk;
 mod status;
 #[cfg(test)]
 mod tests;
 
+pub use losses::Losses;
 pub use replication_controller::ReplicationControllerController;
 
 use crate::adoption;
@@ -16,10 +19,13 @@ use controllers_runtime::object::{Key, MetaView, controller_reference};
 use controllers_runtime::runner::{
     Cache, Children, Context, Controller, Informers, Urgency, Watches, distinct,
 };
+use controllers_runtime::{node_state, pod_state};
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
+use kubeclient::Index;
 use kuberules::selector;
+use losses::{Circumstances, failures};
 use plan::{Replicas, Status, decide};
 use std::sync::Arc;
 
@@ -30,6 +36,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// The ReplicaSets with the same controller.
     pub sets: Vec<Arc<ReplicaSet>>,
+    pub losses: Losses,
     pub failed: Option<String>,
     pub now: Timestamp,
 }
@@ -59,6 +66,7 @@ pub fn plan(observed: &Observed) -> Plan {
         count: spec.replicas.unwrap_or(1),
         min_ready_seconds: spec.min_ready_seconds.unwrap_or(0),
         template: spec.template.as_ref().unwrap_or(&empty),
+        losses: &observed.losses,
         backoff: backoff::remaining(&set.metadata, &observed.pods, observed.now),
     };
     let siblings = siblings(observed);
@@ -79,9 +87,7 @@ pub fn plan(observed: &Observed) -> Plan {
 /// The pods that may be counted, adopted or released.
 /// A finished pod keeps the owner that it has, or stays without one.
 fn candidates(pods: &[Arc<Pod>]) -> impl Iterator<Item = Arc<Pod>> {
-    pods.iter()
-        .filter(|pod| !controllers_runtime::pod_state::is_finished(pod))
-        .cloned()
+    pods.iter().filter(|pod| !pod_state::is_finished(pod)).cloned()
 }
 
 /// The pods of all ReplicaSets with the same controller (the revisions of one Deployment).
@@ -115,6 +121,11 @@ fn status_update(set: &ReplicaSet, observed: &Status, now: Timestamp) -> Option<
 pub struct ReplicaSetController {
     sets: Cache<ReplicaSet>,
     pods: Cache<Pod>,
+    deployments: Cache<Deployment>,
+    nodes: Cache<Node>,
+    /// The nodes with [`failures`], by name.
+    failing_nodes: Index<Node>,
+    pods_by_node: Index<Pod>,
     owned_sets: Children<ReplicaSet>,
     owned_pods: Children<Pod>,
 }
@@ -124,6 +135,12 @@ impl ReplicaSetController {
         Self {
             sets: informers.of(),
             pods: informers.of(),
+            deployments: informers.of(),
+            nodes: informers.of(),
+            failing_nodes: informers.of::<Node>().index("failing", |node| {
+                Vec::from_iter((!failures(node).is_empty()).then(|| node.metadata.name().to_owned()))
+            }),
+            pods_by_node: node_state::pods_by_node(&informers.of()),
             owned_sets: Children::new(&informers.of()),
             owned_pods: Children::new(&informers.of()),
         }
@@ -141,6 +158,26 @@ impl Controller for ReplicaSetController {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
+        let pods = self.pods_by_node.clone();
+        watches.on(&self.nodes, move |change| {
+            let [old, new] =
+                [&change.old, &change.new].map(|node| node.as_deref().map(failures).unwrap_or_default());
+            if old == new {
+                return Vec::new();
+            }
+            let pods = pods.peek(&change.key);
+            pods.iter()
+                .filter_map(|pod| pod.metadata.controller_key("ReplicaSet"))
+                .collect()
+        });
+        // A pod's binding may reach the cache after the failure of its node.
+        let failing = self.failing_nodes.clone();
+        watches.related(&self.pods, move |pod| {
+            let is_exposed = pod_state::phase(pod) == "Pending" && failing.count(pod_state::node(pod)) > 0;
+            is_exposed
+                .then(|| pod.metadata.controller_key("ReplicaSet"))
+                .flatten()
+        });
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
@@ -152,7 +189,15 @@ impl Controller for ReplicaSetController {
         let others = sets.iter().filter(|other| other.metadata.uid != set.metadata.uid);
         let related = others.flat_map(|other| self.owned_pods.of(&key.namespace, other.metadata.uid()));
         let pods = distinct(self.owned_pods.claimable(set.as_ref()).into_iter().chain(related));
+        let around = Circumstances {
+            set: &set,
+            deployment: &|| self.deployments.get(&set.metadata.controller_key("Deployment")?),
+            failing_node: &|name| self.failing_nodes.get(name).pop(),
+            now: context.now,
+            injected_bug: context.injected_bug,
+        };
         plan(&Observed {
+            losses: Losses::find(&pods, &around),
             pods,
             sets,
             set,

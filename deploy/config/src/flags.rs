@@ -295,11 +295,11 @@ impl Cni {
 #[serde(rename_all = "kebab-case")]
 pub struct Tolerations {
     /// Seconds that pods stay on a node that reports it isn't ready.
-    /// With 30, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    /// With 30, they stay until a replacement is available, or for 300 [upstream: 300]
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(i64).range(0..))]
     pub default_not_ready_toleration_seconds: i64,
     /// Seconds that pods stay on a node after it has stopped responding.
-    /// With 4, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    /// With 4, they stay until a replacement is available, or for 300 [upstream: 300]
     #[arg(long, value_name = "SECONDS", default_value_t = 4, value_parser = clap::value_parser!(i64).range(0..))]
     pub default_unreachable_toleration_seconds: i64,
 }

@@ -1,4 +1,4 @@
-//! Labels and annotations of Kubernetes that one component writes and others read.
+//! Labels and annotations that one component writes and others read.
 //! Source: `k8s.io/api/core/v1` and `k8s.io/api/resource/v1` (1.36).
 
 /// The label of the Endpoints and EndpointSlices of headless Services.
@@ -6,3 +6,5 @@ pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The annotation of a ResourceClaim that was generated from a template. It names the entry in the pod's
 /// `spec.resourceClaims` that the claim is for.
 pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
+/// Trireme's annotation of a pod whose predecessor still exists, and may work. Such a pod preempts no other.
+pub const EARLY_REPLACEMENT: &str = "trireme.io/early-replacement";

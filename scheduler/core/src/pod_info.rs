@@ -16,6 +16,7 @@ use kuberules::host_ports::host_ports;
 use kuberules::node_affinity::{NodeTerm, NodeTerms};
 use kuberules::selector::{Labels, Selector};
 use kuberules::status::is_terminal_phase;
+use kuberules::well_known::EARLY_REPLACEMENT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -142,7 +143,9 @@ impl PodInfo {
         template.scalars.retain(|_, amount| *amount > 0);
         template.score_requests = score_requests;
         self.priority = spec.priority.unwrap_or(0);
-        template.never_preempts = spec.preemption_policy.as_deref() == Some("Never");
+        let annotations = pod.metadata.annotations.as_ref();
+        template.never_preempts = spec.preemption_policy.as_deref() == Some("Never")
+            || annotations.is_some_and(|all| all.contains_key(EARLY_REPLACEMENT));
         template.scheduler_name = spec
             .scheduler_name
             .clone()

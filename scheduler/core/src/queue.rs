@@ -358,6 +358,7 @@ fn changes_scheduling(old: &PodInfo, new: &PodInfo) -> bool {
         || old.gates != new.gates
         || old.device_claims != new.device_claims
         || old.priority != new.priority
+        || old.never_preempts != new.never_preempts
 }
 
 #[cfg(test)]

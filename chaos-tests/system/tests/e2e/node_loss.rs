@@ -130,31 +130,21 @@ fn without_its_control_plane_a_node_keeps_its_pods() {
     assert!(after.iter().all(|pod| pod.restarts == 0), "{after:?}");
 }
 
-/// Waits until all replicas of the Deployment are bound, then until they run, on other nodes than `lost`.
+/// Waits until all replicas of the Deployment run on other nodes than `lost`, and its pods there are deleted.
 fn replaced(world: &World, lost: &str, how: &str, start: Instant) {
-    let elsewhere = |good: fn(&Pod) -> bool| {
-        let pods = pods(world);
-        let alive = pods
-            .iter()
-            .filter(|pod| pod.name.starts_with("hw-") && !pod.ending);
-        let alive: Vec<&Pod> = alive.collect();
-        alive.len() == REPLICAS
-            && alive
-                .iter()
-                .all(|pod| !pod.node.is_empty() && pod.node != lost && good(pod))
+    let is_done = || {
+        let mut alive = pods(world);
+        alive.retain(|pod| pod.name.starts_with("hw-") && !pod.ending);
+        let running = alive.iter().filter(|pod| pod.running).count();
+        assert!(
+            running >= REPLICAS,
+            "a pod went before its replacement ran: {alive:?}"
+        );
+        alive.len() == REPLICAS && alive.iter().all(|pod| pod.node != lost)
     };
-    assert!(wait(|| elsewhere(|_| true)), "not bound: {:?}", pods(world));
+    assert!(wait(is_done), "not replaced: {:?}", pods(world));
     println!(
-        "node {how}: replacements bound after {:.1} s",
-        start.elapsed().as_secs_f64()
-    );
-    assert!(
-        wait(|| elsewhere(|pod| pod.running)),
-        "not running: {:?}",
-        pods(world)
-    );
-    println!(
-        "node {how}: replacements running after {:.1} s",
+        "node {how}: replaced after {:.1} s",
         start.elapsed().as_secs_f64()
     );
 }

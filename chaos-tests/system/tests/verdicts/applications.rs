@@ -23,7 +23,7 @@ fn a_single_replica_is_lost_with_its_node() {
         &format!("fault: kill, target: '{NODE}', for: 20s"),
         &PROBE,
         "stays available",
-        &["caused by fault 1, kill", "has 0 ready endpoints"],
+        &["caused by fault 1, kill", "pod default/app-0"],
     );
     case.deploy(&Application::new(3, SERVE));
     case.passes(["kill,pause,cut", NODE], &PROBE);

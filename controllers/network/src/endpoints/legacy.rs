@@ -5,11 +5,11 @@ use super::pods::{
     MAX_LISTED_PORTS, Port, addresses, has_selector, hostname, inherited_labels, is_ipv6, is_offered, ports,
     reference, selects,
 };
+use super::serving::Serving;
 use super::trigger_time::{self, Listed};
 use super::watch_pods;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Labeled, Urgency, Watches};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -47,6 +47,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut room = CAPACITY;
     let mut over = false;
     let mut listed_ports = 0;
+    let serving = Serving::new(service, &observed.pods);
     for pod in &observed.pods {
         if !is_offered(pod, publish) || !selects(service, pod) {
             continue;
@@ -71,7 +72,7 @@ pub fn plan(observed: &Observed) -> Plan {
         }
         room -= 1;
         let subset = subsets.entry(ports).or_default();
-        if publish || pod_state::is_ready(pod) {
+        if publish || serving.contains(pod) {
             subset.ready.push(address);
         } else {
             subset.not_ready.push(address);

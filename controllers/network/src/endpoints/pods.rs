@@ -2,7 +2,7 @@
 //! `staging/src/k8s.io/endpointslice/{utils.go,util/controller_utils.go}`, `pkg/api/v1/pod.FindPort` (1.36).
 
 use controllers_runtime::object::MetaView;
-use controllers_runtime::pod_state;
+use controllers_runtime::pod_state::{self, Silence};
 use controllers_runtime::trimming::with_containers;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -155,6 +155,7 @@ pub fn inherited_labels(service: &Service) -> BTreeMap<String, String> {
 pub fn matters(old: &Pod, new: &Pod) -> bool {
     addresses(old) != addresses(new)
         || pod_state::is_ready(old) != pod_state::is_ready(new)
+        || Silence::of(old) != Silence::of(new)
         || pod_state::is_finished(old) != pod_state::is_finished(new)
         || old.metadata.is_terminating() != new.metadata.is_terminating()
         || old.metadata.labels != new.metadata.labels

@@ -5,6 +5,7 @@ use super::pods::{
     MAX_LISTED_PORTS, addresses, canonical, has_selector, hostname, inherited_labels, is_ipv6, is_offered,
     ports, reference, selects,
 };
+use super::serving::Serving;
 use super::slices::{Group, SliceTemplate, reconcile};
 use super::trigger_time::{self, Listed};
 use super::{services_of, topology, watch_pods};
@@ -48,13 +49,14 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
     let families = families(service);
     let mut listed_ports = 0;
+    let serving = Serving::new(service, &observed.pods);
     for pod in &observed.pods {
         if !is_offered(pod, true) || !selects(service, pod) {
             continue;
         }
         let ports = ports(service, pod);
         for address_type in &families {
-            if let Some(endpoint) = endpoint(observed, pod, address_type) {
+            if let Some(endpoint) = endpoint(observed, pod, address_type, serving.contains(pod)) {
                 let group = Group {
                     address_type,
                     ports: ports.clone(),
@@ -188,7 +190,7 @@ fn families(service: &Service) -> Vec<&'static str> {
     vec![if is_ipv6(address) { "IPv6" } else { "IPv4" }]
 }
 
-fn endpoint(observed: &Observed, pod: &Pod, address_type: &str) -> Option<Endpoint> {
+fn endpoint(observed: &Observed, pod: &Pod, address_type: &str, serving: bool) -> Option<Endpoint> {
     let service = observed.service.as_ref();
     let address = addresses(pod)
         .into_iter()
@@ -198,7 +200,6 @@ fn endpoint(observed: &Observed, pod: &Pod, address_type: &str) -> Option<Endpoi
         .as_ref()
         .and_then(|spec| spec.publish_not_ready_addresses)
         .unwrap_or(false);
-    let serving = pod_state::is_ready(pod);
     let terminating = pod.metadata.is_terminating();
     let ready = publish || (serving && !terminating);
     let node = Some(pod_state::node(pod)).filter(|node| !node.is_empty());
@@ -378,7 +379,10 @@ impl Controller for EndpointSliceController {
         {
             spec.publish_not_ready_addresses = Some(true);
         }
-        let pods = self.labeled_pods.selected_by(service.as_ref());
+        let mut pods = self.labeled_pods.selected_by(service.as_ref());
+        if context.injected_bug.is(support::Bug::LastEndpointsDropped) {
+            pods.retain(|pod| pod_state::is_ready(pod));
+        }
         let zones = pods.iter().filter_map(|pod| {
             let node = self.nodes.get(&Key::cluster(pod_state::node(pod)))?;
             let zone = node.metadata.label(ZONE)?.to_owned();

@@ -8,20 +8,22 @@
 //!   [`Heartbeats`](super::heartbeats::Heartbeats)).
 //! - No node is tainted for eviction while all zones are down, because then this process is probably the one
 //!   that is partitioned. When the first node returns, the others get a new grace period.
+//! - Pods are marked as not ready only while their node is silent. While all zones are down, that happens no
+//!   sooner than upstream.
 //! - Nodes in a zone are tainted no faster than its eviction rate. The first one is tainted at once.
 
 use super::taints;
 use super::zones::{Census, ZoneState, zone_of, zones};
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, UPSTREAM_GRACE_PERIOD, UPSTREAM_MONITOR_PERIOD};
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::node_state::{self, ready};
 use controllers_runtime::object::MetaView;
-use controllers_runtime::pod_state;
+use controllers_runtime::pod_state::{self, Silence};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,9 +118,9 @@ pub fn plan(observed: &Observed) -> Decision {
             ));
         }
     }
+    let unready = unready_pods(observed, fully_disrupted).filter(|_| !fresh);
     let mut plan = Plan::nothing();
-    plan.actions
-        .sweep(actions.into_iter().chain(unready_pods(observed)));
+    plan.actions.sweep(actions.into_iter().chain(unready));
     plan.schedule_requeue(observed.config.monitor_period);
     // A high eviction rate allows the next taint before the monitor period ends.
     let pause = pause_at(observed.config.eviction_rate);
@@ -254,33 +256,52 @@ fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> O
     }
 }
 
-/// Marks the pods on unreachable nodes as not ready, so that Services stop sending traffic to them.
-fn unready_pods(observed: &Observed) -> impl Iterator<Item = Action> {
-    let silent: BTreeSet<&str> = observed
-        .nodes
-        .iter()
-        .filter(|node| is_unreachable(node))
-        .map(|node| node.metadata.name())
-        .collect();
-    let pods = if silent.is_empty() {
-        &[]
-    } else {
-        observed.pods.as_slice()
-    };
-    pods.iter()
-        .filter(move |pod| silent.contains(pod_state::node(pod)) && pod_state::is_ready(pod))
-        .map(|pod| {
-            let mut conditions = pod_state::conditions(pod).to_vec();
-            for condition in conditions
-                .iter_mut()
-                .filter(|condition| condition.type_ == "Ready")
-            {
-                condition.status = "False".into();
-                condition.last_transition_time = Some(Time(observed.now));
-            }
-            Action::Batch(vec![
-                Action::patch_status_seen(pod.as_ref(), json!({"status": {"conditions": conditions}})),
-                Action::record(pod.as_ref(), true, "NodeNotReady", "Node is not ready".to_owned()),
-            ])
+/// The mark that is due for the pods of each unreachable node, by the node's name.
+pub fn due_marks(observed: &Observed, is_fully_disrupted: bool) -> BTreeMap<&str, Silence> {
+    let nodes = observed.nodes.iter();
+    nodes
+        .filter(|node| is_unreachable(node) && is_silent(observed, node))
+        .filter_map(|node| {
+            let is_long = silence(observed, node) > UPSTREAM_GRACE_PERIOD + UPSTREAM_MONITOR_PERIOD;
+            let mark = if is_long { Silence::Long } else { Silence::Short };
+            (is_long || !is_fully_disrupted).then_some((node.metadata.name(), mark))
         })
+        .collect()
+}
+
+/// Whether the pod was ready at its node's last report, and doesn't have this mark yet.
+pub fn lacks_mark(pod: &Pod, mark: Silence) -> bool {
+    let has_earlier = Silence::of(pod).is_some_and(|has| has < mark);
+    pod_state::is_ready(pod) || (has_earlier && pod_state::is_active(pod))
+}
+
+/// Marks the pods on unreachable nodes as not ready, so that Services prefer other pods.
+fn unready_pods(observed: &Observed, is_fully_disrupted: bool) -> impl Iterator<Item = Action> {
+    let marks = due_marks(observed, is_fully_disrupted);
+    observed.pods.iter().filter_map(move |pod| {
+        let mark = marks
+            .get(pod_state::node(pod))
+            .filter(|mark| lacks_mark(pod, **mark))?;
+        let was_ready = pod_state::is_ready(pod);
+        let mut conditions = pod_state::conditions(pod).to_vec();
+        let ready = conditions
+            .iter_mut()
+            .find(|condition| condition.type_ == "Ready")?;
+        ready.status = "False".into();
+        ready.reason = Some(mark.reason().into());
+        if was_ready {
+            ready.last_transition_time = Some(Time(observed.now));
+        }
+        let patch = json!({"status": {"conditions": conditions}});
+        let mut steps = vec![Action::patch_status_seen(pod.as_ref(), patch)];
+        if was_ready {
+            steps.push(Action::record(
+                pod.as_ref(),
+                true,
+                "NodeNotReady",
+                "Node is not ready".to_owned(),
+            ));
+        }
+        Some(Action::Batch(steps))
+    })
 }

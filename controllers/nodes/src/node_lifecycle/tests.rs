@@ -4,7 +4,8 @@ use super::{Backlog, Eviction, Observed, RESTORED};
 use crate::config::NodeConfig;
 use controllers_runtime::action::Action;
 use controllers_runtime::object::MetaView as _;
-use controllers_runtime::testing::{ago, merged, now, object, pod, story};
+use controllers_runtime::pod_state::Silence::{Long, Short};
+use controllers_runtime::testing::{ago, flat, marked, merged, now, object, pod, story};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -445,7 +446,7 @@ fn pods_on_an_unknown_node_are_marked_as_not_ready() {
             ),
             node("n2", "True", json!({})),
         ],
-        &[],
+        &[("n1", 13)],
     );
     world.pods = vec![
         pod("here", None, json!({})),
@@ -455,6 +456,33 @@ fn pods_on_an_unknown_node_are_marked_as_not_ready() {
         story(&plan(&world).plan),
         ["patch Pod default/here; event NodeNotReady: Node is not ready"]
     );
+}
+
+#[test]
+fn the_mark_of_a_pod_follows_the_silence_of_its_node_and_of_the_others() {
+    let failing = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
+    for (own, others, state, expected) in [
+        (1, 0, json!({}), None),
+        (13, 0, json!({}), Some(Short)),
+        (55, 0, marked(Short), None),
+        (56, 0, marked(Short), Some(Long)),
+        (13, 0, marked(Long), None),
+        (56, 0, failing, None),
+        (55, 55, json!({}), None),
+        (56, 56, json!({}), Some(Long)),
+    ] {
+        let nodes = vec![node("n1", "Unknown", json!({})), node("n2", "True", json!({}))];
+        let mut world = observed(nodes, &[("n1", own), ("n2", others)]);
+        world.pods = vec![pod("here", None, state)];
+        let plan = plan(&world).plan;
+        let reason = flat(&plan.actions).into_iter().find_map(|action| match action {
+            Action::Patch { target, patch, .. } if target.key.name == "here" => {
+                patch["status"]["conditions"][0]["reason"].as_str()
+            }
+            _ => None,
+        });
+        assert_eq!(reason, expected.map(|mark| mark.reason()), "{own} s, {others} s");
+    }
 }
 
 #[test]
@@ -484,7 +512,7 @@ fn the_nodes_of_a_restored_cluster_get_time_to_report_before_their_pods_count_as
 fn a_deleted_node_is_forgotten_unless_a_plan_has_registered_it() {
     let lost = node("a", "Unknown", json!({}));
     let lost = Some(&*lost);
-    let sizes = |backlog: &Backlog| (backlog.added_or_removed.len(), backlog.with_ready_pods.len());
+    let sizes = |backlog: &Backlog| (backlog.added_or_removed.len(), backlog.unmarked.len());
     let mut backlog = Backlog::default();
     backlog.note("a", None, lost);
     assert_eq!(sizes(&backlog), (1, 1));

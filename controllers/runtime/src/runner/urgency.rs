@@ -1,7 +1,7 @@
 //! How soon a change must lead to a plan.
 
 use crate::object::{MetaView, Object};
-use crate::pod_state;
+use crate::pod_state::{self, Silence};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::Change;
@@ -69,6 +69,7 @@ impl Urgency {
             Self::Now
         } else if ready_since.0 != ready_since.1
             || pod_state::phase(old) != pod_state::phase(new)
+            || Silence::of(old) != Silence::of(new)
             // A plan may have seen a ready pod between two unready states.
             || (pod_state::phase(new) == "Running" && ready_changed_at(old) != ready_changed_at(new))
         {

@@ -230,54 +230,69 @@ fn time_without_controllers_uses_up_no_toleration() {
     });
 }
 
-#[test]
-fn new_replicas_leave_a_node_whose_disk_is_stalled() {
+/// Gives the node of a ReplicaSet's pending pod this `failure`, after which a replacement is due in `seconds`.
+fn replacement(failure: fn(String) -> Value, seconds: u64) {
     World::run(1, &[], None, |world| async move {
-        let status =
-            json!({"conditions": [{"type": "Ready", "status": "True"}], "allocatable": {"pods": "9"}});
-        for name in ["stalled", "other"] {
-            world.api.create(
-                "nodes",
-                json!({"metadata": {"name": name}, "spec": {}, "status": status}),
-            );
-        }
-        world.api.create(
+        let api = &world.api;
+        api.create("nodes", json!({"metadata": {"name": "n"}, "spec": {}}));
+        let labels = json!({"app": "web"});
+        api.create(
             "replicasets",
-            json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {"selector": {}}}),
+            json!({"metadata": {"name": "web", "namespace": "default"},
+                "spec": {"replicas": 1, "selector": {"matchLabels": labels},
+                    "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c"}]}}}}),
         );
-        let set = world.api.get("replicasets", "default", "web").unwrap();
-        let owned = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web",
-            "uid": set["metadata"]["uid"], "controller": true}]);
         let timed = |key: &str, seconds: i64| {
             json!({"key": format!("node.kubernetes.io/{key}"), "operator": "Exists", "effect": "NoExecute",
                 "tolerationSeconds": seconds})
         };
-        let bind = |name: &str, owners: &Value, seconds: i64| {
-            world.api.create(
-                "pods",
-                json!({"metadata": {"name": name, "namespace": "default", "ownerReferences": owners},
-                    "spec": {"nodeName": "stalled", "containers": [{"name": "c"}],
-                        "tolerations": [timed("not-ready", seconds), timed("unreachable", 4)]},
-                    "status": {"phase": "Pending"}}),
-            );
+        api.create(
+            "pods",
+            json!({"metadata": {"name": "old", "namespace": "default", "labels": labels},
+                "spec": {"nodeName": "n", "containers": [{"name": "c"}],
+                    "tolerations": [timed("not-ready", 30), timed("unreachable", 4)]},
+                "status": {"phase": "Pending"}}),
+        );
+        let active_after = async |seconds: u64| {
+            sleep(Duration::from_secs(seconds)).await;
+            let mut pods = api.list("pods");
+            pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+            BTreeSet::from_iter(pods.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()))
         };
-        let stays = |name: &str| {
-            let pod = world.api.get("pods", "default", name);
-            pod.is_some_and(|pod| pod["metadata"]["deletionTimestamp"].is_null())
-        };
-        bind("early", &owned, 30);
-        bind("patient", &owned, 300);
-        bind("bare", &json!([]), 30);
-        let _scene = Scene::start_with(&world, &["taint-eviction-controller"], |_| Faults::NONE);
-        sleep(Duration::from_secs(30)).await;
-        assert!(stays("early"));
-        let stall = json!({"spec": {"taints": [{"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}]},
-            "status": {"conditions": [{"type": "DiskPressure", "status": "True", "reason": "KubeletHasStalledDisk"}]}});
-        world.api.change("nodes", "", "stalled", stall);
-        sleep(Duration::from_secs(1)).await;
-        assert!(!stays("early"));
-        bind("late", &owned, 30);
-        sleep(Duration::from_secs(1)).await;
-        assert_eq!(["late", "patient", "bare"].map(stays), [false, true, true]);
+        let _scene = Scene::start_with(
+            &world,
+            &["replicaset-controller", "taint-eviction-controller"],
+            |_| Faults::NONE,
+        );
+        assert_eq!(active_after(30).await.len(), 1);
+        api.change("nodes", "", "n", failure(world.env().clock.now().to_string()));
+        let mut pods = active_after(seconds + 1).await;
+        assert_eq!(active_after(60).await, pods);
+        assert!(pods.remove("old") && pods.len() == 1, "{pods:?}");
+        api.change(
+            "pods",
+            "default",
+            pods.first().unwrap(),
+            super::scene::running(&world),
+        );
+        assert_eq!(active_after(1).await, pods);
     });
+}
+
+#[test]
+fn a_replica_leaves_an_unreachable_node_when_its_replacement_is_ready() {
+    let lost = |now: String| {
+        json!({"spec": {"taints": [
+            {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": now}]}})
+    };
+    replacement(lost, 4);
+}
+
+#[test]
+fn new_replicas_leave_a_node_whose_disk_is_stalled() {
+    let stall = |_: String| {
+        json!({"spec": {"taints": [{"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}]},
+            "status": {"conditions": [{"type": "DiskPressure", "status": "True", "reason": "KubeletHasStalledDisk"}]}})
+    };
+    replacement(stall, 0);
 }

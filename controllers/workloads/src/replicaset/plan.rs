@@ -5,7 +5,9 @@
 //! - Only pods that the owner controls (by uid) are counted or deleted.
 //! - The status is written before pods are created or deleted.
 //!   So the status describes what was observed, and is written even if creating a pod fails.
+//! - A pod that may be lost stays until another one is available in its place, or the owner scales down.
 
+use super::losses::{Loss, Losses};
 use super::ranking;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::object::MetaView;
@@ -13,6 +15,8 @@ use controllers_runtime::pod_state;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kuberules::well_known::EARLY_REPLACEMENT;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +27,7 @@ pub struct Replicas<'a> {
     pub count: i32,
     pub min_ready_seconds: i32,
     pub template: &'a PodTemplateSpec,
+    pub losses: &'a Losses,
     /// The time until pods may be created.
     pub backoff: Option<Duration>,
 }
@@ -60,39 +65,100 @@ pub fn decide(
 ) -> Decision {
     let active: Vec<&Arc<Pod>> = owned.iter().filter(|pod| pod_state::is_active(pod)).collect();
     let wanted = usize::try_from(replicas.count).unwrap_or(0);
+    let counted = active
+        .iter()
+        .filter(|pod| replicas.losses.of(pod) != Some(Loss::Likely));
+    let missing = wanted.saturating_sub(counted.count());
+    let victims = surplus(replicas, &active, siblings, wanted, now);
+    let failure = failed
+        .filter(|_| missing > 0 || !victims.is_empty())
+        .map(|message| {
+            let reason = if victims.is_empty() {
+                "FailedCreate"
+            } else {
+                "FailedDelete"
+            };
+            (reason.to_owned(), message.to_owned())
+        });
     let mut pods = Plan::nothing();
     if !replicas.meta.is_terminating() {
-        if let Some(delay) = replicas.backoff.filter(|_| active.len() < wanted) {
+        // Deletions come first, because they free the quota for further replacements.
+        if !victims.is_empty() {
+            pods.actions
+                .batch(victims.into_iter().map(|pod| Action::delete(pod.as_ref())));
+        } else if let Some(delay) = replicas.backoff.filter(|_| missing > 0) {
             pods.schedule_requeue(delay);
-        } else if active.len() < wanted {
-            let missing = wanted - active.len();
-            let pod = controllers_runtime::pod_template::pod_from_template(
+        } else if missing > 0 {
+            let mut pod = controllers_runtime::pod_template::pod_from_template(
                 replicas.template,
                 replicas.meta,
                 replicas.reference.clone(),
             );
+            let regular = wanted.saturating_sub(active.len());
+            if regular == 0 {
+                let annotations = pod.metadata.annotations.get_or_insert_default();
+                annotations.insert(EARLY_REPLACEMENT.to_owned(), String::new());
+            }
+            let count = if regular == 0 { missing } else { regular };
             pods.actions
-                .batch(std::iter::repeat_n(Action::create(&pod), missing));
-        } else if active.len() > wanted {
-            let surplus = active.len() - wanted;
-            let victims = ranking::victims(&active, siblings, surplus, now);
-            pods.actions
-                .batch(victims.into_iter().map(|pod| Action::delete(pod.as_ref())));
+                .batch(std::iter::repeat_n(Action::create(&pod), count));
+        } else {
+            pods.actions.extend(promotions(replicas.losses, &active));
         }
     }
-    if let Some(delay) = next_availability(&active, replicas.min_ready_seconds, now) {
+    let available = next_availability(&active, replicas.min_ready_seconds, now);
+    for delay in available.into_iter().chain(replicas.losses.next) {
         pods.schedule_requeue(delay);
     }
-    let status = observe(replicas, &active, owned, failed, wanted, now);
+    let status = observe(replicas, &active, owned, failure, now);
     Decision { status, pods }
+}
+
+/// Lets the early replacements that found no node preempt other pods, once their predecessors are gone.
+fn promotions(losses: &Losses, active: &[&Arc<Pod>]) -> Vec<Action> {
+    let lost = active.iter().filter(|pod| losses.of(pod).is_some()).count();
+    active
+        .iter()
+        .filter(|pod| pod_state::node(pod).is_empty() && pod.metadata.annotation(EARLY_REPLACEMENT).is_some())
+        .skip(lost)
+        .map(|pod| {
+            Action::patch_seen(
+                pod.as_ref(),
+                json!({"metadata": {"annotations": {EARLY_REPLACEMENT: null}}}),
+            )
+        })
+        .collect()
+}
+
+/// The pods to delete. Those that may be lost fill the places that no available pod has taken.
+fn surplus<'a>(
+    replicas: &Replicas<'_>,
+    active: &[&'a Arc<Pod>],
+    siblings: &[Arc<Pod>],
+    wanted: usize,
+    now: Timestamp,
+) -> Vec<&'a Arc<Pod>> {
+    let (lost, present): (Vec<_>, Vec<_>) = active
+        .iter()
+        .copied()
+        .partition(|pod| replicas.losses.of(pod).is_some());
+    let taken = present.iter().filter(|pod| {
+        pod_state::is_available(pod, replicas.min_ready_seconds, now)
+            || replicas.losses.injected_bug.is(support::Bug::LostPodDeletedEarly)
+    });
+    let vacant = wanted.saturating_sub(taken.count());
+    [(present, wanted), (lost, vacant)]
+        .into_iter()
+        .filter(|(pods, places)| pods.len() > *places)
+        .flat_map(|(pods, places)| ranking::victims(&pods, siblings, pods.len() - places, now))
+        .collect()
 }
 
 fn observe(
     replicas: &Replicas<'_>,
     active: &[&Arc<Pod>],
     owned: &[Arc<Pod>],
-    failed: Option<&str>,
-    wanted: usize,
+    failure: Option<(String, String)>,
     now: Timestamp,
 ) -> Status {
     let template_labels = replicas
@@ -116,14 +182,7 @@ fn observe(
         }),
         terminating_replicas: Some(size(terminating)),
         observed_generation: replicas.meta.generation.unwrap_or(0),
-        failure: failed.filter(|_| active.len() != wanted).map(|message| {
-            let reason = if active.len() < wanted {
-                "FailedCreate"
-            } else {
-                "FailedDelete"
-            };
-            (reason.to_owned(), message.to_owned())
-        }),
+        failure,
     }
 }
 

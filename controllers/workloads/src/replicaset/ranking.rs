@@ -2,7 +2,7 @@
 //! `getPodsRankedByRelatedPodsOnSameNode` (1.36).
 
 use controllers_runtime::object::MetaView;
-use controllers_runtime::pod_state;
+use controllers_runtime::pod_state::{self, Silence};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use std::cmp::Reverse;
@@ -40,7 +40,9 @@ fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord 
     };
     let ready = pod_state::ready_since(pod);
     (
-        (!node.is_empty(), phase, ready.is_some(), cost(pod)),
+        (!node.is_empty(), phase, ready.is_some()),
+        // A pod that was ready when its node fell silent may still work.
+        (Silence::of(pod).is_some(), cost(pod)),
         Reverse(on_node.get(node).copied().unwrap_or(0)),
         // Pods that have been ready for a shorter time go first.
         ready.map_or(0, |since| age_class(since, now)),

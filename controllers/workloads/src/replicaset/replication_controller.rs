@@ -45,6 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
         count: spec.replicas.unwrap_or(1),
         min_ready_seconds: spec.min_ready_seconds.unwrap_or(0),
         template: spec.template.as_ref().unwrap_or(&empty),
+        losses: &super::Losses::default(),
         backoff: super::backoff::remaining(&controller.metadata, &observed.pods, observed.now),
     };
     let decision = decide(

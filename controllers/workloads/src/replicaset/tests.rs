@@ -1,4 +1,4 @@
-use super::{Observed, plan, replication_controller};
+use super::{Losses, Observed, plan, replication_controller};
 use controllers_runtime::action::Action;
 use controllers_runtime::testing::{ago, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -29,6 +29,7 @@ fn mine(name: &str, over: Value) -> Arc<Pod> {
 
 fn observed(set: Arc<ReplicaSet>, pods: Vec<Arc<Pod>>) -> Observed {
     Observed {
+        losses: Losses::default(),
         sets: vec![Arc::clone(&set)],
         set,
         pods,

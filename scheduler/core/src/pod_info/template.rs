@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodTemplate {
     pub labels: Labels,
-    /// Whether the pod has `preemptionPolicy: Never`.
+    /// Whether the pod has `preemptionPolicy: Never`, or is an early replacement.
     pub never_preempts: bool,
     pub scheduler_name: String,
     pub requests: Amounts,

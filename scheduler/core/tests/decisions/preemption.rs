@@ -126,3 +126,18 @@ fn nobody_follows_a_pod_that_room_is_only_kept_for() {
     cluster.assume(&leader, "n1");
     assert_eq!(decide(&mut cluster, follower), Ok("n1".to_owned()));
 }
+
+#[test]
+fn an_early_replacement_preempts_no_pod() {
+    let preempts = |annotation: &str| {
+        let full =
+            json!({"nodeName": "n1", "containers": [{"name": "c", "resources": {"requests": {"cpu": "4"}}}]});
+        let mut cluster = cluster(vec![node("n1", json!({}))], vec![pod("a", full)]);
+        let mut new = pod("new", json!({"priority": 10}));
+        new["metadata"]["annotations"] = json!({annotation: ""});
+        let new = info(new);
+        let no_fit = schedule(&mut cluster, &Volumes::default(), &new, None, |_| 0).expect_err("full");
+        preempt(&mut cluster, &Volumes::default(), &new, &[], &no_fit.candidates).is_some()
+    };
+    assert!(preempts("other") && !preempts("trireme.io/early-replacement"));
+}

@@ -1,4 +1,5 @@
 //! Distinguishes the short default `not-ready` and `unreachable` tolerations from those that a user wrote.
+//! A short default says when a pod may get a replacement, and not when it is deleted.
 //!
 //! Admission adds them to the pods of ReplicaSets, and earlier releases added them to all pods. Nothing marks
 //! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. Other pods'
@@ -12,12 +13,11 @@ use kuberules::toleration::tolerates;
 /// `--default-unreachable-toleration-seconds`.
 pub const UPSTREAM_SECONDS: i64 = 300;
 
+pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+
 /// The taint keys and `tolerationSeconds` of the API server's `DefaultTolerations`, in the order
 /// in which it appends them.
-const SHORT: [(&str, i64); 2] = [
-    ("node.kubernetes.io/not-ready", 30),
-    ("node.kubernetes.io/unreachable", 4),
-];
+const SHORT: [(&str, i64); 2] = [("node.kubernetes.io/not-ready", 30), (UNREACHABLE, 4)];
 
 /// Returns the `not-ready` and `unreachable` tolerations that admission added to the pod.
 /// `owner` is its ReplicaSet.
@@ -60,6 +60,6 @@ fn is_in_template(default: &Toleration, owner: &ReplicaSet) -> bool {
 }
 
 /// Whether a taint with this key goes away when its node reports back.
-pub(super) fn is_of_lost_node(key: &str) -> bool {
+pub fn is_of_lost_node(key: &str) -> bool {
     SHORT.iter().any(|(lost, _)| *lost == key)
 }

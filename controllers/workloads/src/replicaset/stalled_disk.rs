@@ -3,16 +3,10 @@
 //! They can't start, and lose nothing when they are replaced. A pod with a sandbox stays: its own pull or
 //! init container may be what keeps the disk busy, and would do the same on the next node.
 
-use super::Eviction;
 use controllers_runtime::object::MetaView;
 use controllers_runtime::{node_state, pod_state};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kuberules::toleration::tolerates;
-
-pub(super) const EVICTION: Eviction = Eviction {
-    message: "Taint manager: deleting because the node's disk is stalled and the pod hasn't started",
-    ..super::EVICTION
-};
 
 /// Returns the taint that keeps new pods away from the node, if its cause is a stalled disk.
 pub(super) fn taint(node: &Node) -> Option<&Taint> {
