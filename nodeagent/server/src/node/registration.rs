@@ -4,7 +4,7 @@ use super::host_ports::{HOST_PORTS, used_ports};
 use super::status;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use nodeagent_core::folder_volumes::VOLUMES_DIRECTORY;
 use nodeagent_server_runtime::context::Context;
 use serde_json::{Value, json};
@@ -21,6 +21,24 @@ const MAX_BACKOFF: Duration = Duration::from_secs(7);
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 /// The taint that keeps pods off the node until the cloud controller manager has initialised the node.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+
+/// A recovered store continues at the time in microseconds, so its revision grows by at least this much.
+/// Writes don't advance it that far between two reports of a node.
+const RECOVERY_LEAP: u64 = 10_000_000;
+
+/// Whether the store was recovered from a backup or a member after it had the revision `known`.
+pub(super) async fn was_recovered_since(context: &Context, known: u64) -> kube::Result<bool> {
+    let nodes: Api<Node> = Api::all(context.client.clone());
+    let own = ListParams::default().fields(&format!("metadata.name={}", context.config.node_name));
+    let current = revision(nodes.list(&own).await?.metadata.resource_version.as_deref());
+    Ok(current
+        .checked_sub(known)
+        .is_none_or(|leap| leap >= RECOVERY_LEAP))
+}
+
+pub(super) fn revision(resource_version: Option<&str>) -> u64 {
+    resource_version.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
 
 /// Registers the node, and retries until that succeeds.
 pub(crate) async fn register(context: &Context) {

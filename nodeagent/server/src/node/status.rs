@@ -5,6 +5,7 @@
 //! has set it to `Unknown`.
 
 use super::pressure::Pressure;
+use super::registration::{register, revision, was_recovered_since};
 use super::transitions;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeFeatures,
@@ -46,6 +47,38 @@ const SHUTTING_DOWN: &str = "node is shutting down";
 const MAX_ATTEMPTS: usize = 5;
 const MAX_IMAGES: usize = 50;
 
+/// The result of the last write.
+enum Written {
+    Nothing,
+    /// The status as it was stored, which a webhook may have changed.
+    Status {
+        status: Box<NodeStatus>,
+        revision: u64,
+    },
+    /// Somebody has deleted the Node. As with a kubelet, only the agent's next start registers it again.
+    Deleted,
+}
+
+impl Written {
+    /// Whether the cached Node lacks the agent's status. An older version only shows that the cache lags.
+    fn is_lost(&self, cached: Option<&Node>) -> bool {
+        match (self, cached) {
+            (
+                Self::Status {
+                    status,
+                    revision: written,
+                },
+                Some(node),
+            ) => {
+                revision(node.metadata.resource_version.as_deref()) > *written
+                    && node.status.as_ref().is_none_or(|stored| differs(status, stored))
+            }
+            (Self::Status { .. } | Self::Deleted, None) => false,
+            (Self::Nothing, _) | (Self::Deleted, Some(_)) => true,
+        }
+    }
+}
+
 /// Reports the node's status until dropped. `nodes` is the informer cache of the stored Nodes.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     // New pods wait for the Node, so none is admitted before the pressure is known.
@@ -53,6 +86,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     context.own_node.cache.get_or_init(|| nodes.clone());
     context.rule_states.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
+    let mut written = Written::Nothing;
     let mut is_cordoned = false;
     let mut ending = false;
     let mut wait = Duration::ZERO;
@@ -82,7 +116,10 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             Some(status) = without_disk(&context, old) => status,
             status = compute(&context, old) => status,
         };
-        while changes.try_recv().is_some() {}
+        let mut has_vanished = false;
+        while let Some(change) = changes.try_recv() {
+            has_vanished |= change.new.is_none();
+        }
         let stored = nodes.get(&context.config.node_name);
         if let Some(node) = stored
             .as_deref()
@@ -96,20 +133,23 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             transitions::of_cordon(&mut is_cordoned, stored.as_deref()),
         );
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
+            || has_vanished
+            || written.is_lost(stored.as_deref())
             || stored
                 .as_deref()
                 .is_some_and(|node| is_contradicted(node, &status) || has_new_resources(node, &status));
         let now_ready = reports_ready(&status);
         if now_ready && !(due || changed) {
-            wait = context.config.status_interval;
-            let recheck = Instant::now() + wait * context.config.recheck_slowdown;
+            let recheck = Instant::now() + context.config.status_interval * context.config.recheck_slowdown;
             quiet_until = last.as_ref().map(|(_, due)| recheck.min(*due));
         }
         if !due && !changed {
             continue;
         }
-        match write(&context, &status, stored).await {
-            Ok(()) => {
+        match write(&context, &status, stored, &written).await {
+            Ok(Written::Nothing) => written = Written::Nothing,
+            Ok(result) => {
+                written = result;
                 announce(&context, transitions::of_conditions(old, &status));
                 let volumes = status.volumes_in_use.clone();
                 context.volumes_reported.send_replace(volumes.unwrap_or_default());
@@ -160,12 +200,17 @@ fn note_zone(context: &Context, node: Option<&Node>) {
 
 /// Writes the node's status, and retries on conflicts.
 /// Conditions and resources that others have set are kept.
-async fn write(context: &Context, status: &NodeStatus, cached: Option<Arc<Node>>) -> kube::Result<()> {
+async fn write(
+    context: &Context,
+    status: &NodeStatus,
+    cached: Option<Arc<Node>>,
+    before: &Written,
+) -> kube::Result<Written> {
     let mut cached = cached.filter(|node| !is_unreadable(&node.metadata));
     let mut attempts = 0;
     loop {
         attempts += 1;
-        match try_write(context, status, cached.take()).await {
+        match try_write(context, status, cached.take(), before).await {
             // Controllers also write to Nodes, so read the object again and retry.
             Err(kube::Error::Api(response))
                 if (response.is_conflict() || response.is_not_found()) && attempts < MAX_ATTEMPTS => {}
@@ -174,15 +219,18 @@ async fn write(context: &Context, status: &NodeStatus, cached: Option<Arc<Node>>
     }
 }
 
-async fn try_write(context: &Context, status: &NodeStatus, mut node: Option<Arc<Node>>) -> kube::Result<()> {
+async fn try_write(
+    context: &Context,
+    status: &NodeStatus,
+    mut node: Option<Arc<Node>>,
+    before: &Written,
+) -> kube::Result<Written> {
     let nodes: Api<Node> = Api::all(context.client.clone());
     if node.is_none() {
         node = nodes.get_opt(&context.config.node_name).await?.map(Arc::new);
     }
     let Some(node) = node else {
-        // Somebody deleted the node, so a running agent registers it again.
-        super::register(context).await;
-        return Ok(());
+        return handle_absence(context, before).await;
     };
     let old = node.status.clone().unwrap_or_default();
     let mut next = status.clone();
@@ -192,7 +240,7 @@ async fn try_write(context: &Context, status: &NodeStatus, mut node: Option<Arc<
     }
     let reboot = transitions::reboot(&old, status);
     let patch = status_patch(&node.metadata, json!(node.status), json!(merged(next, old)));
-    nodes
+    let stored = nodes
         .patch_status(
             &context.config.node_name,
             &PatchParams::default(),
@@ -206,7 +254,22 @@ async fn try_write(context: &Context, status: &NodeStatus, mut node: Option<Arc<
         );
         context.node_event(EventKind::Warning, "Rebooted", text);
     }
-    Ok(())
+    Ok(Written::Status {
+        status: Box::new(stored.status.unwrap_or_default()),
+        revision: revision(stored.metadata.resource_version.as_deref()),
+    })
+}
+
+/// Registers the node again if a recovery of the store has lost it, but not if somebody has deleted it.
+async fn handle_absence(context: &Context, before: &Written) -> kube::Result<Written> {
+    if let Written::Status { revision, .. } = before
+        && was_recovered_since(context, *revision).await?
+    {
+        register(context).await;
+        return Ok(Written::Nothing);
+    }
+    tracing::warn!("the Node was deleted; restart the agent to register it again");
+    Ok(Written::Deleted)
 }
 
 /// Merges the agent's status with the parts of the stored status that others own.

@@ -12,6 +12,7 @@ mod outage;
 mod panics;
 mod ports;
 mod readiness;
+mod stored_state;
 mod traffic;
 mod volumes;
 

@@ -4,7 +4,7 @@
 //! Follows kubelet `pkg/kubelet/pod/mirror_client.go` (1.36).
 
 use super::manager::PodManager;
-use super::status_writer::{self, StatusWrite};
+use super::status_writer::{self, Sent, StatusWrite};
 use super::steps::delete_now;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -42,7 +42,7 @@ pub fn sync_mirror_pods(
         statics.synced().await;
         pods.synced().await;
         // The status that was last written to each mirror pod, by the mirror's UID.
-        let mut reported: BTreeMap<String, Arc<PodStatus>> = BTreeMap::new();
+        let mut reported: BTreeMap<String, Sent> = BTreeMap::new();
         let mut ticks = interval(CHECK_INTERVAL * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -67,14 +67,12 @@ pub fn sync_mirror_pods(
                 let (namespace, name) = key.split_once('/').unwrap_or_default();
                 let status = manager.find(namespace, name).map(|view| view.status);
                 let uid = mirror.metadata.uid.clone().unwrap_or_default();
-                if let Some(status) =
-                    status.filter(|status| is_current(&mirror) && reported.get(&uid) != Some(status))
-                    && matches!(
-                        status_writer::write(&context, &mirror, &status).await,
-                        StatusWrite::Written(_)
-                    )
+                let stored = reported.get(&uid).filter(|sent| sent.is_stored_in(&mirror));
+                if let Some(status) = status.filter(|_| is_current(&mirror))
+                    && stored.is_none_or(|sent| sent.status != *status)
+                    && let StatusWrite::Written(pod) = status_writer::write(&context, &mirror, &status).await
                 {
-                    reported.insert(uid, status);
+                    reported.insert(uid, Sent::new(PodStatus::clone(&status), &pod));
                 }
             }
         }

@@ -23,6 +23,26 @@ pub(super) enum StatusWrite {
     Failed,
 }
 
+/// A status that was written, and the version of the pod that resulted.
+///
+/// The server or a webhook may store it in another form. So it isn't sent again, but only for as long as
+/// that version is the stored one.
+pub(super) struct Sent {
+    pub status: PodStatus,
+    version: Option<String>,
+}
+
+impl Sent {
+    pub fn new(status: PodStatus, result: &Pod) -> Self {
+        let version = result.metadata.resource_version.clone();
+        Self { status, version }
+    }
+
+    pub fn is_stored_in(&self, pod: &Pod) -> bool {
+        self.version == pod.metadata.resource_version
+    }
+}
+
 /// The parts of a pod that a write of its status changes.
 #[derive(Deserialize)]
 struct Patched {

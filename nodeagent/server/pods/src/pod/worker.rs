@@ -10,7 +10,7 @@ mod record;
 mod recovery;
 
 use super::prober::Probers;
-use super::status_writer::{self, StatusWrite};
+use super::status_writer::{self, Sent, StatusWrite};
 use super::step::Step;
 use super::steps::{self, ActionError, ActionResult, ActionState};
 use jiff::SignedDuration;
@@ -42,6 +42,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const STATUS_DELAY: Duration = Duration::from_secs(1);
 /// The same in a large cluster. Slow servers make pods start slowly, which must not cause further writes.
 const LONG_STATUS_DELAY: Duration = Duration::from_secs(5);
+/// The pause before the same status is written again, so that two writers who disagree don't spin.
+const REWRITE_DELAY: Duration = Duration::from_millis(250);
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
 /// The label under which panics of a worker and its actions are counted.
@@ -117,7 +119,7 @@ pub(crate) struct Worker {
     tasks: JoinSet<Result<ActionResult, Panicked>>,
     commands: mpsc::Sender<Command>,
     view: watch::Sender<Option<PodView>>,
-    sent: Option<PodStatus>,
+    sent: Option<Sent>,
     writing: bool,
     refreshing: bool,
     is_released: bool,
@@ -341,10 +343,6 @@ impl Worker {
         let is_current = version(&pod) >= version(known) || known.metadata.resource_version.is_none();
         let pod = if is_current { pod } else { Arc::clone(known) };
         let model = PodModel::with_resources_of(pod, &self.granted);
-        if self.model.api_phase_is_terminal() && !model.api_phase_is_terminal() {
-            // Somebody has overwritten the pod's end, and its removal waits for that.
-            self.sent = None;
-        }
         self.state.respecify(&self.model, &model);
         self.model = Arc::new(model);
     }
@@ -472,12 +470,16 @@ impl Worker {
         if is_static(&self.model.pod) {
             return;
         }
-        if self.sent.as_ref() == Some(status) {
+        if self.model.pod.status.as_ref() == Some(status) {
             return;
         }
-        if self.model.pod.status.as_ref() == Some(status) {
-            // What was sent is no longer stored, so it may have to be sent again.
-            self.sent = None;
+        if let Some(sent) = self.sent.as_ref().filter(|sent| sent.status == *status) {
+            if !sent.is_stored_in(&self.model.pod)
+                && !self.context.env.injected_bug.is(support::Bug::StatusFromMemory)
+            {
+                self.sent = None;
+                self.write_after = Some(Instant::now() + REWRITE_DELAY);
+            }
             return;
         }
         if let Some(until) = self.status_delay(status) {
@@ -593,13 +595,13 @@ impl Worker {
                 self.writing = false;
                 match result {
                     StatusWrite::Written(pod) => {
-                        self.sent = Some(*status);
+                        self.sent = Some(Sent::new(*status, &pod));
                         // The watch's copy of this version also has what a webhook has done to the metadata.
                         if pod.metadata.resource_version != self.model.pod.metadata.resource_version {
                             self.set_pod(pod);
                         }
                     }
-                    StatusWrite::Gone => self.sent = Some(*status),
+                    StatusWrite::Gone => self.sent = Some(Sent::new(*status, &self.model.pod)),
                     StatusWrite::Failed => {
                         // The write may have been stored all the same, in place of what was sent before.
                         self.sent = None;
