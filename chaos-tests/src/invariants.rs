@@ -3,6 +3,7 @@
 //!
 //! The state is read from the store's history, revision by revision.
 
+pub(crate) mod applications;
 mod applying;
 mod counting;
 mod cron_jobs;
@@ -190,6 +191,7 @@ mod tests {
         for (prefix, group, plural) in [
             (PODS, "", "pods"),
             (NODES, "", "nodes"),
+            (chaos_oracles::CLAIMS, "", "persistentvolumeclaims"),
             (CONFIG_MAPS, "", "configmaps"),
             (DEPLOYMENTS, "apps", "deployments"),
             (REPLICA_SETS, "apps", "replicasets"),

@@ -11,6 +11,7 @@
 //! Simulated clusters use plain TCP and static tokens, because TLS takes randomness from the
 //! operating system.
 
+mod data_plane;
 mod failover;
 mod final_state;
 mod hosts;

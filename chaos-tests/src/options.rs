@@ -103,14 +103,17 @@ impl Options {
         faults.extend(draw(&random, FaultKind::CLOCKS, &[0, 0, 0, 0, 1, 2]));
         faults.extend(draw(&random, FaultKind::OF_NODES, &[0, 0, 0, 1, 2]));
         let mut kinds = TenantKind::value_variants().to_vec();
+        kinds.retain(|kind| *kind != TenantKind::Applications);
         kinds.sort_by_cached_key(|_| random.u64());
-        let tenants = BTreeSet::from_iter(kinds.into_iter().take(few(0..4)));
+        let mut tenants = BTreeSet::from_iter(kinds.into_iter().take(few(0..4)));
         // Tenants take the place of other users, so that all worlds cost about the same.
         workload.deployments = workload.deployments.saturating_sub(tenants.len()).max(1);
         if tenants.len() > 1 {
             workload.stateful_sets = workload.stateful_sets.min(1);
             workload.boats = 0;
         }
+        // This tenant is idle after its start, so it takes no place.
+        tenants.extend((few(0..3) == 0).then_some(TenantKind::Applications));
         let mut trouble = Trouble {
             environment: Environment::of_seed(seed, &NARROW),
             lasts,

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The pods that wait for nothing else, such as a volume.
 const PODS: &str = "/registry/pods/default/";
 /// The controllers' longest backoff. A backoff is about as long as the time for which the step has failed.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The health of a machine at one time.
 pub(crate) struct Sample<'a> {

@@ -4,6 +4,7 @@
 //! must end after the faults, which is the tenant's liveness condition. Its invariants are in the file of the
 //! same name in `invariants`.
 
+mod applications;
 mod cron_jobs;
 mod daemon_sets;
 mod definitions;
@@ -16,6 +17,7 @@ mod volumes;
 pub(crate) mod webhook_server;
 mod webhooks;
 
+pub(crate) use applications::{LEDGER, SHOP};
 pub(crate) use drains::MIN_AVAILABLE;
 pub(crate) use requests::{SeenSlices, Tenant};
 
@@ -35,6 +37,7 @@ pub enum TenantKind {
     Webhooks,
     Drains,
     Namespaces,
+    Applications,
 }
 
 impl TenantKind {
@@ -47,6 +50,7 @@ impl TenantKind {
         let namespace = json!({"metadata": {"name": self.to_string()}});
         tenant.create("/api/v1/namespaces", &namespace).await;
         match self {
+            Self::Applications => applications::run(&tenant).await,
             Self::Jobs => jobs::run(&tenant).await,
             Self::CronJobs => cron_jobs::run(&tenant).await,
             Self::DaemonSets => daemon_sets::run(&tenant).await,

@@ -197,6 +197,7 @@ pub fn run(options: Options) -> Report {
         };
         invariants::check(&changes, &sessions, excuses)?;
         invariants::check_tenants(&changes, &seen_slices.lock(), excuses)?;
+        invariants::applications::check(&changes, &health)?;
         // If the world was cut short, users may know revisions that no recorder has received.
         if violation.is_none() {
             chaos_oracles::responses::check(&changes, "default", &calls.lock())

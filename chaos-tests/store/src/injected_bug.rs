@@ -473,6 +473,34 @@ pub const CLUSTER_BUGS: &[Bug] = &[
         &tenant_alone("services"),
     ),
     with(
+        code(
+            "lost-pod-deleted-early",
+            "a silent node's pod is deleted before its replacement is ready",
+        ),
+        &applications("--faults=exile=1"),
+    ),
+    with(
+        code(
+            "single-writer-replaced",
+            "a pod that must run once is replaced while its node is silent",
+        ),
+        &applications("--faults=exile=1"),
+    ),
+    with(
+        code(
+            "last-endpoints-dropped",
+            "a Service loses its last endpoint after a few missed heartbeats",
+        ),
+        &applications("--faults=exile=1"),
+    ),
+    with(
+        code(
+            "status-from-memory",
+            "an agent doesn't repeat a pod's status that was overwritten",
+        ),
+        &applications("--faults=none"),
+    ),
+    with(
         code("claim-unprotected", "a claim is deleted while a pod uses it"),
         &tenant_alone("volumes"),
     ),
@@ -605,6 +633,21 @@ const fn tenant_alone(tenant: &'static str) -> [&'static str; 8] {
         NO_USERS,
         "--tenants",
         tenant,
+    ]
+}
+
+/// The arguments for the tenant `applications` alone, with these faults of its nodes.
+const fn applications(faults: &'static str) -> [&'static str; 9] {
+    [
+        "--topology=single",
+        "--nodes=2",
+        faults,
+        "--victims=node",
+        "--trouble-ms=28000",
+        "--editors=0",
+        "--workload",
+        NO_USERS,
+        "--tenants=applications",
     ]
 }
 

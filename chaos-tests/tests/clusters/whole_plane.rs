@@ -190,7 +190,7 @@ fn only_fencing_stops_the_writes_of_a_deposed_leader() {
 fn pods_on_a_node_that_was_only_cut_off_do_not_run_twice() {
     kept(concat!(
         "--seed 14 --topology single --nodes 3 --faults exile=2 --trouble-ms 21000",
-        " --workload deployments=1,stateful-sets=2,counters=0,appliers=0"
+        " --workload deployments=1,stateful-sets=2,counters=0,appliers=0 --tenants applications"
     ));
 }
 

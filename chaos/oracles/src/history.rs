@@ -8,6 +8,7 @@ use std::time::Duration;
 /// The store's key prefixes for each kind.
 pub const PODS: &str = "/registry/pods/";
 pub const NODES: &str = "/registry/nodes/";
+pub const CLAIMS: &str = "/registry/persistentvolumeclaims/";
 pub const CONFIG_MAPS: &str = "/registry/configmaps/";
 pub const LEASES: &str = "/registry/coordination.k8s.io/leases/";
 

@@ -15,8 +15,9 @@ pub mod responses;
 pub mod running;
 pub mod watcher;
 pub mod watches;
+pub mod writers;
 
-pub use history::{CONFIG_MAPS, Change, LEASES, NODES, Objects, PODS, history};
+pub use history::{CLAIMS, CONFIG_MAPS, Change, LEASES, NODES, Objects, PODS, history};
 
 use std::time::Duration;
 use support::Random;

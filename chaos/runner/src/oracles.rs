@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use chaos_engine::{Finding, Journal, Judgement};
 use chaos_oracles::editor::{Calls, Editor};
 use chaos_oracles::watcher::{Sessions, watch};
+use chaos_oracles::writers::Writers;
 use chaos_oracles::{Actor, Breach, CONFIG_MAPS, binding, capacity, identity, responses, running, watches};
 use history::History;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -82,6 +83,7 @@ impl Oracles {
         let inventory = cluster.inventory();
         let access = cluster.access()?;
         let history = History::new(namespace, shifts_clocks);
+        let writers = Arc::clone(&history.writers);
         let recorder = Recorder::start(cluster, history, journal).await;
         let mut oracles = Self {
             namespace: namespace.to_owned(),
@@ -120,6 +122,7 @@ impl Oracles {
         oracles.clients.spawn(count_pods(
             inventory.clone(),
             journal.clone(),
+            writers,
             Arc::clone(&oracles.census),
         ));
         Ok(oracles)
@@ -198,7 +201,12 @@ impl Oracles {
 }
 
 /// Runs until it is dropped.
-async fn count_pods(inventory: Inventory, journal: Journal, census: Arc<Mutex<Census>>) {
+async fn count_pods(
+    inventory: Inventory,
+    journal: Journal,
+    writers: Arc<Mutex<Writers>>,
+    census: Arc<Mutex<Census>>,
+) {
     let count = || {
         let mut pods = Vec::new();
         for node in inventory.nodes() {
@@ -214,7 +222,10 @@ async fn count_pods(inventory: Inventory, journal: Journal, census: Arc<Mutex<Ce
             .filter(|(_, processes)| !processes.is_empty());
         let running = Vec::from_iter(running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())));
         let number = running.len();
-        running::check(running, journal.now()).map(|()| number)
+        let written = writers.lock().check(&running, journal.now());
+        running::check(running, journal.now())
+            .and(written)
+            .map(|()| number)
     };
     loop {
         // A count takes time, in which one pod can end and its successor start. So a breach must show twice.

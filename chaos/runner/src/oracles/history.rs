@@ -2,16 +2,19 @@
 
 use super::observations::{ENDPOINT_SLICES, Observations};
 use chaos_oracles::fields::items;
-use chaos_oracles::{Breach, CONFIG_MAPS, Change, LEASES, NODES, PODS, leading};
+use chaos_oracles::writers::Writers;
+use chaos_oracles::{Breach, CLAIMS, CONFIG_MAPS, Change, LEASES, NODES, PODS, leading};
+use parking_lot::Mutex;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The objects that are read at the start. Nodes come first, because pods are checked against them.
-pub const INITIAL: [&str; 3] = [NODES, PODS, ENDPOINT_SLICES];
+pub const INITIAL: [&str; 4] = [NODES, PODS, CLAIMS, ENDPOINT_SLICES];
 
 #[derive(Default)]
 pub struct History {
@@ -27,6 +30,7 @@ pub struct History {
     current: BTreeMap<String, Value>,
     observations: Observations,
     takeovers: usize,
+    pub writers: Arc<Mutex<Writers>>,
     pub changes: Vec<Change>,
     pub disagreement: Option<Breach>,
     pub usurpation: Option<Breach>,
@@ -117,7 +121,10 @@ impl History {
             return None;
         };
         let observed = self.observations.note(&key, object.as_ref());
-        if key.starts_with(ENDPOINT_SLICES) {
+        if let Some(object) = &object {
+            self.writers.lock().note(&key, object);
+        }
+        if key.starts_with(ENDPOINT_SLICES) || key.starts_with(CLAIMS) {
             return observed;
         }
         let after = object.map(|object| reduced(&key, object));
