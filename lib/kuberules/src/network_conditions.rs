@@ -13,6 +13,7 @@ pub const NAME_SERVERS_FAIL: &str = "NameServersFail";
 
 const SILENT: &str = "no answer from ";
 const NARROW: &str = "full-size packets don't reach ";
+const LOSSY: &str = "many packets don't reach ";
 
 /// The nodes that a node fails to reach over the pod network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,6 +21,7 @@ pub struct PathFaults {
     pub silent: Vec<String>,
     /// Those that only small packets reach.
     pub narrow: Vec<String>,
+    pub lossy: Vec<String>,
 }
 
 impl PathFaults {
@@ -31,18 +33,23 @@ impl PathFaults {
         Self {
             silent: names(SILENT),
             narrow: names(NARROW),
+            lossy: names(LOSSY),
         }
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &String> {
-        self.silent.iter().chain(&self.narrow)
+        self.silent.iter().chain(&self.narrow).chain(&self.lossy)
     }
 }
 
 impl fmt::Display for PathFaults {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
-        for (label, names) in [(SILENT, &self.silent), (NARROW, &self.narrow)] {
+        for (label, names) in [
+            (SILENT, &self.silent),
+            (NARROW, &self.narrow),
+            (LOSSY, &self.lossy),
+        ] {
             if !names.is_empty() {
                 write!(out, "{separator}{label}{}", names.join(", "))?;
                 separator = "; ";

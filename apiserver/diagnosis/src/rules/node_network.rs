@@ -54,7 +54,7 @@ fn paths(context: &Context<'_>, node: &Value) -> Option<Finding> {
         Lookup::Absent => false,
         Lookup::Unknown => true,
     };
-    for names in [&mut faults.silent, &mut faults.narrow] {
+    for names in [&mut faults.silent, &mut faults.narrow, &mut faults.lossy] {
         *names = names
             .drain(..)
             .take(MAX_PEERS)
@@ -63,7 +63,14 @@ fn paths(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .collect();
     }
     faults.nodes().next()?;
-    let (cause, remedy) = if faults.silent.is_empty() {
+    // A firewall that limits the rate of pings looks like a loss too.
+    let is_mild = faults.silent.is_empty() && faults.narrow.is_empty();
+    let (cause, remedy) = if is_mild {
+        (
+            format!("Many of its probes of {} are lost or late.", list(&faults.lossy)),
+            "Check the links between these machines for errors and overload, as with `ip -s link`.",
+        )
+    } else if faults.silent.is_empty() {
         (
             format!(
                 "Only small packets reach the pods of {}, so large transfers can hang.",
@@ -80,7 +87,11 @@ fn paths(context: &Context<'_>, node: &Value) -> Option<Finding> {
             "Allow 8472/udp (51871/udp with WireGuard) and the pod range in the firewalls on and between these machines.",
         )
     };
-    Some(Finding::failing(POD_NETWORK, &cause, remedy).evidence(&format!("{POD_NETWORK_FAILS}: {faults}")))
+    Some(
+        Finding::failing(POD_NETWORK, &cause, remedy)
+            .warning_if(is_mild)
+            .evidence(&format!("{POD_NETWORK_FAILS}: {faults}")),
+    )
 }
 
 fn name_servers(node: &Value) -> Option<Finding> {

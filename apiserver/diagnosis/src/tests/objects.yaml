@@ -29,6 +29,10 @@ a wrong MTU beside nodes that are down, gone or just back:
   Node c: {like: Node a, status: {conditions: [{type: Ready, status: "True"}]}}
   Node d: {like: Node a, status: {conditions: [{type: Ready, status: "True", lastTransitionTime: 2 ago}]}}
   problems: ["Node a: Only small packets reach the pods of c, | MTU", "Node b: It stopped"]
+a lossy link:
+  Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: PodNetworkFails, status: "True", message: many packets don't reach b}]}}
+  Node b: {like: Node a, status: {conditions: [{type: Ready, status: "True"}]}}
+  problems: ["Warning pod-network Node a | of b are lost"]
 dead name servers:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: NameServersFail, status: "True", message: 192.0.2.53 is silent}]}}
   problems: ["Failing name-servers Node a | 192.0.2.53"]

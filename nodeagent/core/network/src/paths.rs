@@ -108,6 +108,7 @@ impl Paths {
         PathFaults {
             silent: names(Path::is_silent),
             narrow: names(Path::is_narrow),
+            lossy: names(|path| path.is_lossy),
         }
     }
 

@@ -9,6 +9,7 @@ const IP_HEADER: usize = 20;
 const DONT_FRAGMENT: u8 = 0x40;
 const ECHO_REPLY: u8 = 0;
 const UNREACHABLE: u8 = 3;
+const NO_HOST: u8 = 1;
 const FRAGMENTATION_NEEDED: u8 = 4;
 const ECHO_REQUEST: u8 = 8;
 const TIME_EXCEEDED: u8 = 11;
@@ -77,6 +78,7 @@ impl Sender {
         match (message[0], message[1], kind_of(quoted)?) {
             // A path that reports its MTU works.
             (UNREACHABLE, FRAGMENTATION_NEEDED, Echo::FullSize) => Some(Answer::Echo(Echo::FullSize, to)),
+            (UNREACHABLE, NO_HOST, Echo::Routed) => Some(Answer::Absent { to, from }),
             (UNREACHABLE | TIME_EXCEEDED, _, Echo::Expiring) => Some(Answer::Error { to, from }),
             _ => None,
         }

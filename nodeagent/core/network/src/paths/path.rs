@@ -21,6 +21,8 @@ const LASTING: u32 = 30;
 const PROVEN: u32 = 75;
 /// Each failed trial of the overlay doubles the time until the next one, up to this often.
 const MAX_DOUBLINGS: u32 = 7;
+/// A path is lossy if the echoes of the last 64 rounds have this many gaps, and until 32 rounds have none.
+const MANY_GAPS: u32 = 6;
 const FULL_SIZE_INTERVAL: u32 = 10;
 /// So many further endpoints are tried in a round after a miss.
 const WITNESSES: usize = 2;
@@ -50,6 +52,7 @@ impl Streak {
 #[derive(Default)]
 struct Heard {
     pod: Option<Ipv4Addr>,
+    absent_pod: bool,
     node: bool,
     small: bool,
     full_size: bool,
@@ -67,6 +70,11 @@ pub(super) struct Path {
     /// Whether only the answer of a pod shows that the path works.
     expects_pod: bool,
     delivery: Streak,
+    /// Like `delivery`, but an endpoint that no longer exists isn't the network's fault.
+    network: Streak,
+    /// A bit for each round in which the peer's node has answered the echo. The lowest is the latest.
+    echoes: u64,
+    pub is_lossy: bool,
     has_delivered: bool,
     is_lost: bool,
     /// The answers of the peer's node or pods since the carrier has changed.
@@ -90,6 +98,9 @@ impl Path {
             witness: None,
             expects_pod: false,
             delivery: Streak::default(),
+            network: Streak::default(),
+            echoes: 0,
+            is_lossy: false,
             has_delivered: false,
             is_lost: false,
             carrier: Streak::default(),
@@ -130,10 +141,7 @@ impl Path {
             via: to,
             size: 0,
         };
-        let mut probes = Vec::new();
-        if self.sends_full_size || !self.expects_pod {
-            probes.push(echo(Echo::Routed, node));
-        }
+        let mut probes = vec![echo(Echo::Routed, node)];
         if self.sends_full_size {
             probes.push(Probe::Echo {
                 kind: Echo::FullSize,
@@ -171,19 +179,25 @@ impl Path {
         for pod in pods.cycle().skip(turn).take(WITNESSES.min(count)).chain(witness) {
             probes.extend([echo(Echo::Routed, *pod.ip()), Probe::Syn(pod)]);
         }
-        probes.extend([
-            echo(
-                Echo::Expiring,
-                Ipv4Addr::from_bits(self.range.network().to_bits() | 2),
-            ),
-            Probe::Syn(SocketAddrV4::new(node, AGENT_PORT)),
-        ]);
+        // A kernel sends only about one ICMP error a second, which may be needed for an absent pod.
+        if self.echoes & 1 == 0 {
+            probes.extend([
+                echo(
+                    Echo::Expiring,
+                    Ipv4Addr::from_bits(self.range.network().to_bits() | 2),
+                ),
+                Probe::Syn(SocketAddrV4::new(node, AGENT_PORT)),
+            ]);
+        }
         probes
     }
 
     fn hear(&self, answers: &[Answer]) -> Heard {
         let node = gateway(self.range);
         let machine = self.route.node_address;
+        let is_of_peer = |to: Ipv4Addr, from: Ipv4Addr| {
+            self.range.contains(&to) && (from == machine || self.range.contains(&from))
+        };
         let mut heard = Heard::default();
         for answer in answers {
             match *answer {
@@ -198,9 +212,8 @@ impl Path {
                         heard.pod = heard.pod.or((to > node).then_some(to));
                     }
                 }
-                Answer::Error { to, from } => {
-                    heard.node |= self.range.contains(&to) && (from == machine || self.range.contains(&from));
-                }
+                Answer::Absent { to, from } => heard.absent_pod |= is_of_peer(to, from),
+                Answer::Error { to, from } => heard.node |= is_of_peer(to, from),
             }
         }
         heard
@@ -211,7 +224,12 @@ impl Path {
         self.witness = heard.pod.or(self.witness);
         self.delivery
             .record(heard.pod.is_some() || (heard.node && !self.expects_pod));
-        self.has_delivered |= self.delivery.answered > 0;
+        self.network
+            .record(self.delivery.answered > 0 || heard.absent_pod);
+        self.has_delivered |= self.network.answered > 0;
+        self.echoes = (self.echoes << 1) | u64::from(heard.small);
+        let gaps = (self.echoes >> 1) & !self.echoes;
+        self.is_lossy = (self.is_lossy || gaps.count_ones() >= MANY_GAPS) && gaps.trailing_zeros() < 32;
         self.is_lost = self.delivery.missed >= LOST || (self.is_lost && self.delivery.answered < BACK);
         self.carrier.record(heard.node);
         self.direct
@@ -256,7 +274,7 @@ impl Path {
     }
 
     pub fn is_silent(&self) -> bool {
-        self.delivery.missed >= LASTING
+        self.network.missed >= LASTING
     }
 
     pub fn is_narrow(&self) -> bool {

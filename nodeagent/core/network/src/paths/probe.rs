@@ -41,6 +41,11 @@ pub enum Answer {
         to: Ipv4Addr,
         from: Ipv4Addr,
     },
+    /// The sender has tried to deliver the probe, but nobody has the address.
+    Absent {
+        to: Ipv4Addr,
+        from: Ipv4Addr,
+    },
     Accepted(Ipv4Addr),
     Refused(Ipv4Addr),
 }

@@ -185,6 +185,31 @@ fn a_peer_that_does_not_forward_loses_only_its_pods() {
 }
 
 #[test]
+fn endpoints_that_are_gone_are_no_fault_of_the_network_if_the_peer_says_so() {
+    for (sender, expected) in [(1, ""), (0, "no answer from n1")] {
+        let mut world = World::new(1);
+        let absent = Answer::Absent {
+            to: [10, 244, 1, 10].into(),
+            from: [10, 0, sender, 1].into(),
+        };
+        world.run(20, NO_PODS).paths.record(&[absent]);
+        assert_eq!(world.run(20, NO_PODS).faults(), expected);
+    }
+}
+
+#[test]
+fn a_lossy_path_is_reported_and_costs_no_endpoint() {
+    let mut world = World::new(1);
+    for _ in 0..6 {
+        assert_eq!(world.faults(), "");
+        world.run(3, HEALTHY).run(2, DEAD);
+    }
+    assert_eq!(world.faults(), "many packets don't reach n1");
+    assert_eq!(world.run(32, HEALTHY).faults(), "");
+    assert!(!world.has_avoided);
+}
+
+#[test]
 fn lost_full_size_packets_are_reported_and_cost_no_endpoint() {
     let mut world = World::new(1);
     let narrow: Network = |probe, _| !matches!(probe, Probe::Echo { size: 1401.., .. });
@@ -220,7 +245,7 @@ fn an_overlay_that_does_not_help_is_given_up_and_tried_less_often() {
 fn a_large_cluster_needs_no_more_probes() {
     let mut world = World::new(250);
     world.run(1, HEALTHY);
-    assert_eq!(world.paths.probes(&world.endpoints, true).len(), MAX_PEERS);
+    assert_eq!(world.paths.probes(&world.endpoints, true).len(), MAX_PEERS + 1);
 }
 
 #[test]

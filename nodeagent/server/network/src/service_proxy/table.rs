@@ -32,6 +32,12 @@ impl Table {
     }
 
     pub async fn sync(&mut self, sink: &dyn RulesetSink) -> io::Result<()> {
+        self.write(sink).await?;
+        self.renew_detours(sink).await;
+        Ok(())
+    }
+
+    async fn write(&mut self, sink: &dyn RulesetSink) -> io::Result<()> {
         let mut changes_udp_endpoints = false;
         self.table_state.check(sink, &self.rules.probe()).await;
         let update = self.flows.begin_update().await;
@@ -59,7 +65,6 @@ impl Table {
         if changes_udp_endpoints {
             update.finish(&self.rules.take_udp_changes());
         }
-        self.renew_detours(sink).await;
         Ok(())
     }
 
