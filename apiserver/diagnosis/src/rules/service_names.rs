@@ -101,7 +101,7 @@ fn targets(context: &Context<'_>, namespace: &str, spec: PodSpec<'_>) -> BTreeSe
             overridden.insert(variable.name());
         }
         // A later source overrides the earlier ones.
-        if let Some(from) = container.env_from().iter().last() {
+        if let Some(from) = container.env_from().iter().next_back() {
             let map = read(from.config_map_ref().name());
             for (key, value) in ConfigMap::new(&map).data().iter() {
                 if !overridden.contains(key) && value.len() <= MAX_VALUE {
