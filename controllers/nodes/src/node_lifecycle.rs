@@ -11,7 +11,7 @@ mod taints;
 mod tests;
 mod zones;
 
-pub use plan::{Eviction, Observed, RESTORED, is_ready, plan};
+pub use plan::{Eviction, Observed, RESTORED, plan};
 pub use zones::takes_pods;
 
 use crate::config::NodeConfig;

@@ -10,6 +10,7 @@ use super::trigger_time::{self, Listed};
 use super::watch_pods;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::object::{Key, MetaView};
+use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Labeled, Urgency, Watches};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

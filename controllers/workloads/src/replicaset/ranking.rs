@@ -5,6 +5,7 @@ use controllers_runtime::object::MetaView;
 use controllers_runtime::pod_state::{self, Silence};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kuberules::well_known::EARLY_REPLACEMENT;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord 
         (!node.is_empty(), phase, ready.is_some()),
         // A pod that was ready when its node fell silent may still work.
         (Silence::of(pod).is_some(), cost(pod)),
+        // An early replacement that isn't ready goes before the pod that it was to replace.
+        ready.is_some() || pod.metadata.annotation(EARLY_REPLACEMENT).is_none(),
         Reverse(on_node.get(node).copied().unwrap_or(0)),
         // Pods that have been ready for a shorter time go first.
         ready.map_or(0, |since| age_class(since, now)),
