@@ -73,8 +73,18 @@ fn a_database_keeps_confirmed_writes_whichever_machine_is_killed() {
     };
     let before = uid();
     let agent = database.world.pid(&format!("{}-1", database.world.profile));
+    kill_process(agent, Signal::STOP).expect("a running agent");
+    database
+        .world
+        .kubectl(&["create", "service", "clusterip", "late", "--tcp=80"]);
+    assert!(
+        resolves(&database.world, "kubernetes"),
+        "DNS hangs with the agent"
+    );
+    assert!(wait(|| resolves(&database.world, "late")), "the zone is frozen");
     kill_process(agent, Signal::KILL).expect("a running agent");
     assert!(wait(|| has_ended(agent)), "the agent survives SIGKILL");
+    assert!(resolves(&database.world, "late"), "DNS ends with the agent");
     database.world.trireme(&["start"]);
     database.ready();
     database.write(&mut confirmed, 5);
@@ -89,6 +99,24 @@ fn a_database_keeps_confirmed_writes_whichever_machine_is_killed() {
     database.world.trireme(&["start"]);
     database.ready();
     database.write(&mut confirmed, 5);
+}
+
+/// Asks the node's DNS server once for a Service.
+fn resolves(world: &World, service: &str) -> bool {
+    let mut lookup = std::process::Command::new("ip");
+    lookup.args([
+        "netns",
+        "exec",
+        &format!("trireme-{}-1", world.profile),
+        "busybox",
+        "nslookup",
+    ]);
+    lookup.args([
+        "-type=a",
+        &format!("{service}.default.svc.cluster.local"),
+        "10.96.0.10",
+    ]);
+    text(&lookup.output().expect("ip").stdout).contains("Name:")
 }
 
 struct Database {
