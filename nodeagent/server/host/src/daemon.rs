@@ -212,6 +212,8 @@ impl Process {
     }
 }
 
+// The successor is unsafe, because it takes any descriptor. An owned one stays open while it is registered.
+#[allow(deprecated)]
 fn open(pid: Pid) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(pidfd_open(pid, PidfdFlags::empty())?, Interest::READABLE)
 }
