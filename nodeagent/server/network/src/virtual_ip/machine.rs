@@ -13,10 +13,11 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::IntoRawFd as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use support::Env;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 /// The kernel removes the address after this time without a renewal.
 const LIFETIME_SECONDS: u32 = 3;
