@@ -125,8 +125,7 @@ pub fn role(part: Part) -> clap::Command {
 
 /// Like [`read_server`], but returns `None` if the machine has no server.
 pub fn saved_server(pki: &Path) -> anyhow::Result<Option<Server>> {
-    config(pki, Part::Server)
-        .exists()
-        .then(|| read_server(pki))
-        .transpose()
+    let exists = config(pki, Part::Server).try_exists();
+    let exists = exists.with_context(|| format!("failed to read {}", pki.display()))?;
+    exists.then(|| read_server(pki)).transpose()
 }
