@@ -272,7 +272,7 @@ fn replacement(failure: fn(String) -> Value, seconds: u64) {
         api.change(
             "pods",
             "default",
-            pods.first().unwrap(),
+            pods.first().expect("a replacement"),
             super::scene::running(&world),
         );
         assert_eq!(active_after(1).await, pods);
