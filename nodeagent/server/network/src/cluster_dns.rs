@@ -101,7 +101,7 @@ async fn serve_at(
         slices,
         settings: settings.store().clone(),
     };
-    let sockets = succession::sockets(context, &start).await?;
+    let sockets = succession::sockets(context, &start, &sources).await?;
     // The service proxy writes the same rules and reports a failure, but only once an API server responds.
     if let Err(error) = redirect(context, nft, start.addresses.clone()).await {
         tracing::warn!(%error, "failed to redirect DNS queries");

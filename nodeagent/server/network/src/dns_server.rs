@@ -35,8 +35,8 @@ use tokio_util::task::AbortOnDropHandle;
 pub const DNS_PORT: u16 = 53;
 /// The name under which the agent starts the server's program.
 pub const DNS_PROGRAM: &str = "trireme-dns";
-/// An agent that is silent for this long hangs.
-const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// An agent that misses this many heartbeats hangs.
+const MISSED_HEARTBEATS: u32 = 10;
 /// How long a server that ends waits for the queries that it has accepted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -111,9 +111,7 @@ async fn serve(agent: UnixStream, env: Env, stop: CancellationToken) -> io::Resu
         let start = start.clone();
         // This has its own task, so that a long list delays no query.
         let task = support::panics::spawn("DNS update", async move {
-            while let Ok(Ok(())) =
-                timeout(AGENT_TIMEOUT, take_updates(&mut updates, &resolver, &mut api)).await
-            {}
+            while take_updates(&mut updates, &resolver, &mut api).await.is_ok() {}
             drop((fed, updates));
             supervise("DNS update", || {
                 orphan::watch(api.as_ref(), &start, &resolver, &env)
@@ -151,7 +149,7 @@ async fn take_updates(
     api: &mut Option<ApiAccess>,
 ) -> io::Result<()> {
     loop {
-        match updates.next().await? {
+        match updates.next_within(MISSED_HEARTBEATS).await? {
             Update::Cluster(change) => resolver.apply(change),
             Update::NameServers(servers) => resolver.upstream.set_defaults(servers),
             Update::Api(access) => *api = Some(access),

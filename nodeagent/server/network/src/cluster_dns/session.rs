@@ -10,15 +10,14 @@ use nodeagent_server_runtime::rule_states::Rules;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// A server that is silent for this long gets a successor. If it is only slow, that loses no query.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
+const START_HEARTBEATS: u32 = 60;
+/// A server that misses this many gets a successor. If it is only slow, that loses no query.
+const MISSED_HEARTBEATS: u32 = 4;
 
 /// Runs until the server ends or hangs. Cancels `starting` as soon as it answers queries.
 pub(super) async fn run(
@@ -77,12 +76,12 @@ async fn receive_reports(
     mut server: Receiver,
     starting: &CancellationToken,
 ) -> io::Result<Infallible> {
-    let mut report = timeout(START_TIMEOUT, server.next()).await??;
+    let mut report = server.next_within(START_HEARTBEATS).await?;
     starting.cancel();
     network_rules::report(context, Rules::Dns, &io::Result::Ok(()));
     loop {
         publish(context, report);
-        report = timeout(REPORT_TIMEOUT, server.next()).await??;
+        report = server.next_within(MISSED_HEARTBEATS).await?;
     }
 }
 

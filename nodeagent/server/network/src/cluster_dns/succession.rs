@@ -26,6 +26,8 @@ use tokio_util::sync::CancellationToken;
 /// How long queries wait for the zone if there is no server. External names resolve without it.
 const ZONE_TIMEOUT: Duration = Duration::from_secs(2);
 const PREDECESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a server may fail to respond while it has the only copy of the zone.
+const MAX_TIMEOUTS: u32 = 6;
 const MIN_START_INTERVAL: Duration = Duration::from_secs(1);
 
 fn daemon(context: &Context) -> Daemon {
@@ -37,11 +39,29 @@ pub(super) async fn stop_all(context: &Context) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the sockets of the running server, unless that is gone or may be given up.
+async fn reach_predecessor(context: &Context, start: &Start, sources: &Sources) -> Option<Sockets> {
+    let mut timeouts = 0;
+    loop {
+        match Sockets::fetch(&start.handover).await {
+            Ok(sockets) => return Some(sockets),
+            Err(error) => timeouts += u32::from(error.kind() == io::ErrorKind::TimedOut),
+        }
+        if sources.has_zone()
+            || timeouts == MAX_TIMEOUTS
+            || daemon(context).find().is_ok_and(|all| all.is_empty())
+        {
+            return None;
+        }
+        sleep(PREDECESSOR_CHECK_INTERVAL).await;
+    }
+}
+
 /// Returns the sockets of the running server, or new ones.
-pub(super) async fn sockets(context: &Context, start: &Start) -> io::Result<Sockets> {
+pub(super) async fn sockets(context: &Context, start: &Start, sources: &Sources) -> io::Result<Sockets> {
     let listen = |address: &SocketAddr| SocketAddr::new(address.ip(), DNS_LISTEN_PORT);
     let wanted = Vec::from_iter(start.addresses.iter().map(listen));
-    if let Ok(sockets) = Sockets::fetch(&start.handover).await
+    if let Some(sockets) = reach_predecessor(context, start, sources).await
         && sockets.addresses() == wanted
     {
         return Ok(sockets);
@@ -59,7 +79,7 @@ pub(super) async fn keep_running(
 ) -> io::Result<()> {
     loop {
         let unserved = async {
-            while Sockets::fetch(&start.handover).await.is_ok() {
+            while reach_predecessor(context, start, sources).await.is_some() {
                 sleep(PREDECESSOR_CHECK_INTERVAL).await;
             }
             sleep(ZONE_TIMEOUT).await;

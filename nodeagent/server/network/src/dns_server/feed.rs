@@ -31,6 +31,10 @@ impl Sources {
         let _unreadable = tokio::time::timeout(SETTINGS_TIMEOUT, self.settings.synced()).await;
     }
 
+    pub fn has_zone(&self) -> bool {
+        self.services.is_synced() && self.slices.is_synced()
+    }
+
     async fn zone_synced(&self) {
         self.services.synced().await;
         self.slices.synced().await;
@@ -59,7 +63,7 @@ pub struct Feed<'a> {
 impl Feed<'_> {
     /// Takes the changes that are there now.
     pub fn take(&mut self) -> Vec<Change> {
-        let is_synced = self.sources.services.is_synced() && self.sources.slices.is_synced();
+        let is_synced = self.sources.has_zone();
         let mut changes = Vec::new();
         while let Some(change) = self.services.try_recv() {
             changes.push(Change::Zone(ZoneChange::service(

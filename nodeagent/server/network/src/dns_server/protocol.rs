@@ -129,6 +129,16 @@ impl Receiver {
         Self(BufReader::new(peer).lines())
     }
 
+    /// Counts heartbeats, so that a pause of the whole machine doesn't look like the peer's silence.
+    pub async fn next_within<T: DeserializeOwned>(&mut self, heartbeats: u32) -> io::Result<T> {
+        for _ in 0..heartbeats {
+            if let Ok(message) = tokio::time::timeout(HEARTBEAT, self.next()).await {
+                return message;
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
     /// This method is cancel safe. An error doesn't quote the message, which may be secret.
     pub async fn next<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let line = self.0.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
