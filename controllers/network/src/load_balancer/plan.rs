@@ -251,11 +251,13 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .nodes
         .iter()
         .any(|node| is_eligible(node) && !is_tainted_server(node));
-    // If no node is ready, the fault is probably in the control plane, and their kernels still forward.
-    let is_outage = !observed.nodes.iter().any(|node| node_state::is_ready(node));
-    let is_kept = |node: &Node| {
-        is_outage && !is_excluded(node) && address(node).is_some_and(|own| current.contains(&own))
-    };
+    // A silent node's kernel may still forward, so the last addresses stay until there is a better one.
+    let is_used = |node: &Node| address(node).is_some_and(|own| current.contains(&own));
+    let is_outage = !observed
+        .nodes
+        .iter()
+        .any(|node| is_used(node) && node_state::is_ready(node));
+    let is_kept = |node: &Node| is_outage && !is_excluded(node) && is_used(node);
     let mut nodes: Vec<&Node> = observed
         .nodes
         .iter()

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PROBES: usize = 3;
 /// How long a probe waits for a reply.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Each frame is sent so many times, because a link may lose some.
+/// Each probe is sent so many times, because a link may lose some.
 const COPIES: usize = 3;
 const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -123,7 +123,7 @@ impl Machine {
                 .filter_map(|link| link.mac),
         );
         let (mut sender, mut receiver) = open(&link)?;
-        send(sender.as_mut(), &arp::probe(mac, self.address))?;
+        (0..COPIES).try_for_each(|_| send(sender.as_mut(), &arp::probe(mac, self.address)))?;
         let sent_at = Instant::now();
         let mut heard = None;
         while sent_at.elapsed() < PROBE_TIMEOUT && heard.is_none_or(|(_, address)| address != self.address) {
@@ -209,9 +209,7 @@ fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn
 }
 
 fn send(sender: &mut dyn DataLinkSender, frame: &[u8]) -> io::Result<()> {
-    (0..COPIES).try_for_each(|_| {
-        sender
-            .send_to(frame, None)
-            .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
-    })
+    sender
+        .send_to(frame, None)
+        .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
 }

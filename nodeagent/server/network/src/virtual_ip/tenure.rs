@@ -6,9 +6,6 @@
 
 /// The address is free after so many probes without an owner. An election takes less time.
 const VACANT_PROBES: u32 = 4;
-/// The steps between announcements. During the first so many, a new holder announces at each, because
-/// packets get lost and the former holder may still answer ARP requests.
-const ANNOUNCE_STEPS: u64 = 10;
 
 /// What a probe has heard from other machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +28,7 @@ pub enum Step {
 #[derive(Debug, Clone, Copy)]
 pub enum Tenure {
     Standby { vacant_probes: u32 },
-    Leader { steps: u64 },
+    Leader { announces: bool },
     StandIn,
 }
 
@@ -46,15 +43,12 @@ impl Tenure {
         !matches!(self, Self::Standby { .. })
     }
 
+    /// The leader announces at every second step. Packets get lost, and a former holder that wakes from a
+    /// pause may announce once more.
     pub fn lead(&mut self) -> Step {
-        let steps = match *self {
-            Self::Leader { steps } => steps + 1,
-            _ => 0,
-        };
-        *self = Self::Leader { steps };
-        Step::Hold {
-            announces: steps < ANNOUNCE_STEPS || steps.is_multiple_of(ANNOUNCE_STEPS),
-        }
+        let announces = !matches!(self, Self::Leader { announces: true });
+        *self = Self::Leader { announces };
+        Step::Hold { announces }
     }
 
     pub fn stand_in(&mut self, neighbours: Neighbours) -> Step {
