@@ -2,7 +2,8 @@
 
 use super::der::{ISSUER, Parts, SUBJECT};
 use super::pem_text::{certificates, encode};
-use super::{SigningRequest, Subject, TlsError, peer_identity};
+use super::serial::CLOCK_SKEW;
+use super::{Identity, SigningRequest, Subject, TlsError, peer_identity};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -11,22 +12,7 @@ use rcgen::{
 use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
-/// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
-pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
-
-/// A certificate chain with its private key, both PEM.
-#[derive(Clone)]
-pub struct Identity {
-    pub cert_pem: String,
-    pub key_pem: String,
-}
-
-impl std::fmt::Debug for Identity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Identity { .. }")
-    }
-}
 
 /// What a certificate may be used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,7 @@ use super::policy::TlsPolicy;
 use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
 use super::version1::readable;
-use super::{Identity, Subject, TlsError};
-use jiff::Timestamp;
+use super::{Identity, PeerIdentity, TlsError, peer_identity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -21,23 +20,6 @@ use std::sync::Arc;
 use support::BoxFuture;
 use support::BoxedIo;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
-
-/// The subject of a verified client certificate, what identifies it, and its times.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerIdentity {
-    pub common_name: String,
-    pub organizations: Vec<String>,
-    /// The user IDs in the subject. Kubernetes allows at most one.
-    pub uids: Vec<String>,
-    /// The SHA-256 hash of the certificate, in lower-case hexadecimal digits.
-    pub fingerprint: String,
-    /// The serial number, in lower-case hexadecimal digits without leading zeros.
-    pub serial: String,
-    /// The time of issue if the certificate has it, and else the start of its validity.
-    pub issued_at: Timestamp,
-    pub expires_at: Timestamp,
-}
 
 /// A TLS client configuration: the trusted CAs and an optional client certificate.
 #[derive(Clone)]
@@ -212,27 +194,6 @@ impl ServerTls {
             Ok((Box::new(stream) as BoxedIo, identity))
         })
     }
-}
-
-/// The subject of a DER certificate; `None` when it has no common name, or can't be read.
-pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let subject = Subject::read(certificate.subject())?;
-    let not_after = certificate.validity().not_after.timestamp();
-    let hash = ring::digest::digest(&ring::digest::SHA256, der);
-    let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    Some(PeerIdentity {
-        uids: super::subject::uids(certificate.subject()),
-        fingerprint: digits
-            .filter_map(|digit| char::from_digit(digit.into(), 16))
-            .collect(),
-        serial: certificate.serial.to_str_radix(16),
-        issued_at: super::serial::issued_at(&certificate),
-        common_name: subject.common_name()?.to_owned(),
-        organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
-        // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.
-        expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
-    })
 }
 
 /// Parses the certificate chain and the key, and checks that they match.

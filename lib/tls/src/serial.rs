@@ -2,10 +2,11 @@
 //! period doesn't show. A revocation needs that time to tell a holder's old certificates from one that is
 //! issued right afterwards.
 
-use super::ca::CLOCK_SKEW;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use x509_parser::prelude::X509Certificate;
 
+/// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
+pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// The longest serial number that RFC 5280 allows.
 const BYTES: usize = 20;
 

@@ -1,0 +1,55 @@
+//! Our own identity, and that of a peer.
+
+use super::Subject;
+use jiff::Timestamp;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+/// A certificate chain with its private key, both PEM.
+#[derive(Clone)]
+pub struct Identity {
+    pub cert_pem: String,
+    pub key_pem: String,
+}
+
+impl std::fmt::Debug for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Identity { .. }")
+    }
+}
+
+/// The subject of a verified client certificate, what identifies it, and its times.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerIdentity {
+    pub common_name: String,
+    pub organizations: Vec<String>,
+    /// The user IDs in the subject. Kubernetes allows at most one.
+    pub uids: Vec<String>,
+    /// The SHA-256 hash of the certificate, in lower-case hexadecimal digits.
+    pub fingerprint: String,
+    /// The serial number, in lower-case hexadecimal digits without leading zeros.
+    pub serial: String,
+    /// The time of issue if the certificate has it, and else the start of its validity.
+    pub issued_at: Timestamp,
+    pub expires_at: Timestamp,
+}
+
+/// The subject of a DER certificate; `None` when it has no common name, or can't be read.
+pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
+    let (_, certificate) = X509Certificate::from_der(der).ok()?;
+    let subject = Subject::read(certificate.subject())?;
+    let not_after = certificate.validity().not_after.timestamp();
+    let hash = ring::digest::digest(&ring::digest::SHA256, der);
+    let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    Some(PeerIdentity {
+        uids: super::subject::uids(certificate.subject()),
+        fingerprint: digits
+            .filter_map(|digit| char::from_digit(digit.into(), 16))
+            .collect(),
+        serial: certificate.serial.to_str_radix(16),
+        issued_at: super::serial::issued_at(&certificate),
+        common_name: subject.common_name()?.to_owned(),
+        organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
+        // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.
+        expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
+    })
+}
