@@ -14,6 +14,7 @@
 mod data_plane;
 mod failover;
 mod final_state;
+mod health;
 mod hosts;
 mod identities;
 pub mod invariants;

@@ -5,6 +5,7 @@
 //! server and a majority of the store.
 
 use crate::fields::{conditions, is_terminating, number, phase, text};
+use crate::health::{MAX_BACKOFF, Sample};
 use crate::invariants::{Change, DEPLOYMENTS, REPLICA_SETS};
 use crate::topology::{Machine, Role};
 use chaos_store::Violation;
@@ -13,17 +14,6 @@ use std::time::Duration;
 
 /// The pods that wait for nothing else, such as a volume.
 const PODS: &str = "/registry/pods/default/";
-/// The controllers' longest backoff. A backoff is about as long as the time for which the step has failed.
-pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(30);
-
-/// The health of a machine at one time.
-pub(crate) struct Sample<'a> {
-    pub(crate) machine: &'a Machine,
-    pub(crate) at: Duration,
-    pub(crate) well_since: Duration,
-    /// How long a step may take.
-    pub(crate) limit: Duration,
-}
 
 /// What an object waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]

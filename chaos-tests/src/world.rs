@@ -2,12 +2,13 @@
 
 use crate::failover;
 use crate::final_state;
+use crate::health::Sample;
 use crate::hosts::{self, Hardware, NodeHardware};
 use crate::identities::{Directory, USERS};
 use crate::invariants::{self, Excuses};
 use crate::observer::Observer;
 use crate::options::{LeaderFault, Options, stall_limit};
-use crate::stalls::{self, Sample};
+use crate::stalls;
 use crate::tenants::{SeenSlices, Tenant, webhook_server};
 use crate::topology::{Machine, Role, with_role};
 use crate::users::{self, Calls, DesiredStates, Identity, Sessions};

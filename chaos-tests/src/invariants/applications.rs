@@ -7,7 +7,7 @@ use super::Judged as _;
 use super::{Change, NODES, Objects, conditions, text, violation};
 use crate::data_plane::DataPlane;
 use crate::fields::{has_condition, is_available, items, phase};
-use crate::stalls::{MAX_BACKOFF, Sample};
+use crate::health::{MAX_BACKOFF, Sample};
 use crate::tenants::{LEDGER, SHOP};
 use chaos_oracles::writers::Writers;
 use chaos_store::Violation;
