@@ -82,9 +82,9 @@ fn deadline(observed: &Observed) -> Option<Timestamp> {
             false => toleration.toleration_seconds,
         };
         for seconds in matching.iter().filter_map(seconds) {
-            let is_default = taint.key == UNREACHABLE && seconds == UPSTREAM_SECONDS;
-            let seconds = if is_default {
-                seconds + observed.head_start
+            let is_patient = taint.key == UNREACHABLE && seconds >= UPSTREAM_SECONDS;
+            let seconds = if is_patient {
+                seconds.saturating_add(observed.head_start)
             } else {
                 seconds
             };

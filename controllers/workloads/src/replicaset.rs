@@ -14,6 +14,7 @@ pub use losses::Losses;
 pub use replication_controller::ReplicationControllerController;
 
 use crate::adoption;
+use crate::deployment::surges;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::object::{Key, MetaView, controller_reference};
 use controllers_runtime::runner::{
@@ -169,6 +170,16 @@ impl Controller for ReplicaSetController {
             pods.iter()
                 .filter_map(|pod| pod.metadata.controller_key("ReplicaSet"))
                 .collect()
+        });
+        let sets = self.owned_sets.clone();
+        watches.on(&self.deployments, move |change| {
+            match (&change.old, &change.new) {
+                (Some(old), Some(new)) if surges(old) != surges(new) => {
+                    let sets = sets.of(new.metadata.namespace(), new.metadata.uid());
+                    sets.iter().map(|set| Key::of(&set.metadata)).collect()
+                }
+                _ => Vec::new(),
+            }
         });
         // A pod's binding may reach the cache after the failure of its node.
         let failing = self.failing_nodes.clone();
