@@ -158,6 +158,6 @@ mod tests {
         assert_eq!(line["count"], 3);
         assert_eq!(line["error"], "open ca.crt: no disk");
         let caller = line["caller"].as_str().expect("a text");
-        assert!(caller.starts_with("telemetry/etcd_format.rs:"), "{caller}");
+        assert!(caller.starts_with("src/etcd_format.rs:"), "{caller}");
     }
 }
