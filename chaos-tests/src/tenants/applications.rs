@@ -38,6 +38,8 @@ pub(super) async fn run(tenant: &Tenant) {
     })
     .await;
     set_condition(tenant, SHOP, GATE, "True").await;
+    // Let the agents come to rest. Otherwise the last steps of the start would cause another report.
+    tenant.user.think(4_000, 5_000).await;
     // A node controller whose caches lag does this to the pods of a node that has returned.
     for _ in 0..4 {
         set_condition(tenant, LEDGER, "Ready", "False").await;
