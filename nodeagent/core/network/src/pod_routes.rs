@@ -313,6 +313,10 @@ mod tests {
                 Some([(super::OVERLAY_ANNOTATION.to_owned(), value.to_owned())].into());
             let of_b = RouteOrigin {
                 address: [10, 0, 0, 2].into(),
+                uplink: Uplink {
+                    subnets: vec!["10.0.0.2/24".parse().expect("a link")],
+                    ..Uplink::default()
+                },
                 ..origin(Some("b"))
             };
             for origin in [origin(Some("a")), origin(None), of_b] {

@@ -245,7 +245,7 @@ fn an_overlay_that_does_not_help_is_given_up_and_tried_less_often() {
 fn a_large_cluster_needs_no_more_probes() {
     let mut world = World::new(250);
     world.run(1, HEALTHY);
-    assert_eq!(world.paths.probes(&world.endpoints, true).len(), MAX_PEERS + 1);
+    assert_eq!(world.paths.probes(&Endpoints::default(), true).len(), MAX_PEERS);
 }
 
 #[test]
