@@ -69,7 +69,7 @@ fn patterns(place: Place) -> &'static [&'static str] {
         Place::Runtime => &[
             r"containerd/io\.containerd\..+",
             r"containerd\.(sock|sock\.ttrpc|toml|pid|log|next)|certs\.d|pause",
-            "running-pods/UID",
+            "running-pods",
             r"runc/k8s\.io",
             r"handlers/.+/k8s\.io",
             r"dns\.sock",
@@ -95,7 +95,7 @@ pub fn directories(place: Place) -> &'static [&'static str] {
             "logs/pods",
             "containerd|containerd-opt|images|logs|pki|pods|volumes",
         ],
-        Place::Runtime => &["handlers/.+", "containerd|runc|handlers|cni|running-pods"],
+        Place::Runtime => &["handlers/.+", "containerd|runc|handlers|cni"],
         Place::Kubelet => &[
             r"plugins/kubernetes\.io/local-volume/mounts",
             r"plugins/kubernetes\.io/csi|local-volume",

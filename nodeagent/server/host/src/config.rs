@@ -397,6 +397,11 @@ impl NodeAgentConfig {
         self.data_dir.join("pods")
     }
 
+    /// The tmpfs with the records of running pods.
+    pub fn records_dir(&self) -> PathBuf {
+        self.run_dir.join("running-pods/records")
+    }
+
     /// The directory of image archives, which the agent imports at every start.
     pub fn images_dir(&self) -> PathBuf {
         self.data_dir.join("images")

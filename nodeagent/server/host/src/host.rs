@@ -185,8 +185,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn shutdown(&self) -> Option<Shutdown> {
         None
     }
-    /// Whether files in the run directory never reach a disk.
-    fn is_run_dir_in_memory(&self) -> bool;
+    /// Whether the records of running pods never reach a disk.
+    fn are_records_in_memory(&self) -> bool;
     /// Prepares the machine once at startup: sets up shared mounts and loads kernel modules.
     async fn prepare(&self) -> io::Result<()>;
 

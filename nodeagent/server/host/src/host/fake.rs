@@ -53,7 +53,7 @@ struct State {
     pod_ranges: Vec<IpNet>,
     refuse_connections: bool,
     shutting_down: bool,
-    is_run_dir_in_memory: bool,
+    are_records_in_memory: bool,
     has_sockets: bool,
 }
 
@@ -147,8 +147,8 @@ impl FakeHost {
         self.state.lock().files.keys().cloned().collect()
     }
 
-    pub fn put_run_dir_in_memory(&self) {
-        self.state.lock().is_run_dir_in_memory = true;
+    pub fn keep_records_in_memory(&self) {
+        self.state.lock().are_records_in_memory = true;
     }
 
     pub fn set_disk(&self, disk: FakeDisk) {
@@ -262,8 +262,8 @@ impl NodeHost for FakeHost {
         self.state.lock().shutting_down.then_some(Shutdown::Machine)
     }
 
-    fn is_run_dir_in_memory(&self) -> bool {
-        self.state.lock().is_run_dir_in_memory
+    fn are_records_in_memory(&self) -> bool {
+        self.state.lock().are_records_in_memory
     }
 
     async fn prepare(&self) -> io::Result<()> {

@@ -38,6 +38,7 @@ pub struct LinuxHost {
     kubelet_dir: PathBuf,
     data_dir: PathBuf,
     run_dir: PathBuf,
+    records_dir: PathBuf,
     routes: KernelRoutes,
     runtime_dir: PathBuf,
     cgroups: Cgroups,
@@ -57,6 +58,7 @@ impl LinuxHost {
             pods_dir: config.pods_dir(),
             kubelet_dir: config.kubelet_dir.clone(),
             data_dir: config.data_dir.clone(),
+            records_dir: config.records_dir(),
             run_dir: config.run_dir.clone(),
             routes: KernelRoutes::new(
                 config
@@ -173,9 +175,9 @@ impl NodeHost for LinuxHost {
         is_stopping.then_some(Shutdown::Machine)
     }
 
-    fn is_run_dir_in_memory(&self) -> bool {
+    fn are_records_in_memory(&self) -> bool {
         const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-        rustix::fs::statfs(&self.run_dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
+        rustix::fs::statfs(&self.records_dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
     }
 
     async fn prepare(&self) -> io::Result<()> {
@@ -184,6 +186,15 @@ impl NodeHost for LinuxHost {
         mounts::share(&self.kubelet_dir)?;
         for dir in KUBELET_DIRS {
             directories::create(&self.kubelet_dir.join(dir))?;
+        }
+        // In a container, `/run` is often on a disk.
+        let prepared =
+            directories::create(&self.records_dir).and_then(|()| match self.are_records_in_memory() {
+                true => Ok(()),
+                false => mounts::tmpfs(&self.records_dir, None, "mode=700"),
+            });
+        if let Err(error) = prepared {
+            tracing::warn!(%error, "failed to mount a tmpfs for the records of running pods");
         }
         network::sysctls::load_bridge_module().await;
         Ok(())

@@ -1,6 +1,6 @@
 //! What an agent leaves to the next one about each running pod, in case that one finds no API server.
 //!
-//! The records have Secrets, so they are written only if the run directory is in memory. No boot finds one.
+//! The records have Secrets, so they are written only to a tmpfs. No boot finds one.
 
 use super::directory::is_uid;
 use super::last_known::Copies;
@@ -25,7 +25,7 @@ pub(super) struct Record {
 }
 
 fn directory(context: &Context) -> PathBuf {
-    context.config.run_dir.join("running-pods")
+    context.config.records_dir()
 }
 
 fn file(context: &Context, uid: &str) -> Checkpoint<Record> {

@@ -92,7 +92,7 @@ async fn no_record_of_a_pod_is_written_to_a_disk() {
 #[tokio::test]
 async fn a_restarted_agent_restarts_containers_unless_they_may_run_elsewhere() {
     let mut world = World::new().await;
-    world.host.put_run_dir_in_memory();
+    world.host.keep_records_in_memory();
     let kernel = Kernel::new(&world);
     let agent = tokio::spawn(
         world

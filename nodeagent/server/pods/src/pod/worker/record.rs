@@ -22,7 +22,7 @@ pub(super) enum Recorded {
 
 impl Worker {
     fn may_record(&self) -> bool {
-        self.context.host.is_run_dir_in_memory() && is_uid(&self.model.uid)
+        self.context.host.are_records_in_memory() && is_uid(&self.model.uid)
     }
 
     /// Takes over the earlier agent's copies and probe results, before the first plan.
