@@ -4,10 +4,12 @@
 //! is on a real disk.
 
 use super::Backend;
-use crate::host::{self, Daemon, quietly, remove_cgroups, run};
+use crate::host::{self, Daemon, quietly, run};
 use crate::switch::Namespace;
+use crate::wait::poll;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// The script that creates the machine's cgroups and starts it. Its arguments are a directory, the host name,
 /// and the data directory of its nodes.
@@ -99,8 +101,7 @@ impl Systemd {
 }
 
 fn boot(directory: &Path, namespace: &Namespace, data: &str) -> std::io::Result<Daemon> {
-    remove_cgroups(&format!("*/{}/*", namespace.name()));
-    remove_cgroups(&format!("*/{}", namespace.name()));
+    remove_own_cgroups(namespace);
     let mut boot = namespace.command("sh");
     boot.args(["-c", ENTER, "sh"]).arg(directory);
     boot.args([namespace.name(), data]).env("BOOT", BOOT);
@@ -146,9 +147,19 @@ impl Backend for Systemd {
 
 impl Drop for Systemd {
     fn drop(&mut self) {
-        remove_cgroups(&format!("*/{}*", self.namespace.name()));
+        remove_own_cgroups(&self.namespace);
         quietly("umount", &["-l", &self.directory.join("over").to_string_lossy()]);
         remove(&self.directory);
+    }
+}
+
+/// Killed processes take a moment to leave their cgroups.
+fn remove_own_cgroups(namespace: &Namespace) {
+    let script = r#"for own in /sys/fs/cgroup/$0 /sys/fs/cgroup/*/$0; do
+        [ ! -e "$own" ] || find "$own" -type d -delete; done"#;
+    let attempt = || host::output(Command::new("sh").args(["-ec", script, namespace.name()]));
+    if let Err(error) = poll(Duration::from_secs(20), attempt) {
+        eprintln!("failed to remove the cgroups of {}: {error:#}", namespace.name());
     }
 }
 
