@@ -199,8 +199,8 @@ impl<A: Address> Keeper<'_, A> {
     async fn follow(&self, lease: &Informer<Lease>, identity: &str) {
         let mut changes = lease.subscribe();
         loop {
-            let stored = changes.recv().await.new;
-            let record = stored.as_deref().map(LeaseRecord::from_lease);
+            let change = changes.recv().await;
+            let record = change.new.as_deref().map(LeaseRecord::from_lease);
             let claim = record.filter(|record| !record.holder.is_empty()).map(|record| {
                 let is_own = record.holder == identity;
                 let duration = if is_own {
@@ -213,6 +213,8 @@ impl<A: Address> Keeper<'_, A> {
                     until: Instant::now() + duration,
                 }
             });
+            // The first list shows no renewal: its holder may be long dead.
+            let claim = claim.filter(|claim| claim.is_own || change.old.is_some());
             self.claim.send_replace(claim);
         }
     }
