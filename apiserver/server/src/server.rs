@@ -47,6 +47,7 @@ pub struct ApiServer {
     disabled: Disabled,
     syncs_members: bool,
     has_faults: bool,
+    lists_itself: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     encryption_providers: EncryptionProviders,
@@ -85,6 +86,7 @@ impl ApiServer {
             disabled: Disabled::default(),
             syncs_members: false,
             has_faults: false,
+            lists_itself: true,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
             encryption_providers: EncryptionProviders::default(),
@@ -200,6 +202,12 @@ impl ApiServer {
     #[must_use]
     pub fn with_faults(self, has_faults: bool) -> Self {
         Self { has_faults, ..self }
+    }
+
+    /// Sets whether the server maintains the endpoints of the Service `kubernetes`.
+    #[must_use]
+    pub fn with_endpoint_reconciler(self, lists_itself: bool) -> Self {
+        Self { lists_itself, ..self }
     }
 
     /// Makes the server also connect to members that join the store later, at the addresses that
@@ -462,9 +470,14 @@ impl BoundApiServer {
         background.run("token Secret loop", &state, |state| async move {
             crate::startup::sync_token_secrets(&state).await
         });
-        let disabled = server.disabled;
+        let (disabled, lists_itself) = (server.disabled, server.lists_itself);
         background.run("start-up loop", &chain, move |chain| {
-            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), disabled)
+            crate::startup::run(
+                Arc::clone(&chain.state),
+                Arc::clone(&chain.health),
+                disabled,
+                lists_itself,
+            )
         });
         let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
         tracing::info!("the API server is shutting down");

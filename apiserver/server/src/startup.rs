@@ -41,7 +41,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 const STARTUP_REPAIR_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
-pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled) {
+pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled, lists_itself: bool) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, state.env.random.fork());
     let mut suspects = BTreeMap::new();
     let mut repair_at = Instant::now();
@@ -94,7 +94,12 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
             tokio::time::sleep(INTERVAL).await;
         }
     };
-    tokio::join!(biased; stay_listed(&state), maintenance);
+    let listing = async {
+        if lists_itself {
+            stay_listed(&state).await;
+        }
+    };
+    tokio::join!(biased; listing, maintenance);
 }
 
 /// Keeps this replica in the endpoints of `default/kubernetes`. The replica's store key expires unless it is

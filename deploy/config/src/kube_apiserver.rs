@@ -54,6 +54,9 @@ pub struct KubeApiserver {
     /// Address at which pods reach this server [default: the bind address, or else that of the default route]
     #[arg(long, value_name = "IP")]
     advertise_address: Option<IpAddr>,
+    /// With `none`, the server doesn't maintain the endpoints of the Service `kubernetes`
+    #[arg(long, value_name = "TYPE", default_value = "lease", value_parser = ["lease", "none"])]
+    endpoint_reconciler_type: String,
     /// Directory with apiserver.crt and apiserver.key, which are created if they are missing
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/run/kubernetes")]
     cert_dir: PathBuf,
@@ -173,7 +176,9 @@ impl KubeApiserver {
                 .with_account_keys(&files::read(file)?)
                 .with_context(|| file.display().to_string())?;
         }
-        let server = server.with_tolerations(self.tolerations.defaults());
+        let server = server
+            .with_tolerations(self.tolerations.defaults())
+            .with_endpoint_reconciler(self.endpoint_reconciler_type == "lease");
         self.protection.apply(self.api.apply(server)?)
     }
 

@@ -45,9 +45,27 @@ impl StoreError {
     }
 }
 
+/// Repeats a read while members miss their time limit, as they do on a slow machine while another member starts.
+pub async fn outlast_timeouts<T, F>(read: impl FnMut() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = anyhow::Result<T>>,
+{
+    let is_timeout = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(StoreError::Timeout { .. }));
+    kvstore_backup_cli::repeat_while(Duration::from_secs(90), is_timeout, read).await
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Status, StoreError};
+    use super::{Duration, Status, StoreError, outlast_timeouts};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_timeout_is_repeated() {
+        let slow = || StoreError::timeout("m1:2379", Duration::ZERO);
+        let mut errors = [slow(), slow(), StoreError::NoMembers, slow()].into_iter();
+        let read = || std::future::ready(errors.next().map_or(Ok(()), |error| Err(error.into())));
+        assert!(outlast_timeouts(read).await.is_err());
+        assert_eq!(errors.len(), 1);
+    }
 
     #[test]
     fn only_an_unsafe_membership_change_counts_as_unhealthy() {

@@ -32,6 +32,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("configure-cloud-routes", "false"),
     ("controllers", "*,bootstrapsigner,tokencleaner"),
     ("enable-garbage-collector", "true"),
+    ("endpoint-reconciler-type", "lease"),
     ("max-mutating-requests-inflight", "200"),
     ("max-requests-inflight", "400"),
     ("node-cidr-mask-size", "24"),

@@ -19,6 +19,7 @@ use serde_json::json;
 use support::Env;
 use trireme_config::machine::{self, Part};
 use trireme_config::saved;
+use trireme_config::store_error::outlast_timeouts;
 use trireme_host::files;
 use trireme_host::output::print_json;
 use trireme_host::runtime::multi_threaded;
@@ -88,7 +89,7 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
     let own = machine::config(&target.pki, Part::Server);
     if own.exists() && target.cluster() == Cluster::for_machine(&target.pki) {
         let server = saved::read_server(&target.pki)?;
-        if rotation::command::is_under_way(&env, &server).await? {
+        if outlast_timeouts(|| rotation::command::is_under_way(&env, &server)).await? {
             bail!(
                 "the cluster's keys are being replaced: create a token when `trireme keys rotate` has finished"
             );

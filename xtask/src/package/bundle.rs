@@ -12,3 +12,11 @@ pub fn stage(platform: Platform, prefix: &Path) -> anyhow::Result<()> {
     linkage::check(&files, platform, &["libseccomp.so.2"])?;
     shell::run(Command::new("cp").arg("-RP").arg(files.join(".")).arg(prefix))
 }
+
+/// Writes runc to `sbin` under `prefix`, with the notices.
+pub fn stage_runc(platform: Platform, prefix: &Path) -> anyhow::Result<()> {
+    let files = tools::bundle(platform)?.directory()?.join("files");
+    std::fs::create_dir_all(prefix.join("sbin"))?;
+    std::fs::copy(files.join("lib/trireme/bin/runc"), prefix.join("sbin/runc"))?;
+    shell::run(Command::new("cp").arg("-RP").arg(files.join("share")).arg(prefix))
+}

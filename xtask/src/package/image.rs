@@ -70,6 +70,8 @@ pub fn make(root: &Path, binary: &Path, platform: Platform, directory: &Path) ->
     let system = layout.add("layer.v1.tar")?;
     super::strip(binary, &files.join("usr/bin/trireme"), platform)?;
     notices::write(root, platform, &files.join("usr/share/doc/trireme"))?;
+    // Debian 12's runc lacks security fixes.
+    super::bundle::stage_runc(platform, &files.join("usr"))?;
     tar(&files, &["usr"], &time, &layout.next())?;
     let layers = [system, layout.add("layer.v1.tar")?];
     let config = json!({

@@ -121,7 +121,7 @@ impl Definitions {
                 "kind": self.common_field("kind"),
                 "metadata": {"allOf": [{"$ref": format!("{REF}{LIST_META}")}], "description": "Standard list metadata"},
                 "items": {"type": "array", "items": {"$ref": format!("{REF}{item}")},
-                    "description": "the objects"},
+                    "description": format!("List of {}.", resource.gvr.resource)},
             },
         });
         list["x-kubernetes-group-version-kind"] = json!([gvk_value(&GroupVersionKind {

@@ -33,12 +33,12 @@ pub(super) const LIST: [Parameter; 10] = [
     parameter(
         "fieldSelector",
         "string",
-        "Restricts the objects by their fields. Defaults to everything.",
+        "Restricts the list of returned objects by their fields. Defaults to everything.",
     ),
     parameter(
         "labelSelector",
         "string",
-        "Restricts the objects by their labels. Defaults to everything.",
+        "Restricts the list of returned objects by their labels. Defaults to everything.",
     ),
     parameter("limit", "integer", "The largest number of objects in one page."),
     parameter("resourceVersion", "string", "How recent the objects have to be."),
@@ -53,7 +53,11 @@ pub(super) const LIST: [Parameter; 10] = [
         "Starts a watch with the objects that exist, then a bookmark.",
     ),
     parameter("timeoutSeconds", "integer", "The longest duration of the call."),
-    parameter("watch", "boolean", "Watches for changes instead of listing."),
+    parameter(
+        "watch",
+        "boolean",
+        "Watch for changes to the described resources, instead of listing them.",
+    ),
 ];
 
 const DRY_RUN: Parameter = parameter("dryRun", "string", "With 'All', nothing is persisted.");

@@ -94,11 +94,6 @@ pub const GROUPS: &[Group] = &[
     ),
     group(Only("/registry"), "etcd-prefix", "the prefix is fixed"),
     group(Only("etcd3"), "storage-backend", "there is no other backend"),
-    group(
-        Only("lease"),
-        "endpoint-reconciler-type",
-        "there is no other reconciler",
-    ),
     group(Only("json"), "audit-log-format", "there is no other format"),
     group(
         Only("audit.k8s.io/v1"),

@@ -381,19 +381,8 @@ impl Cluster {
     }
 
     /// Creates a join token by running `trireme token create` on the first server, as an administrator would.
-    /// On a slow machine, the store may miss a request's time limit while a member starts.
     async fn join_token(&self, role: Role) -> anyhow::Result<String> {
         let server = self.first_server()?;
-        let creating = || async {
-            self.must_run(&server.name)?;
-            self.try_token(server, role)
-        };
-        api::wait_for(START_TIMEOUT, creating)
-            .await
-            .context("failed to create a token")
-    }
-
-    fn try_token(&self, server: &Machine, role: Role) -> anyhow::Result<Result<String, String>> {
         let mut command = Command::new("nsenter");
         command.args(machine::entrance(&self.profile, server)).arg("--");
         command.arg(&self.program).args(["token", "create"]);
@@ -406,13 +395,15 @@ impl Cluster {
             Role::Store => command.arg("--store"),
             Role::Node | Role::Simulator => &mut command,
         };
-        let output = command.env_remove("TRIREME_PROFILE").output()?;
+        command.env_remove("TRIREME_PROFILE");
+        let output = tokio::task::spawn_blocking(move || command.output()).await??;
         let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-        Ok(output
-            .status
-            .success()
-            .then(|| text(&output.stdout))
-            .ok_or_else(|| text(&output.stderr)))
+        ensure!(
+            output.status.success(),
+            "failed to create a token: {}",
+            text(&output.stderr)
+        );
+        Ok(text(&output.stdout))
     }
 }
 

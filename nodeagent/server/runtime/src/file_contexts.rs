@@ -16,9 +16,10 @@ use tokio::process::Command;
 
 /// The end of the path of the directory with the bundled containerd and its shim.
 const BUNDLED_RUNTIME: &str = "lib/trireme/containerd";
+const BUNDLED_HELPERS: &str = "lib/trireme/bin";
 /// The ends of the paths of directories whose programs Debian's policy labels as libraries, which a runtime
 /// may not run.
-const MISLABELLED: [&str; 2] = ["/usr/lib/cni", "lib/trireme/bin"];
+const MISLABELLED: [&str; 2] = ["/usr/lib/cni", BUNDLED_HELPERS];
 
 /// A directory of the node, and the standard one whose labels it gets.
 type Equivalence = (PathBuf, PathBuf);
@@ -150,8 +151,15 @@ fn with(text: &str, all: &[Equivalence]) -> String {
 fn without(text: &str, all: &[Equivalence]) -> String {
     let own: Vec<String> = all.iter().filter_map(line_of).collect();
     text.split_inclusive('\n')
-        .filter(|line| !own.iter().any(|own| own == line.trim_end()))
+        .filter(|line| !own.iter().any(|own| own == line.trim_end()) && !is_of_bundle(line))
         .collect()
+}
+
+/// Whether the line is for bundled programs, which the node may have used before the machine got its own.
+fn is_of_bundle(line: &str) -> bool {
+    let path = line.split_whitespace().next().map(Path::new);
+    let is_bundled = |path: &Path| path.ends_with(BUNDLED_RUNTIME) || path.ends_with(BUNDLED_HELPERS);
+    path.is_some_and(|path| path.is_absolute() && is_bundled(path))
 }
 
 #[cfg(test)]
@@ -190,7 +198,8 @@ mod tests {
         assert!(text.starts_with(&format!("{theirs}\n/run/r /run/containerd\n/d/pods ")));
         assert_eq!(text.matches("/d/volumes").count(), 1);
         assert_eq!(with(&text, &all), text);
-        assert_eq!(without(&text, &all), format!("{theirs}\n"));
+        let unused = "/usr/local/lib/trireme/bin /usr/libexec/cni\n";
+        assert_eq!(without(&(text + unused), &all), format!("{theirs}\n"));
     }
 
     #[test]
