@@ -197,7 +197,7 @@ async fn api_server(hardware: &Hardware, env: Env, asked: CancellationToken) -> 
         },
         static_tokens: hardware.directory.static_tokens(),
         service_cidr: "10.96.0.0/12".parse()?,
-        service_cidr_v6: None,
+        second_service_cidr: None,
         node_ports: 30_000..=32_767,
         kubelet: None,
         limits: ServingLimits::default(),

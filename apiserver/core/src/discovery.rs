@@ -117,6 +117,8 @@ pub struct CatalogVersion {
     pub resources: Vec<Arc<Resource>>,
     /// Whether the aggregated server of this version is unavailable, so that `resources` may be incomplete.
     pub stale: bool,
+    /// The resources as an aggregated server describes them in its own aggregated discovery.
+    pub described: Option<Value>,
 }
 
 impl Catalog {
@@ -150,6 +152,11 @@ impl Catalog {
                 .sort_by(|a, b| compare_versions(&a.version, &b.version));
         }
         catalog
+    }
+
+    /// Takes a version's resources from [`described_resources`].
+    pub fn describe(&mut self, group: &str, version: &str, resources: Value) {
+        self.version_mut(group, version).described = Some(resources);
     }
 
     /// Orders the groups and their versions by the priorities of the aggregated ones, which `of` returns for a
@@ -195,6 +202,7 @@ impl Catalog {
                     version: version.to_owned(),
                     resources: Vec::new(),
                     stale: false,
+                    described: None,
                 });
                 versions.len() - 1
             });
@@ -345,14 +353,51 @@ pub fn storage_version_hash(kind: &GroupVersionKind) -> String {
     STANDARD.encode(&digest[..8])
 }
 
+/// Finds the resources of a group version in an aggregated server's own aggregated discovery.
+/// Returns `None` if `document` is something else, or doesn't know them for sure.
+pub fn described_resources(document: &Value, group: &str, version: &str) -> Option<Value> {
+    let groups = document["items"].as_array()?;
+    let group = groups.iter().find(|item| item["metadata"]["name"] == group)?;
+    let version = group["versions"]
+        .as_array()?
+        .iter()
+        .find(|item| item["version"] == version)?;
+    if document["kind"] != "APIGroupDiscoveryList" || version["freshness"] == "Stale" {
+        return None;
+    }
+    // Older clients fail without this field.
+    let complete = |entry: &mut Value| {
+        if entry.is_object() && entry["responseKind"].is_null() {
+            entry["responseKind"] = json!({"group": "", "version": "", "kind": ""});
+        }
+    };
+    let resources = version["resources"].as_array().into_iter().flatten();
+    let resources = resources
+        .filter(|resource| resource["resource"].is_string())
+        .map(|resource| {
+            let mut resource = resource.clone();
+            complete(&mut resource);
+            if let Some(Value::Array(subresources)) = resource.get_mut("subresources") {
+                subresources.iter_mut().for_each(complete);
+            }
+            resource
+        });
+    Some(resources.collect())
+}
+
 fn aggregated_group(group: &CatalogGroup) -> Value {
     let versions: Vec<Value> = group
         .versions
         .iter()
         .map(|version| {
-            let resources: Vec<Value> = version.resources.iter().map(|r| aggregated_resource(r)).collect();
+            let known = || version.resources.iter().map(|r| aggregated_resource(r)).collect();
+            let resources: Value = version.described.clone().unwrap_or_else(known);
             let freshness = if version.stale { "Stale" } else { "Current" };
-            json!({"version": version.version, "resources": resources, "freshness": freshness})
+            let mut entry = json!({"version": version.version, "freshness": freshness});
+            if resources.as_array().is_some_and(|all| !all.is_empty()) {
+                entry["resources"] = resources;
+            }
+            entry
         })
         .collect();
     let metadata = if group.name.is_empty() {

@@ -63,6 +63,7 @@ impl Remote {
             port: service.port().unwrap_or(443),
             ca_pem: (!spec.insecure_skip_tls_verify()).then(|| String::from_utf8_lossy(&bundle).into_owned()),
             unavailable: Some("its availability hasn't been checked yet".to_owned()),
+            described: None,
         })
     }
 
@@ -213,11 +214,28 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     }
 }
 
+/// Lists new APIServices as stale until their first check has ended, so that no client takes their
+/// resources for absent.
+fn announce(state: &State, remotes: &[Remote]) {
+    let mut known = state.aggregation.remotes.write();
+    for remote in remotes {
+        let key = (remote.group.clone(), remote.version.clone());
+        if !known.contains_key(&key) {
+            Arc::make_mut(&mut known).insert(key, remote.clone());
+        }
+    }
+}
+
 /// Checks all aggregated servers and updates the registry with their resources. `locals` are the names of the
 /// APIServices that this server serves itself.
 async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> Result<(), ApiError> {
+    announce(state, &remotes);
     let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
-        let result = availability::discover(state, &remote).await;
+        let (result, described) = tokio::join!(biased;
+            availability::discover(state, &remote),
+            availability::describe(state, &remote),
+        );
+        remote.described = described;
         if let Err(error) = availability::write_condition(state, &remote.name, &result).await {
             tracing::debug!(name = %remote.name, %error, "failed to update the Available condition of an APIService");
         }

@@ -7,6 +7,7 @@ use crate::call::{Call, list_response, object_response};
 use crate::http::Response;
 use crate::leaders;
 use crate::state::State;
+use apiserver_core::options::ListOptions;
 use apiserver_core::{ApiError, Resource, tree};
 use jsontree::{Value, json};
 
@@ -24,6 +25,12 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
         let found = found.ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))?;
         return object_response(call, resource, 200, found);
     }
+    let options = ListOptions::from_query(call.query())?;
+    resource.field_rule.check(&options.field_selector)?;
+    items.retain(|item| {
+        options.label_selector.matches_labels(|_| None)
+            && options.field_selector.matches(item, &resource.field_rule)
+    });
     list_response(call, resource, &items)
 }
 

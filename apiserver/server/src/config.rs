@@ -23,14 +23,34 @@ pub struct ApiServerConfig {
     pub service_account: ServiceAccountConfig,
     /// Static bearer tokens and their users (upstream's `--token-auth-file`).
     pub static_tokens: BTreeMap<String, StaticUser>,
-    /// The range of cluster IPs. Its first address belongs to the Service `default/kubernetes`.
-    pub service_cidr: ipnet::Ipv4Net,
-    /// The IPv6 range of cluster IPs in a dual-stack cluster.
-    pub service_cidr_v6: Option<ipnet::Ipv6Net>,
+    /// The range of cluster IPs in the primary IP family. Its first address belongs to the Service
+    /// `default/kubernetes`.
+    pub service_cidr: ipnet::IpNet,
+    /// The range of the other IP family in a dual-stack cluster.
+    pub second_service_cidr: Option<ipnet::IpNet>,
     pub node_ports: std::ops::RangeInclusive<u16>,
     /// The client certificate and the CA for connections to node agents.
     pub kubelet: Option<KubeletConfig>,
     pub limits: ServingLimits,
+}
+
+/// How a replica shows itself in the API.
+#[derive(Debug, Clone)]
+pub struct Presence {
+    /// Whether it maintains the endpoints of the Service `kubernetes`.
+    pub has_endpoint: bool,
+    /// The name from which that of its identity Lease is derived, as upstream. Without one, the advertised
+    /// address is used, which also tells apart the replicas on one machine.
+    pub hostname: Option<String>,
+}
+
+impl Default for Presence {
+    fn default() -> Self {
+        Self {
+            has_endpoint: true,
+            hostname: None,
+        }
+    }
 }
 
 /// The user that a static token authenticates.
@@ -86,9 +106,8 @@ pub struct KubeletConfig {
 impl ApiServerConfig {
     /// Returns the ranges of cluster IPs, the primary IP family first.
     pub(crate) fn service_networks(&self) -> Vec<ipnet::IpNet> {
-        let six = self.service_cidr_v6.map(ipnet::IpNet::V6);
-        std::iter::once(ipnet::IpNet::V4(self.service_cidr))
-            .chain(six)
+        std::iter::once(self.service_cidr)
+            .chain(self.second_service_cidr)
             .collect()
     }
 }
@@ -113,6 +132,8 @@ pub struct ServingLimits {
     pub body_bytes: usize,
     /// The timeout of all requests except long-running ones, such as watches, logs and exec.
     pub request_timeout: Duration,
+    /// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration.
+    pub min_watch_timeout: Duration,
     /// Upstream's `--max-requests-inflight`. The sum of this and `max_writes` is the number of seats that API
     /// Priority and Fairness divides among the priority levels.
     pub max_reads: usize,
@@ -136,6 +157,7 @@ impl Default for ServingLimits {
         Self {
             body_bytes: 3 << 20,
             request_timeout: Duration::from_secs(60),
+            min_watch_timeout: Duration::from_secs(1800),
             max_reads: 400,
             max_writes: 200,
         }

@@ -21,11 +21,18 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
     }
     let catalog = || {
         let remotes = Arc::clone(&state.aggregation.remotes.read());
-        let stale = remotes.values().filter(|remote| remote.unavailable.is_some());
+        let stale = remotes
+            .values()
+            .filter(|remote| remote.unavailable.is_some() && remote.described.is_none());
         let mut catalog = Catalog::with_stale(
             &state.registry(),
             stale.map(|remote| (&*remote.group, &*remote.version)),
         );
+        for remote in remotes.values() {
+            if let Some(resources) = &remote.described {
+                catalog.describe(&remote.group, &remote.version, resources.clone());
+            }
+        }
         catalog.prioritize(|group, version| {
             let remote = remotes.get(&(group.to_owned(), version.to_owned()))?;
             Some(remote.priority)

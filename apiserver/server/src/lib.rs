@@ -96,8 +96,8 @@ pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
-    ApiServerConfig, Budgets, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
-    TokenSettings,
+    ApiServerConfig, Budgets, KubeletConfig, Presence, ServiceAccountConfig, ServingLimits, StaticUser,
+    StoreConfig, TokenSettings,
 };
 pub use diagnosis::{CertificateExpiries, store_problems};
 pub use history::HistorySettings;

@@ -8,6 +8,7 @@ use crate::authenticators::{
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
 use crate::clients::Clients;
+use crate::config::Presence;
 use crate::config::{ApiServerConfig, Budgets, TokenSettings};
 use crate::diagnosis::{CertificateExpiries, Diagnosis};
 use crate::faults::Faults;
@@ -47,7 +48,7 @@ pub struct ApiServer {
     disabled: Disabled,
     syncs_members: bool,
     has_faults: bool,
-    lists_itself: bool,
+    presence: Presence,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     encryption_providers: EncryptionProviders,
@@ -86,7 +87,7 @@ impl ApiServer {
             disabled: Disabled::default(),
             syncs_members: false,
             has_faults: false,
-            lists_itself: true,
+            presence: Presence::default(),
             store_cluster: None,
             more_encryption_keys: Vec::new(),
             encryption_providers: EncryptionProviders::default(),
@@ -204,10 +205,10 @@ impl ApiServer {
         Self { has_faults, ..self }
     }
 
-    /// Sets whether the server maintains the endpoints of the Service `kubernetes`.
+    /// Sets how the server shows itself in the API.
     #[must_use]
-    pub fn with_endpoint_reconciler(self, lists_itself: bool) -> Self {
-        Self { lists_itself, ..self }
+    pub fn with_presence(self, presence: Presence) -> Self {
+        Self { presence, ..self }
     }
 
     /// Makes the server also connect to members that join the store later, at the addresses that
@@ -470,13 +471,13 @@ impl BoundApiServer {
         background.run("token Secret loop", &state, |state| async move {
             crate::startup::sync_token_secrets(&state).await
         });
-        let (disabled, lists_itself) = (server.disabled, server.lists_itself);
+        let (disabled, presence) = (server.disabled, server.presence.clone());
         background.run("start-up loop", &chain, move |chain| {
             crate::startup::run(
                 Arc::clone(&chain.state),
                 Arc::clone(&chain.health),
                 disabled,
-                lists_itself,
+                presence.clone(),
             )
         });
         let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;

@@ -10,16 +10,17 @@ mod ensure;
 mod identity;
 mod local_services;
 mod policy;
+mod service;
 
 pub(crate) use account_tokens::sync_token_secrets;
 pub(crate) use endpoints::earlier_release_runs;
 
+use crate::config::Presence;
 use crate::health::Health;
 use crate::services::repair;
 use crate::state::State;
 use crate::store::StoreError;
 use apiserver_core::ApiError;
-use apiserver_core::service_ip::first_ip;
 use ensure::ensure_all;
 use jsontree::{Value, json};
 use kuberules::built_in::Disabled;
@@ -41,7 +42,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 const STARTUP_REPAIR_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
-pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled, lists_itself: bool) {
+pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled, presence: Presence) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, state.env.random.fork());
     let mut suspects = BTreeMap::new();
     let mut repair_at = Instant::now();
@@ -71,7 +72,11 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
         loop {
             log(
                 "failed to renew the API server's identity Lease",
-                identity::renew(&state).await,
+                identity::renew(&state, presence.hostname.as_deref()).await,
+            );
+            log(
+                "failed to restore the default ServiceCIDR or the Service default/kubernetes",
+                service::restore(&state).await,
             );
             log(
                 "failed to mark the local APIServices as available",
@@ -95,7 +100,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
         }
     };
     let listing = async {
-        if lists_itself {
+        if presence.has_endpoint {
             stay_listed(&state).await;
         }
     };
@@ -185,27 +190,8 @@ async fn objects(state: &State, disabled: Disabled) -> Result<(), ApiError> {
     ] {
         ensure_all(state, group, resource, objects_of(resource)).await?;
     }
-    let ranges = state.config.service_networks().into_iter();
-    let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();
-    let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ranges}});
-    ensure_all(state, "networking.k8s.io", "servicecidrs", vec![cidr]).await?;
-    ensure_all(state, "", "services", vec![kubernetes_service(state)]).await?;
+    service::ensure(state).await?;
     ensure_all(state, "", "configmaps", vec![authentication_config(state)]).await
-}
-
-/// Builds the Service `default/kubernetes`, through which pods reach the API servers.
-fn kubernetes_service(state: &State) -> Value {
-    let ip = first_ip(&ipnet::IpNet::V4(state.config.service_cidr)).to_string();
-    let port = state.config.advertise_port.unwrap_or(6443);
-    json!({
-        "metadata": {"name": "kubernetes", "namespace": "default",
-            "labels": {"component": "apiserver", "provider": "kubernetes"}},
-        "spec": {
-            "type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip], "ipFamilies": ["IPv4"],
-            "ipFamilyPolicy": "SingleStack", "sessionAffinity": "None", "internalTrafficPolicy": "Cluster",
-            "ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": port}],
-        },
-    })
 }
 
 /// Builds the ConfigMap from which extension API servers read the client CA.

@@ -166,8 +166,8 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
             signing_key_pem: pki.account_key()?,
             issuer: options.api.issuer(&options.network.cluster_domain),
         },
-        service_cidr: options.network.service_cidr.v4,
-        service_cidr_v6: options.network.service_cidr.v6,
+        service_cidr: options.network.service_cidr.v4.into(),
+        second_service_cidr: options.network.service_cidr.v6.map(Into::into),
         node_ports: options.api.node_ports(),
         kubelet: Some(KubeletConfig {
             client: pki.identity(Holder::KubeletClient)?,

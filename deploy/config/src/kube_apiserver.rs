@@ -9,12 +9,14 @@ mod command_line;
 #[cfg(test)]
 mod tests;
 
-use crate::flags::{ApiSettings, CLUSTER_DOMAIN, Protection, Ranges, Tolerations, duration};
+use crate::flags::{ApiSettings, CLUSTER_DOMAIN, Protection, Tolerations, duration};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
-    ApiServer, ApiServerConfig, KubeletConfig, Plugin, ServiceAccountConfig, ServingLimits, StoreConfig,
+    ApiServer, ApiServerConfig, KubeletConfig, Plugin, Presence, ServiceAccountConfig, ServingLimits,
+    StoreConfig,
 };
 use clap::{CommandFactory as _, Parser};
+use ipnet::IpNet;
 use jiff::Timestamp;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -90,9 +92,9 @@ pub struct KubeApiserver {
     /// Further keys or certificates that verify service account tokens; repeatable
     #[arg(long, value_name = "FILE")]
     service_account_key_file: Vec<PathBuf>,
-    /// Address range of Services
-    #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.0.0.0/24")]
-    service_cluster_ip_range: Ranges,
+    /// Address range of Services, and one of the other IP family after a comma
+    #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.0.0.0/24", value_parser = ranges)]
+    service_cluster_ip_range: (IpNet, Option<IpNet>),
     /// Client certificate for kubelets
     #[arg(long, value_name = "FILE", requires = "kubelet_client_key")]
     kubelet_client_certificate: Option<PathBuf>,
@@ -111,6 +113,9 @@ pub struct KubeApiserver {
     /// Timeout of requests that aren't long-running
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     request_timeout: Duration,
+    /// A watch without a timeout ends after a random time between this and twice this
+    #[arg(long, value_name = "SECONDS", default_value = "1800")]
+    min_request_timeout: u32,
     #[command(flatten)]
     tolerations: Tolerations,
     #[command(flatten)]
@@ -178,7 +183,14 @@ impl KubeApiserver {
         }
         let server = server
             .with_tolerations(self.tolerations.defaults())
-            .with_endpoint_reconciler(self.endpoint_reconciler_type == "lease");
+            .with_presence(Presence {
+                has_endpoint: self.endpoint_reconciler_type == "lease",
+                hostname: Some(
+                    files::read(Path::new("/proc/sys/kernel/hostname"))?
+                        .trim()
+                        .to_owned(),
+                ),
+            });
         self.protection.apply(self.api.apply(server)?)
     }
 
@@ -209,12 +221,16 @@ impl KubeApiserver {
                 issuer: self.api.issuer(CLUSTER_DOMAIN),
             },
             static_tokens: apiserver_server::static_tokens(&read(&self.token_auth_file)?)?,
-            service_cidr: self.service_cluster_ip_range.v4,
-            service_cidr_v6: self.service_cluster_ip_range.v6,
+            service_cidr: self.service_cluster_ip_range.0,
+            second_service_cidr: self.service_cluster_ip_range.1,
             node_ports: self.api.node_ports(),
             kubelet: kubelet.transpose()?,
             limits: ServingLimits {
                 request_timeout: self.request_timeout,
+                min_watch_timeout: match self.min_request_timeout {
+                    0 => ServingLimits::default().min_watch_timeout,
+                    seconds => Duration::from_secs(seconds.into()),
+                },
                 max_reads: self.max_requests_inflight.get(),
                 max_writes: self.max_mutating_requests_inflight.get(),
                 ..ServingLimits::default()
@@ -240,12 +256,10 @@ impl KubeApiserver {
                 .filter(|bound| *bound != address && !bound.is_unspecified())
                 .map(|bound| bound.to_string()),
         );
-        names.service = self
-            .service_cluster_ip_range
-            .v4
-            .hosts()
-            .next()
-            .unwrap_or(names.service);
+        match self.service_cluster_ip_range.0 {
+            IpNet::V4(range) => names.service = range.hosts().next().unwrap_or(names.service),
+            IpNet::V6(range) => names.own.extend(range.hosts().nth(1).map(|ip| ip.to_string())),
+        }
         let authority = CertificateAuthority::generate(&format!("{address}-ca@{}", now.as_second()), now)?;
         let request = crate::pki::Holder::ApiServer.request(&names, crate::pki::VALIDITY);
         let identity = authority.issue(&request, now)?;
@@ -295,6 +309,16 @@ impl KubeApiserver {
             encryption_key: None,
         })
     }
+}
+
+fn ranges(text: &str) -> anyhow::Result<(IpNet, Option<IpNet>)> {
+    let Some((first, second)) = text.split_once(',') else {
+        return Ok((text.trim().parse()?, None));
+    };
+    let (first, second): (IpNet, IpNet) = (first.trim().parse()?, second.trim().parse()?);
+    let differ = first.addr().is_ipv4() != second.addr().is_ipv4();
+    ensure!(differ, "the ranges must be of different IP families");
+    Ok((first, Some(second)))
 }
 
 fn pair(cert: &Option<PathBuf>, key: &Option<PathBuf>) -> Option<IdentityFiles> {

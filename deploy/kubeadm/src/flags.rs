@@ -181,6 +181,12 @@ impl Sorted {
             let reason = "the controllers and the scheduler run in the server's process";
             return self.ignore(reason, format!("--{name}"));
         }
+        if name == "min-request-timeout" {
+            return self.ignore(
+                "the server chooses how it handles connections",
+                format!("--{name}"),
+            );
+        }
         let group = catalogue::find(name).filter(|_| component.name == API_SERVER);
         let reason = match group.map(|group| (group.support, group.reason)) {
             Some((Support::Only(only) | Support::Fixed(only), _)) if is_same(only, value) => return,

@@ -8,6 +8,7 @@ mod tests;
 pub use configuration::{Configuration, ConfigurationError};
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
@@ -45,6 +46,8 @@ pub(crate) struct Profile {
     pub(crate) percentage_of_nodes: u8,
     /// Whether DefaultPreemption is enabled.
     pub(crate) preempts: bool,
+    /// How long the volumes of a pod may take to be bound.
+    volume_timeout: Duration,
     pub(crate) strategy: Strategy,
     /// The resources that NodeResourcesFit scores, with their weights.
     pub(crate) resources: Vec<(Resource, i64)>,
@@ -76,6 +79,7 @@ impl Default for Profile {
             weights: SCORES.map(|(_, weight)| weight),
             percentage_of_nodes: 0,
             preempts: true,
+            volume_timeout: Duration::from_secs(600),
             strategy: Strategy::LeastAllocated,
             resources: vec![(Resource::Cpu, 1), (Resource::Memory, 1)],
         }
@@ -106,6 +110,11 @@ impl Profiles {
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|profile| profile.name.as_str())
+    }
+
+    /// How long the volumes of a pod with this `spec.schedulerName` may take to be bound.
+    pub fn volume_timeout(&self, scheduler_name: &str) -> Duration {
+        self.named(scheduler_name).volume_timeout
     }
 
     /// Returns the profile with this name, or else the first one.

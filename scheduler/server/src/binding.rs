@@ -22,8 +22,6 @@ use support::Env;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// How long the volumes of a pod may take to be bound (upstream: `bindTimeoutSeconds`).
-const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 /// The initial interval for polling the informer cache until a pod's volumes and devices are ready.
 /// The interval doubles after each poll.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -40,6 +38,7 @@ pub(crate) struct Binding {
     pub(crate) node: String,
     pub(crate) volumes: Vec<VolumeAction>,
     pub(crate) devices: Vec<ClaimAction>,
+    pub(crate) volume_timeout: Duration,
     /// `None` if the pod has to wait for neither volumes nor devices.
     pub(crate) stage: Option<Stage>,
 }
@@ -173,7 +172,7 @@ impl Binder {
             requested.insert(claim.as_str(), (action, version));
         }
         drop(permit);
-        let deadline = Instant::now() + VOLUME_TIMEOUT;
+        let deadline = Instant::now() + binding.volume_timeout;
         let mut pause = MIN_POLL_INTERVAL;
         loop {
             if stage.is_cancelled() {

@@ -261,6 +261,7 @@ impl Leading {
             self.view.cluster.devices.assume(&devices);
         }
         let binding = Arc::new(Binding {
+            volume_timeout: self.view.cluster.profiles().volume_timeout(&pod.scheduler_name),
             pod,
             node,
             volumes,

@@ -112,3 +112,28 @@ fn api_services_order_their_groups_and_versions() {
     expected.push("a.test".to_owned());
     assert_eq!(names(prioritized), expected);
 }
+
+#[test]
+fn an_aggregated_server_describes_its_resources_unless_it_is_unsure() {
+    let document = json!({"kind": "APIGroupDiscoveryList", "items": [{"metadata": {"name": "a.io"}, "versions": [
+        {"version": "v1", "resources": [{"resource": "toys", "verbs": ["get"]}, 7]},
+        {"version": "v2", "freshness": "Stale"}]}]});
+    let resources = super::described_resources(&document, "a.io", "v1").expect("described");
+    let mut catalog = Catalog::with_stale(&Registry::built_in(), [("a.io", "v2")]);
+    catalog.describe("a.io", "v1", resources);
+    let all = catalog.aggregated(super::AggregatedVersion::V2, false);
+    let group = all["items"]
+        .as_array()
+        .and_then(|groups| groups.last())
+        .expect("a group");
+    let toys = json!({"resource": "toys", "verbs": ["get"], "responseKind": {"group": "", "version": "", "kind": ""}});
+    assert_eq!(
+        group["versions"],
+        json!([{"version": "v2", "freshness": "Stale"}, {"version": "v1", "freshness": "Current", "resources": [toys]}])
+    );
+    assert_eq!(super::described_resources(&document, "a.io", "v2"), None);
+    assert_eq!(
+        super::described_resources(&json!({"kind": "APIGroupList"}), "a.io", "v1"),
+        None
+    );
+}

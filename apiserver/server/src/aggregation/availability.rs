@@ -8,6 +8,7 @@ use crate::streaming::exchange;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
+use apiserver_core::discovery::described_resources;
 use apiserver_core::registry::aggregated_resources;
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
@@ -55,6 +56,15 @@ pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resou
     Ok(aggregated_resources(&remote.group, &remote.version, &list))
 }
 
+/// Asks the server for its aggregated discovery, which older servers lack.
+pub(super) async fn describe(state: &State, remote: &Remote) -> Option<Value> {
+    let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    let request = async { get_as(remote, remote.connect(state).await?, "/apis", "", accept).await };
+    let (status, _, body) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await.ok()?.ok()?;
+    let document = jsontree::parse(&body).ok().filter(|_| status == StatusCode::OK)?;
+    described_resources(&document, &remote.group, &remote.version)
+}
+
 fn failed(remote: &Remote, error: &dyn std::fmt::Display) -> Unavailable {
     Unavailable {
         reason: "FailedDiscoveryCheck",
@@ -86,9 +96,19 @@ pub(super) async fn get(
     path: &str,
     etag: &str,
 ) -> Result<(StatusCode, String, Bytes), ApiError> {
+    get_as(remote, stream, path, etag, "application/json").await
+}
+
+async fn get_as(
+    remote: &Remote,
+    stream: support::BoxedIo,
+    path: &str,
+    etag: &str,
+    accept: &str,
+) -> Result<(StatusCode, String, Bytes), ApiError> {
     let mut request = Request::get(path)
         .header(HOST, remote.host())
-        .header(ACCEPT, "application/json")
+        .header(ACCEPT, accept)
         .header("x-remote-user", "system:kube-aggregator")
         .header("x-remote-group", "system:masters");
     if !etag.is_empty() {

@@ -99,10 +99,15 @@ async fn reconcile(state: &State) -> Result<(), ApiError> {
         .iter()
         .map(|ip| json!({"addresses": [ip], "conditions": {"ready": true}}))
         .collect();
+    let family = if ips.iter().all(|ip| ip.contains(':')) {
+        "IPv6"
+    } else {
+        "IPv4"
+    };
     let slice = json!({"kind": "EndpointSlice", "apiVersion": "discovery.k8s.io/v1",
         "metadata": {"name": "kubernetes", "namespace": "default",
             "labels": {"kubernetes.io/service-name": "kubernetes"}},
-        "addressType": "IPv4", "endpoints": members, "ports": port(number)});
+        "addressType": family, "endpoints": members, "ports": port(number)});
     write(
         state,
         "discovery.k8s.io",

@@ -53,6 +53,8 @@ pub(crate) struct Remote {
     pub ca_pem: Option<String>,
     /// Why the server is unavailable. Requests aren't proxied while this is set.
     pub unavailable: Option<String>,
+    /// The resources in the server's own aggregated discovery, if it has one.
+    pub described: Option<jsontree::Value>,
 }
 
 /// How long a fetched document is cached, as upstream.

@@ -30,9 +30,6 @@ use tokio::sync::mpsc::{self};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
-/// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration,
-/// as with upstream's `--min-request-timeout`.
-const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The last bookmark is sent this long before a watch times out, so that the client can resume
 /// from a recent revision.
 const LAST_BOOKMARK_MARGIN: Duration = Duration::from_secs(2);
@@ -84,7 +81,10 @@ pub(crate) async fn watch(
     };
     let timeout = match options.timeout_seconds {
         Some(seconds) if seconds > 0 => Duration::from_secs(seconds).min(MAX_TIMEOUT),
-        _ => state.env.random.jitter(MIN_TIMEOUT, 1.0),
+        _ => state
+            .env
+            .random
+            .jitter(state.config.limits.min_watch_timeout, 1.0),
     };
     let now = Instant::now();
     let initial = Initial {

@@ -74,6 +74,7 @@ pub struct Cluster {
     pub network: Arc<dyn Network>,
     /// The wall clock of the servers that are added from now on.
     pub clock: Arc<dyn WallClock>,
+    pub second_service_cidr: Option<&'static str>,
 }
 
 pub struct Server {
@@ -146,6 +147,7 @@ impl Cluster {
             directory: TempDir::new().expect("a folder"),
             servers: Vec::new(),
             stores: None,
+            second_service_cidr: None,
             network: Arc::new(TokioNetwork),
             clock: Arc::new(SystemClock),
         }
@@ -202,7 +204,9 @@ impl Cluster {
                 issuer: "https://kubernetes.default.svc".to_owned(),
             },
             service_cidr: "10.96.0.0/24".parse().expect("a range"),
-            service_cidr_v6: None,
+            second_service_cidr: self
+                .second_service_cidr
+                .map(|range| range.parse().expect("a range")),
             node_ports: 30000..=32767,
             kubelet: Some(KubeletConfig {
                 client: self.issue("kube-apiserver-kubelet-client", "system:masters", Usage::Client),

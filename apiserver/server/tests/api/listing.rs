@@ -189,3 +189,19 @@ async fn events_are_listed_from_the_store_and_watched_from_that_list() {
     );
     assert_eq!(names(&client.get(EVENTS).await.1), ["e1", "e2", "e3"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn selectors_apply_to_component_statuses() {
+    let cluster = Cluster::start().await;
+    for (query, count) in [
+        ("", 3),
+        ("labelSelector=a", 0),
+        ("fieldSelector=metadata.name%3Detcd-0", 1),
+    ] {
+        let (_, list) = cluster
+            .client()
+            .get(&format!("/api/v1/componentstatuses?{query}"))
+            .await;
+        assert_eq!(list["items"].as_array().map(Vec::len), Some(count), "{query}");
+    }
+}

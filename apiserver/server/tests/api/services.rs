@@ -92,3 +92,18 @@ async fn a_deleted_service_releases_only_its_own_reservations() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_with_a_second_ip_family_adds_it_to_the_default_service_cidr() {
+    let mut cluster = Cluster::start().await;
+    cluster.second_service_cidr = Some("fd00:96::/112");
+    cluster.add_server().await;
+    let client = cluster.client();
+    until("the ServiceCIDR has both ranges", async || {
+        let (_, cidr) = client
+            .get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes")
+            .await;
+        cidr["spec"]["cidrs"] == json!(["10.96.0.0/24", "fd00:96::/112"])
+    })
+    .await;
+}

@@ -83,7 +83,7 @@ impl Cluster {
                 issuer: "https://kubernetes.default.svc.cluster.local".into(),
             },
             service_cidr: "10.96.0.0/12".parse().unwrap(),
-            service_cidr_v6: None,
+            second_service_cidr: None,
             node_ports: 30000..=32767,
             kubelet: None,
             limits: ServingLimits::default(),

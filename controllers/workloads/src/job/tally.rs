@@ -257,7 +257,9 @@ fn failed_indexes(spec: &JobSpec, tally: &Tally, status: &mut JobStatus) -> Opti
     let limit = spec.backoff_limit_per_index?;
     let completions = spec.completions.unwrap_or(0);
     let mut failed = Indexes::parse(status.failed_indexes.as_deref().unwrap_or_default(), completions);
-    for pod in &tally.failed_pods {
+    // The pods that a failed Job stops aren't failures of their indexes.
+    let has_failed = condition(status, "FailureTarget").is_some();
+    for pod in tally.failed_pods.iter().filter(|_| !has_failed) {
         let Some(index) = index_of(pod).filter(|&index| index < completions) else {
             continue;
         };

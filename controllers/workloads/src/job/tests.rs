@@ -401,6 +401,19 @@ fn a_pod_that_a_failed_job_stops_does_not_complete_its_index() {
 }
 
 #[test]
+fn a_pod_that_a_failed_job_stops_does_not_fail_its_index() {
+    let spec =
+        json!({"spec": {"completionMode": "Indexed", "backoffLimitPerIndex": 0, "maxFailedIndexes": 0}});
+    let pods = [at("a", "Failed", 0, json!({})), at("b", "Running", 1, json!({}))];
+    let failing = job(merged(
+        spec.clone(),
+        json!({"status": status(&look(&job(spec), &pods))}),
+    ));
+    let status = status(&look(&failing, &[at("b", "Running", 1, deleted(1))]));
+    assert_eq!(status["failedIndexes"], "0");
+}
+
+#[test]
 fn a_failed_index_does_not_complete_later() {
     let indexed = json!({"spec": {"completionMode": "Indexed", "backoffLimitPerIndex": 0},
         "status": {"failedIndexes": "0", "ready": 1}});

@@ -76,7 +76,7 @@ pub const GROUPS: &[Group] = &[
     ),
     group(
         NoEffect,
-        "goaway-chance livez-grace-period min-request-timeout shutdown-* http2-max-streams-per-connection kubelet-timeout \
+        "goaway-chance livez-grace-period shutdown-* http2-max-streams-per-connection kubelet-timeout \
          max-connection-bytes-per-sec permit-address-sharing permit-port-sharing enable-aggregator-routing \
          external-hostname apiserver-count",
         "the server chooses how it handles connections",

@@ -1,11 +1,12 @@
 //! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler
 //! can't follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
 
-use super::defaults::{UNWEIGHTED, are_default_arguments};
+use super::defaults::{FILTERS, UNWEIGHTED, are_default_arguments};
 use super::{DEFAULT_SCHEDULER, Profile, Profiles, Resource, SCORES, Strategy};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use std::time::Duration;
 use yaml::Node;
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
@@ -70,6 +71,7 @@ struct Document {
     api_version: String,
     kind: String,
     profiles: Vec<GivenProfile>,
+    extenders: Vec<IgnoredAny>,
     leader_election: LeaderElection,
     client_connection: Option<IgnoredAny>,
     parallelism: Option<IgnoredAny>,
@@ -106,6 +108,8 @@ struct GivenProfile {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct ExtensionPoints {
     multi_point: PluginSet,
+    pre_filter: PluginSet,
+    filter: PluginSet,
     post_filter: PluginSet,
     pre_score: PluginSet,
     score: PluginSet,
@@ -142,6 +146,16 @@ struct FitArgs {
     #[serde(rename = "kind")]
     _kind: IgnoredAny,
     scoring_strategy: Option<ScoringStrategy>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct VolumeArgs {
+    #[serde(rename = "apiVersion")]
+    _api_version: IgnoredAny,
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    bind_timeout_seconds: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -188,6 +202,10 @@ impl Configuration {
         let given: Document = document.read("")?;
         if given.api_version != API_VERSION || given.kind != KIND {
             return Err(ConfigurationError::Kind);
+        }
+        if !given.extenders.is_empty() {
+            let why = "extenders aren't supported; run kube-scheduler as a second scheduler for the pods that need one";
+            return refused("extenders".to_owned(), why);
         }
         let shared = percentage(given.percentage_of_nodes_to_score, "percentageOfNodesToScore")?.unwrap_or(0);
         let mut profiles: Vec<Profile> = Vec::new();
@@ -271,10 +289,14 @@ impl GivenProfile {
         };
         let ExtensionPoints {
             mut multi_point,
+            pre_filter,
+            filter,
             post_filter,
             pre_score,
             score,
         } = self.plugins;
+        pre_filter.keeps_filters(&format!("{place}.plugins.preFilter"))?;
+        filter.keeps_filters(&format!("{place}.plugins.filter"))?;
         let mut named = post_filter.enabled.iter().chain(&post_filter.disabled);
         if let Some(other) = named.find(|plugin| plugin.name != PREEMPTION && plugin.name != "*") {
             let place = format!("{place}.plugins.postFilter: {}", other.name);
@@ -322,13 +344,23 @@ impl GivenProfile {
             if are_default_arguments(&config.name, &config.args) {
                 continue;
             }
+            let path = format!("{path}.args");
+            if config.name == "VolumeBinding" {
+                let given = document
+                    .nearest(&path)
+                    .read::<VolumeArgs>(&path)?
+                    .bind_timeout_seconds;
+                profile.volume_timeout = given.map_or(profile.volume_timeout, |seconds| {
+                    Duration::from_secs(seconds.into())
+                });
+                continue;
+            }
             if config.name != "NodeResourcesFit" {
                 return refused(
                     place,
-                    "only NodeResourcesFit can have other arguments than its default ones",
+                    "only NodeResourcesFit and VolumeBinding can have other arguments than their default ones",
                 );
             }
-            let path = format!("{path}.args");
             if !config.args.is_null()
                 && let Some(strategy) = document.nearest(&path).read::<FitArgs>(&path)?.scoring_strategy
             {
@@ -340,6 +372,27 @@ impl GivenProfile {
 }
 
 impl PluginSet {
+    /// Accepts filters that run anyway. Upstream then runs them earlier, which changes no decision.
+    fn keeps_filters(&self, place: &str) -> Result<(), ConfigurationError> {
+        if let Some(plugin) = self.disabled.first() {
+            return refused(
+                format!("{place}.disabled: {}", plugin.name),
+                "filters can't be disabled",
+            );
+        }
+        match self
+            .enabled
+            .iter()
+            .find(|plugin| !FILTERS.contains(&plugin.name.as_str()))
+        {
+            Some(plugin) => refused(
+                format!("{place}.enabled: {}", plugin.name),
+                "this scheduler has no such filter",
+            ),
+            None => Ok(()),
+        }
+    }
+
     fn apply(&self, weights: &mut [i64], place: &str) -> Result<(), ConfigurationError> {
         let index = |plugin: &Weighted| match SCORES.iter().position(|(name, _)| *name == plugin.name) {
             Some(index) => Ok(index),

@@ -21,6 +21,24 @@ pub(super) const UNWEIGHTED: [&str; 12] = [
     "NodeDeclaredFeatures",
 ];
 
+/// The default plugins that filter nodes.
+pub(super) const FILTERS: [&str; 14] = [
+    "NodeUnschedulable",
+    "NodeName",
+    "TaintToleration",
+    "NodeAffinity",
+    "NodePorts",
+    "NodeResourcesFit",
+    "VolumeRestrictions",
+    "NodeVolumeLimits",
+    "VolumeBinding",
+    "VolumeZone",
+    "PodTopologySpread",
+    "InterPodAffinity",
+    "DynamicResources",
+    "NodeDeclaredFeatures",
+];
+
 const ARGUMENTS: &str = r#"{
 "DefaultPreemption": {"minCandidateNodesAbsolute": 100, "minCandidateNodesPercentage": 10},
 "DynamicResources": {"bindingTimeout": "10m0s", "filterTimeout": "10s"},

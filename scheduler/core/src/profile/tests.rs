@@ -157,7 +157,15 @@ fn what_cannot_be_honoured_is_refused_by_name() {
         ),
         (
             json!([{"plugins": {"filter": {"disabled": [{"name": "NodePorts"}]}}}]),
-            "`filter`",
+            "filter.disabled: NodePorts",
+        ),
+        (
+            json!([{"plugins": {"preFilter": {"enabled": [{"name": "Coscheduling"}]}}}]),
+            "no such filter",
+        ),
+        (
+            json!([{"pluginConfig": [{"name": "VolumeBinding", "args": {"shape": [{"score": 1}]}}]}]),
+            "shape",
         ),
         (
             json!([{"plugins": {"multiPoint": {"disabled": [{"name": "NodeAffinity"}]}}}]),
@@ -205,10 +213,20 @@ fn empty_fields_and_spelled_out_defaults_change_nothing() {
     ]);
     for profile in [
         json!({"plugins": {"score": {"disabled": null}, "bind": {}, "filter": {"enabled": []}}}),
+        json!({"plugins": {"filter": {"enabled": [{"name": "VolumeRestrictions"}]}}}),
         json!({"plugins": {"multiPoint": {"enabled": enabled}}, "pluginConfig": configured}),
     ] {
         assert_eq!(read(&json!([profile])), read(&json!([])));
     }
+}
+
+#[test]
+fn each_profile_has_its_timeout_for_volumes() {
+    let quick = json!([{"name": "VolumeBinding", "args": {"bindTimeoutSeconds": 30}}]);
+    let given = json!([{"schedulerName": "a"}, {"schedulerName": "b", "pluginConfig": quick}]);
+    let profiles = read(&given).expect("accepted").profiles;
+    let seconds = ["a", "b"].map(|name| profiles.volume_timeout(name).as_secs());
+    assert_eq!(seconds, [600, 30]);
 }
 
 #[test]
