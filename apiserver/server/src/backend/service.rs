@@ -1,11 +1,11 @@
 //! The endpoints behind a Service. Follows `ResourceLocation` in `pkg/registry/core/service/storage` (1.36).
 
-use super::Backend;
 use super::staggered::first_success;
+use super::{Backend, Protocol};
 use crate::cache::Filter;
 use crate::state::State;
 use crate::store::read_object;
-use apiserver_core::{ApiError, Reason};
+use apiserver_core::{ApiError, Reason, tree};
 use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, Service};
@@ -42,7 +42,7 @@ pub(crate) async fn pod_backend(
     name: &str,
     port: &str,
 ) -> Result<Backend, ApiError> {
-    let endpoints = ready_endpoints(state, namespace, name, port).await?;
+    let endpoints = ready_endpoints(state, &read_service(state, namespace, name).await?, port).await?;
     let pods = state.filled("", "pods").await?;
     let found = endpoints.iter().find(|endpoint| {
         let pod = endpoint
@@ -58,18 +58,17 @@ fn no_endpoints(name: &str) -> ApiError {
     ApiError::service_unavailable(format!("no endpoints available for service {name:?}"))
 }
 
-/// The ready endpoints, beginning with a random one. `port` is the name or the number of the Service's port.
-async fn ready_endpoints(
-    state: &State,
-    namespace: &str,
-    name: &str,
-    port: &str,
-) -> Result<Vec<Endpoint>, ApiError> {
+async fn read_service(state: &State, namespace: &str, name: &str) -> Result<Value, ApiError> {
     let services = state.built_in("", "services")?;
     let (stored, _) = state.store.get(&services.key(namespace, name)).await?;
     let stored = stored.ok_or_else(|| ApiError::not_found(&services.group_resource(), name))?;
-    let service = read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
-    let ports = Service::new(&service).spec().ports();
+    Ok(read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?)
+}
+
+/// The ready endpoints, beginning with a random one. `port` is the name or the number of the Service's port.
+async fn ready_endpoints(state: &State, service: &Value, port: &str) -> Result<Vec<Endpoint>, ApiError> {
+    let (namespace, name) = (tree::namespace(service), tree::name(service));
+    let ports = Service::new(service).spec().ports();
     let chosen = ports.iter().find(|known| {
         (port.is_empty() && ports.len() == 1) || known.name() == port || known.port().to_string() == port
     });
@@ -130,11 +129,23 @@ pub(crate) async fn connect_to_service(
     name: &str,
     port: i64,
 ) -> Result<BoxedIo, ApiError> {
-    let endpoints = ready_endpoints(state, namespace, name, &port.to_string()).await;
-    let endpoints = endpoints.map_err(|error| match error.reason {
+    let service = read_service(state, namespace, name).await;
+    let service = service.map_err(|error| match error.reason {
         Reason::NotFound => ApiError::service_unavailable(error.message),
         _ => error,
     })?;
+    // Source: `ResolveCluster` (1.36). Unlike a proxy's target, this one may be on loopback: an administrator
+    // has named the port, and the caller speaks TLS.
+    let spec = Service::new(&service).spec();
+    if spec.type_() == "ExternalName" {
+        let backend = Backend {
+            address: super::join(spec.external_name().trim_end_matches('.'), port),
+            protocol: Protocol::Plain,
+            node: None,
+        };
+        return backend.connect(state).await;
+    }
+    let endpoints = ready_endpoints(state, &service, &port.to_string()).await?;
     let mut attempts = Vec::new();
     for endpoint in endpoints.into_iter().take(MAX_ATTEMPTS) {
         attempts.push(async move { endpoint.backend()?.connect(state).await });

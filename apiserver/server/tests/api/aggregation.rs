@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use trireme_tls::{ServerTls, Usage};
 
 const POD: &str = "10.244.0.5:4443";
+const EXTERNAL: &str = "things.example.org:443";
 const THINGS: &str = "/apis/things.example.com/v1/things";
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
@@ -30,7 +31,11 @@ impl Network for PodNetwork {
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let there = self.0.lock().expect("no panic").clone();
         TokioNetwork
-            .connect(if address == POD { &there } else { address })
+            .connect(if [POD, EXTERNAL].contains(&address) {
+                &there
+            } else {
+                address
+            })
             .await
     }
 
@@ -166,6 +171,22 @@ async fn register(cluster: &Cluster, group: &str, version: &str) {
 async fn condition(client: &Client, name: &str) -> Value {
     let (_, found) = client.get(&format!("{SERVICES}/{name}")).await;
     found["status"]["conditions"][0].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_aggregated_server_can_be_behind_an_external_name() {
+    let (cluster, _serving) = with_things().await;
+    let client = cluster.client();
+    let services = "/api/v1/namespaces/default/services";
+    assert_eq!(client.delete(&format!("{services}/things")).await.0, 200);
+    let spec = json!({"type": "ExternalName", "externalName": "things.example.org."});
+    client
+        .create(services, json!({"metadata": {"name": "things"}, "spec": spec}))
+        .await;
+    until("the request arrives", async || {
+        client.get(THINGS).await.1["path"] == THINGS
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
