@@ -65,8 +65,12 @@ pub(crate) async fn change_object(
     let warnings = writer.warnings.len();
     let mut attempts = Attempts::new(state, resource, namespace, name, !writer.dry_run).await?;
     loop {
-        writer.warnings.truncate(warnings);
-        let mut existing = match attempts.step().await? {
+        let step = attempts.step().await?;
+        // Only the warnings of the last attempt are kept.
+        if matches!(step, Step::Start(_)) {
+            writer.warnings.truncate(warnings);
+        }
+        let mut existing = match step {
             Step::Done(outcome) => return outcome,
             Step::Start(Some(existing)) => existing,
             Step::Start(None) => {

@@ -1,6 +1,6 @@
 //! Admission policies in CEL.
 
-use crate::cluster::{ADMISSION, Client, Cluster, eventually, until as until_true};
+use crate::cluster::{ADMISSION, Client, Cluster, MAPS, eventually, until as until_true};
 use crate::custom::{self, TOYS, converted_toys, define, schemaless_toys, toys_in_two_versions};
 use crate::webhook_server::WebhookServer;
 use anyhow::ensure;
@@ -255,4 +255,38 @@ async fn policies_see_a_whole_float_of_a_request_as_a_double() {
     let is_labelled = |_: u16, toy: &Value| toy["metadata"]["labels"]["type"] == "double";
     let created = client.post_until(TOYS, float, is_labelled).await.1;
     assert_eq!(created["spec"], json!({"size": 1}));
+}
+
+/// Creates a policy that checks `expression` for all writes of `resource`, and binds it with `action`.
+async fn check_writes(client: &Client, resource: &str, expression: &str, action: &str) {
+    let rule =
+        json!({"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": [resource]});
+    let policy = json!({"metadata": {"name": "check"}, "spec": {"matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": expression}]}});
+    client
+        .create(&format!("{ADMISSION}/validatingadmissionpolicies"), policy)
+        .await;
+    let binding = json!({"metadata": {"name": "check"}, "spec": {"policyName": "check", "validationActions": [action]}});
+    client
+        .create(&format!("{ADMISSION}/validatingadmissionpolicybindings"), binding)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_changes_nothing_still_gets_its_warnings() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    client.create_named(MAPS, "a").await;
+    // A write starts from the cached object only if the cache has it.
+    assert_eq!(client.get(MAPS).await.0, 200);
+    check_writes(&client, "configmaps", "false", "Warn").await;
+    let path = format!("{MAPS}/a");
+    until_true("an empty patch is warned", async || {
+        let headers = [("content-type", "application/merge-patch+json")];
+        let (_, headers, _) = client
+            .send(Method::PATCH, &path, &headers, Bytes::from("{}"))
+            .await;
+        headers.contains_key("warning")
+    })
+    .await;
 }
