@@ -10,7 +10,7 @@ pub mod validating;
 
 use super::expressions::{BUDGET, Expression, ExpressionError, Inputs, MatchConditions};
 use super::review::{Matched, Review};
-use super::selection::{Equivalents, Matcher, is_exempt};
+use super::selection::{Equivalents, Matcher, is_exempt_from_policies};
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::env;
 use apiserver_objects_core::label_selector::LabelSelector;
@@ -172,7 +172,7 @@ impl Policy {
         let group = review.resource.gvr.group.as_str();
         let is_review =
             matches!(group, "authentication.k8s.io" | "authorization.k8s.io") && !review.resource.custom;
-        if self.bindings.is_empty() || is_exempt(review.kind) || is_review {
+        if self.bindings.is_empty() || is_exempt_from_policies(review.resource) || is_review {
             return Ok(None);
         }
         self.matcher.matches(review, context.equivalents)

@@ -8,7 +8,7 @@ use super::review::{Matched, Review};
 use apiserver_objects_core::label_selector::LabelSelector;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
-use apiserver_objects_core::{GroupResource, GroupVersionKind, tree};
+use apiserver_objects_core::{GroupResource, tree};
 use jsontree::Value;
 use kubeview::admissionregistration_v1::{MatchResources, MutatingWebhook, NamedRuleWithOperations};
 use kubeview::{List, View};
@@ -206,8 +206,12 @@ fn any(items: &[String], wanted: &str) -> bool {
     items.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Webhook and policy configurations are exempt from webhooks and policies, so that a bad one can
-/// always be removed.
-pub(super) fn is_exempt(kind: &GroupVersionKind) -> bool {
-    kind.group == "admissionregistration.k8s.io"
+/// Webhooks see neither their own configurations nor policies, so that a bad one can always be removed.
+pub(super) fn is_exempt_from_webhooks(resource: &Resource) -> bool {
+    resource.gvr.group == "admissionregistration.k8s.io" && !resource.custom
+}
+
+/// Policies don't see policies and their bindings. They do see the configurations of webhooks.
+pub(super) fn is_exempt_from_policies(resource: &Resource) -> bool {
+    is_exempt_from_webhooks(resource) && !resource.kind.ends_with("WebhookConfiguration")
 }

@@ -5,7 +5,7 @@
 
 use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions};
 use super::review::{Matched, Review};
-use super::selection::{Equivalents, Matcher, is_exempt};
+use super::selection::{Equivalents, Matcher, is_exempt_from_webhooks};
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::env;
 use apiserver_objects_core::field_validation::parse_json;
@@ -80,7 +80,7 @@ impl Webhook {
         review: &Review<'_>,
         equivalents: Equivalents<'_>,
     ) -> Result<Option<Matched>, ApiError> {
-        if is_exempt(review.kind) {
+        if is_exempt_from_webhooks(review.resource) {
             return Ok(None);
         }
         self.matcher.matches(review, equivalents)

@@ -290,3 +290,21 @@ async fn a_write_that_changes_nothing_still_gets_its_warnings() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_guards_webhook_configurations_but_not_itself() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    check_writes(
+        &client,
+        "*",
+        "request.resource.group != 'admissionregistration.k8s.io'",
+        "Deny",
+    )
+    .await;
+    let path = format!("{ADMISSION}/validatingwebhookconfigurations");
+    let named = |name: &str| json!({"metadata": {"name": name}});
+    client.post_until(&path, named, |code, _| code == 422).await;
+    let binding = format!("{ADMISSION}/validatingadmissionpolicybindings/check");
+    assert_eq!(client.delete(&binding).await.0, 200);
+}
