@@ -267,7 +267,9 @@ impl<'a> Run<'a> {
         let found = match &operand {
             Value::Map(map) => map.field(&select.field),
             Value::Object(object) => object.fields.get(&select.field).cloned().map(Ok),
-            _ => return Err(EvalError::no_such_overload()),
+            Value::List(_) => return Err(EvalError::new("unsupported index type 'string' in list")),
+            // `null` and scalars have no fields, so `has` is false for them.
+            _ => None,
         };
         match found {
             found if select.test => Ok(Value::Bool(found.is_some())),

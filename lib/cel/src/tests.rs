@@ -97,6 +97,14 @@ fn kubernetes_own_types() {
 }
 
 #[test]
+fn null_and_scalars_have_no_fields() {
+    holds(&[
+        "!has(self.none.a) && !has(self.n.a)",
+        "self.none.?a.orValue(1) == 1 && self.none[?'a'].orValue(1) == 1",
+    ]);
+}
+
+#[test]
 fn a_missing_overload_is_told_from_other_failures() {
     let object = json!({"name": "a"});
     let env = Env::new().variable("self", Type::Dyn);
@@ -113,6 +121,8 @@ fn a_missing_overload_is_told_from_other_failures() {
 fn failures_are_worded_as_upstream() {
     for (source, message) in [
         ("self.missing.a", "no such key: missing"),
+        ("self.none.a", "no such key: a"),
+        ("self.none['a']", "no such key: a"),
         ("self.list[7]", "index out of bounds: 7"),
         ("1 / 0", "division by zero"),
         ("9223372036854775807 + 1", "integer overflow"),

@@ -286,7 +286,7 @@ fn index<'a>(value: &Value<'a>, by: &Value<'a>) -> Result<Option<Outcome<'a>>, E
             Value::String(name) => Ok(object.fields.get(&**name).cloned().map(Ok)),
             _ => Err(EvalError::no_such_overload()),
         },
-        _ => Err(EvalError::no_such_overload()),
+        _ => Ok(None),
     }
 }
 
