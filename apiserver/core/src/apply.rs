@@ -98,7 +98,8 @@ fn remove_malformed_times(object: &mut Value) {
     }
 }
 
-fn take_managed_fields(object: &mut Value) -> Option<Value> {
+/// Removes an object's `managedFields`, and returns them.
+pub fn take_managed_fields(object: &mut Value) -> Option<Value> {
     Object::edit(object).metadata().remove(ObjectMeta::MANAGED_FIELDS)
 }
 

@@ -22,6 +22,12 @@ pub(crate) enum Ownership {
     Done,
 }
 
+impl Ownership {
+    pub(crate) fn is_done(&self) -> bool {
+        matches!(self, Self::Done)
+    }
+}
+
 /// Records the writer's field manager as the owner of the fields that it changed, and of the
 /// dropped `blanks`.
 pub(crate) fn request(

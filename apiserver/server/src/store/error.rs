@@ -7,6 +7,7 @@ use support::shortcut::SendError;
 use tonic::{Code, ConnectError, Status};
 
 const NO_LEADER: &str = "etcdserver: no leader";
+const TOO_LARGE: &str = "etcdserver: request is too large";
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum StoreError {
@@ -16,8 +17,9 @@ pub(crate) enum StoreError {
     /// The store hasn't reached the requested revision yet.
     #[error("the requested revision is in the future")]
     Future,
+    /// Contains the text that clients know from kube-apiserver.
     #[error("the value is too large for the store")]
-    TooLarge,
+    TooLarge(String),
     #[error(
         "the store is full (database space exceeded); delete objects, or give the store more disk space or a higher --store-quota"
     )]
@@ -51,11 +53,17 @@ impl StoreError {
 impl From<Status> for StoreError {
     fn from(status: Status) -> Self {
         let text = status.message();
+        let too_large = || Self::TooLarge(TOO_LARGE.to_owned());
         match status.code() {
             Code::OutOfRange if text.contains("compacted") => Self::Compacted,
             Code::OutOfRange if text.contains("future revision") => Self::Future,
-            Code::InvalidArgument if text.contains("request is too large") => Self::TooLarge,
-            Code::OutOfRange if text.contains("message length too large") => Self::TooLarge,
+            Code::InvalidArgument if text.contains("request is too large") => too_large(),
+            Code::OutOfRange if text.contains("message length too large") => too_large(),
+            // gRPC refuses a much larger request before the store sees it. Upstream's client doesn't send it.
+            Code::ResourceExhausted if text.contains("larger than max") => {
+                let why = text.replace("grpc: received", "trying to send");
+                Self::TooLarge(format!("rpc error: code = ResourceExhausted desc = {why}"))
+            }
             Code::ResourceExhausted if text.contains("database space exceeded") => Self::Full,
             _ if is_transient(&status) => Self::Unavailable(text.to_owned()),
             _ => Self::Rejected(text.to_owned()),
@@ -71,7 +79,7 @@ impl From<StoreError> for ApiError {
                 Self::expired("The provided from parameter is too old to display a consistent list result.")
             }
             StoreError::Future => Self::timeout("Too large resource version", 1),
-            StoreError::TooLarge => Self::request_entity_too_large("etcdserver: request is too large"),
+            StoreError::TooLarge(why) => Self::request_entity_too_large(why),
             StoreError::Unavailable(why) => Self::service_unavailable(format!("store unavailable: {why}")),
             StoreError::ForeignData(_) => {
                 Self::service_unavailable("the store holds another API server's data")

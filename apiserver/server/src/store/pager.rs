@@ -36,7 +36,9 @@ impl Pager {
             let keys = self.keys.min(most);
             let max_bytes = if keys > 1 { MAX_BYTES } else { MAX_MESSAGE_BYTES };
             match store.list_within(start, end, keys, revision, max_bytes).await {
-                Err(StoreError::TooLarge) if keys > 1 => self.keys = (keys / STEP).clamp(1, FIRST_KEYS / 4),
+                Err(StoreError::TooLarge(_)) if keys > 1 => {
+                    self.keys = (keys / STEP).clamp(1, FIRST_KEYS / 4)
+                }
                 Err(error) => return Err(error),
                 Ok(page) => {
                     let bytes: usize = page.items.iter().map(|stored| stored.value.len()).sum();

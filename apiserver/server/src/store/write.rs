@@ -219,7 +219,8 @@ impl StoreClient {
             });
             let written = traced("etcdserverpb.KV/Txn", Box::pin(write)).await;
             // A full store still takes a deletion, but not together with a note.
-            if matches!(written, Err(StoreError::Full | StoreError::TooLarge)) && request.success.len() > 1 {
+            if matches!(written, Err(StoreError::Full | StoreError::TooLarge(_))) && request.success.len() > 1
+            {
                 request.success.truncate(1);
                 continue;
             }

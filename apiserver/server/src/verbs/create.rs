@@ -104,11 +104,8 @@ pub(crate) async fn create_object(
             0
         };
         let bytes = to_storage(state, &new, resource).await?;
-        let pending = Pending::new(resource, new, bytes);
-        let written = state
-            .store
-            .put(&key, &pending.stored, writer.guard(0), lease)
-            .await;
+        let mut pending = Pending::new(resource, new, bytes, ownership.is_done());
+        let written = pending.put(state, &key, writer.guard(0), lease).await;
         match written {
             Ok(Put::Done { revision }) => {
                 writer.warnings.extend(warnings);

@@ -203,7 +203,7 @@ async fn force(
     let marked = match state.store.put(key, &bytes, guard, existing.lease).await {
         Ok(Put::Done { revision }) => revision,
         // A lack of room must not prevent a deletion.
-        Err(StoreError::Full | StoreError::TooLarge) => existing.revision,
+        Err(StoreError::Full | StoreError::TooLarge(_)) => existing.revision,
         Ok(Put::Conflict(found)) => return Ok(Attempt::Conflict(found)),
         Err(error) => return Ok(Attempt::Failed(error.into())),
     };

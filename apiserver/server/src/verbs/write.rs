@@ -148,6 +148,7 @@ async fn change_from(
     let old = &existing.value;
     let revision = existing.revision;
     let next = change(Some(old))?;
+    let needs_owners = next.ownership.is_done();
     let (mut new, reserved) = prepare(state, resource, writer, next, old).await?;
     if deletion::is_released(&new, resource) {
         if writer.dry_run {
@@ -172,7 +173,7 @@ async fn change_from(
         return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
     }
     let bytes = to_storage(state, &new, resource).await?;
-    let pending = Pending::new(resource, new, bytes);
+    let mut pending = Pending::new(resource, new, bytes, needs_owners);
     // The old tree is dropped too, unless the new one is kept.
     let old = Some(existing.value.take()).filter(|_| pending.tree().is_some());
     // An updated Event gets a new lease, so its TTL starts again.
@@ -181,10 +182,7 @@ async fn change_from(
     } else {
         state.event_leases.lease(&state.store).await?
     };
-    let put = state
-        .store
-        .put(key, &pending.stored, writer.guard(revision), lease)
-        .await;
+    let put = pending.put(state, key, writer.guard(revision), lease).await;
     Ok(match put {
         Ok(Put::Done { revision }) => {
             if let Some(old) = &old {

@@ -1,12 +1,13 @@
 //! The object that a write returns.
 
 use super::get::is_plain;
-use crate::cache::with_resource_version;
+use crate::cache::{stored_bytes, with_resource_version};
 use crate::call::{Call, object_response};
 use crate::http::{Encoding, Response, bytes_response};
 use crate::objects::{set_resource_version, to_served_version};
 use crate::state::State;
-use apiserver_core::{ApiError, Resource};
+use crate::store::{Guard, Put, StoreError, term_first};
+use apiserver_core::{ApiError, Resource, apply};
 use bytes::Bytes;
 use http::StatusCode;
 use jsontree::Value;
@@ -24,20 +25,52 @@ pub(crate) enum Written {
 
 /// What a write keeps of an object while it waits for the store.
 pub(super) struct Pending {
-    pub stored: Vec<u8>,
+    stored: Vec<u8>,
     tree: Option<Value>,
+    /// Whether `managedFields` must be stored. An apply depends on them.
+    needs_owners: bool,
 }
 
 impl Pending {
     /// `stored` is the serialization of `object` for the store.
-    pub(super) fn new(resource: &Resource, mut object: Value, stored: Vec<u8>) -> Self {
+    pub(super) fn new(resource: &Resource, mut object: Value, stored: Vec<u8>, needs_owners: bool) -> Self {
         let needs_tree = add_defaults(&mut object, resource)
             || resource.needs_conversion()
             || crate::services::is_service(resource);
         Self {
             stored,
             tree: needs_tree.then_some(object),
+            needs_owners,
         }
+    }
+
+    /// Writes the object. As upstream, one that is too large for the store is tried without `managedFields`.
+    pub(super) async fn put(
+        &mut self,
+        state: &State,
+        key: &str,
+        guard: Guard<'_>,
+        lease: i64,
+    ) -> Result<Put, StoreError> {
+        loop {
+            match state.store.put(key, &self.stored, guard, lease).await {
+                Err(StoreError::TooLarge(_)) if !self.needs_owners && self.drop_owners() => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Removes `managedFields`. Returns whether there were any.
+    fn drop_owners(&mut self) -> bool {
+        let mut stored = jsontree::parse_lazily(&self.stored).unwrap_or_default();
+        if apply::take_managed_fields(&mut stored).is_none() {
+            return false;
+        }
+        self.stored = term_first(&stored).unwrap_or_else(|| stored_bytes(&stored));
+        if let Some(tree) = &mut self.tree {
+            apply::take_managed_fields(tree);
+        }
+        true
     }
 
     /// The tree of an object that a read wouldn't return as it is stored, or of a Service.

@@ -248,3 +248,29 @@ async fn protobuf_bodies_are_read_as_generated_clients_send_them() {
     assert_eq!(status.as_u16(), 200, "{body:?}");
     assert_eq!(client.get(&path).await.0, 404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_loses_its_owners_if_it_fits_only_without_them() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let keys = |count| (0..count).map(|key| (format!("{key:0>200}"), json!("")));
+    let map = |name: &str, count| {
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name},
+            "data": Value::from_iter(keys(count))})
+    };
+    // With their owners, the first exceeds the store's limit, and the second that of gRPC too.
+    for (name, count) in [("large", 4200), ("larger", 6000)] {
+        let created = client.create(MAPS, map(name, count)).await;
+        assert!(created["metadata"].get("managedFields").is_none());
+        assert!(created == client.get(&format!("{MAPS}/{name}")).await.1);
+    }
+    let path = format!("{MAPS}/grown");
+    client.create(MAPS, map("grown", 1)).await;
+    let apply = format!("{path}?fieldManager=me");
+    let grown = map("grown", 4200);
+    let applied = client.typed(Method::PATCH, &apply, "application/apply-patch+yaml", &grown);
+    assert_eq!(applied.await.0, 413);
+    let (code, patched) = client.merge(&path, &grown).await;
+    assert_eq!((code, patched["metadata"].get("managedFields")), (200, None));
+    assert_eq!(client.post(MAPS, map("too-large", 11_000)).await.0, 413);
+}
