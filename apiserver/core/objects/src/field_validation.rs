@@ -192,7 +192,9 @@ fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), A
             quote(&api_version),
         )));
     }
-    if !given_version.is_empty() && given_version != api_version {
+    // The core group may be spelt out, as in `/v1`.
+    let is_core = expected.group.is_empty() && given_version.strip_prefix('/') == Some(&*api_version);
+    if !given_version.is_empty() && given_version != api_version && !is_core {
         return Err(ApiError::bad_request(format!(
             "the API version in the data ({given_version}) does not match the expected API version ({api_version})"
         )));

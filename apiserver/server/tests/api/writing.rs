@@ -291,3 +291,10 @@ async fn another_uid_is_a_conflict_in_a_put_and_invalid_in_a_patch() {
     other["metadata"]["resourceVersion"] = json!("1");
     assert_eq!(client.merge(&path, &other).await.0, 409);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_core_group_may_be_spelt_out() {
+    let cluster = Cluster::start().await;
+    let map = json!({"apiVersion": "/v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
+    assert_eq!(cluster.client().create(MAPS, map).await["apiVersion"], "v1");
+}
