@@ -20,12 +20,33 @@ pub(crate) enum WebhookError {
     Credentials(anyhow::Error),
     #[error("Post {0}")]
     NoResponse(FailedRequest),
-    #[error("the server could not find the requested resource")]
-    NotFound,
-    #[error("an error on the server ({1:?}) has prevented the request from succeeding: status {0}")]
+    #[error("{}", refusal(*.0, .1))]
     Status(StatusCode, String),
     #[error("failed to decode the response: {0}")]
     Decode(#[from] jsontree::Error),
+}
+
+/// Describes a response with an error status. The text begins as in client-go (`NewGenericServerResponse`).
+fn refusal(status: StatusCode, body: &str) -> String {
+    let summary = match status.as_u16() {
+        404 => return "the server could not find the requested resource".to_owned(),
+        400 => "the server rejected our request for an unknown reason",
+        401 => "the server has asked for the client to provide credentials",
+        405 => "the server does not allow this method on the requested resource",
+        409 => "the server reported a conflict",
+        422 => "the server rejected our request due to an error in our request",
+        429 => "the server has received too many requests and has asked us to try again later",
+        503 => "the server is currently unable to handle the request",
+        504 => {
+            "the server was unable to return a response in the time allotted, but may still be processing the request"
+        }
+        _ => {
+            return format!(
+                "an error on the server ({body:?}) has prevented the request from succeeding: status {status}"
+            );
+        }
+    };
+    format!("{summary}: status {status}: {body:?}")
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -95,7 +116,6 @@ pub(crate) async fn call_webhook(
     }
     match response {
         Ok(Ok((status, response))) if status.is_success() => Ok(jsontree::parse(&response)?),
-        Ok(Ok((StatusCode::NOT_FOUND, _))) => Err(WebhookError::NotFound),
         Ok(Ok((status, response))) => {
             let text = String::from_utf8_lossy(&response);
             Err(WebhookError::Status(status, text.chars().take(1024).collect()))
@@ -167,7 +187,21 @@ async fn connect(
 
 #[cfg(test)]
 mod tests {
-    use super::{CallOptions, Duration, Instant, request_paths};
+    use super::{CallOptions, Duration, Instant, StatusCode, WebhookError, request_paths};
+
+    #[test]
+    fn an_error_status_is_worded_by_its_code_and_keeps_its_body() {
+        for (status, start) in [
+            (
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "the server rejected our request",
+            ),
+            (StatusCode::INTERNAL_SERVER_ERROR, "an error on the server"),
+        ] {
+            let text = WebhookError::Status(status, "no toys".to_owned()).to_string();
+            assert!(text.starts_with(start) && text.contains("no toys"), "{text}");
+        }
+    }
 
     #[test]
     fn a_path_is_cleaned_and_its_final_slash_is_the_second_choice() {
