@@ -18,6 +18,7 @@ pub mod field_path;
 mod format;
 mod json_path;
 mod lists;
+mod metadata_defaults;
 mod pruning;
 mod rules;
 mod scale;

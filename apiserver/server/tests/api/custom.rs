@@ -392,3 +392,25 @@ async fn a_webhook_converts_between_the_versions_of_a_resource() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defaults_add_no_unknown_fields_to_embedded_metadata() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let bare = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {}});
+    let with = |metadata| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
+    let embedded = |key: &str, value| {
+        json!({"type": "object", "x-kubernetes-embedded-resource": true,
+            "x-kubernetes-preserve-unknown-fields": true, key: value})
+    };
+    let text = json!({"type": "string", "default": "a"});
+    let by_field = json!({"metadata": {"type": "object", "properties": {"name": text, "color": text}}});
+    let mut crd = schemaless_toys();
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = json!({"spec": {"type": "object",
+        "properties": {"whole": embedded("default", with(json!({"name": "a", "color": "a"}))),
+            "parts": embedded("properties", by_field)}}});
+    define(&client, crd).await;
+    let created = client.create(TOYS, toy("t", json!({"parts": bare}))).await;
+    let named = with(json!({"name": "a"}));
+    assert_eq!(created["spec"], json!({"whole": named, "parts": named}));
+}

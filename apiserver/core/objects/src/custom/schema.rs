@@ -9,6 +9,7 @@ use kubeschema::{Schema, Shape};
 use kubeview::apiextensions_v1::JSONSchemaProps as Props;
 use kubeview::{Field, List, View};
 
+use super::metadata_defaults;
 use super::rules::Rules;
 use crate::field_error::FieldPath;
 use crate::field_validation::{TypeError, normalize};
@@ -202,6 +203,7 @@ impl Compiler {
             below.transitions |= child.below.transitions;
         }
         node.below = below;
+        metadata_defaults::prune(&mut node);
         node
     }
 
