@@ -132,7 +132,9 @@ fn serve(state: &State, cache: &WatchCache) {
     });
     for (before, after) in changes {
         let served = |crd: &Option<Arc<Crd>>| {
-            let crd = crd.as_ref().filter(|crd| crd.is_established())?;
+            let crd = crd
+                .as_ref()
+                .filter(|crd| crd.is_established() && !crd.is_shadowed())?;
             Some((crd.storage_prefix(), crd.spec_id()))
         };
         let before = served(&before);

@@ -414,3 +414,30 @@ async fn defaults_add_no_unknown_fields_to_embedded_metadata() {
     let named = with(json!({"name": "a"}));
     assert_eq!(created["spec"], json!({"whole": named, "parts": named}));
 }
+
+/// Returns a schemaless CRD in a group of Kubernetes.
+fn unapproved(plural: &str, group: &str, kind: &str) -> Value {
+    let mut crd = schemaless_toys();
+    crd["metadata"] = json!({"name": format!("{plural}.{group}"),
+        "annotations": {"api-approved.kubernetes.io": "unapproved"}});
+    crd["spec"]["group"] = json!(group);
+    crd["spec"]["names"] = json!({"plural": plural, "kind": kind});
+    crd
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crd_with_a_built_in_name_leaves_the_resource_and_its_objects_alone() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let policies = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    let created = client.create_named(policies, "a").await;
+    for (plural, kind) in [("networkpolicies", "Other"), ("others", "NetworkPolicy")] {
+        define(&client, unapproved(plural, "networking.k8s.io", kind)).await;
+        let others = client.get("/apis/networking.k8s.io/v1/others").await;
+        assert_eq!(others.0, 404);
+        let path = format!("{CRDS}/{plural}.networking.k8s.io");
+        assert_eq!(client.delete(&path).await.0, 200);
+        until("the CRD is gone", async || client.get(&path).await.0 == 404).await;
+        assert_eq!(client.get(&format!("{policies}/a")).await, (200, created.clone()));
+    }
+}

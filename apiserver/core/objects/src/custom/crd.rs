@@ -267,9 +267,24 @@ impl Crd {
         self.header.spec.scope == "Namespaced"
     }
 
-    /// Returns the versions, or none until the CRD is established.
+    /// Whether the CRD has the name of a built-in resource, or a built-in kind in one of its versions.
+    /// It has no objects of its own then. Its key prefix may be that of the built-in objects.
+    pub fn is_shadowed(&self) -> bool {
+        let spec = &self.header.spec;
+        let names = self.names();
+        kubeschema::discovery()
+            .resources()
+            .any(|(group, version, built_in)| {
+                let has_version = || spec.versions.iter().any(|own| own.name == version);
+                spec.group == group
+                    && (names.plural == built_in.name || (names.kind == built_in.kind && has_version()))
+            })
+    }
+
+    /// Returns the versions, or none unless the CRD is established and not shadowed.
     pub(crate) fn established_versions(self: &Arc<Self>) -> impl Iterator<Item = CustomVersion> {
-        let all = (0..self.header.spec.versions.len()).filter(|_| self.is_established());
+        let is_served = self.is_established() && !self.is_shadowed();
+        let all = (0..self.header.spec.versions.len()).filter(move |_| is_served);
         all.map(|at| CustomVersion {
             definition: Arc::clone(self),
             at,

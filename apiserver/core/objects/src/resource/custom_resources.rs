@@ -8,7 +8,7 @@ use crate::custom::{Crd, CustomVersion};
 use crate::group_resource::GroupVersionResource;
 
 impl Crd {
-    /// Returns one resource for each served version, or none until the CRD is established.
+    /// Returns one resource for each served version, or none unless the CRD is established and not shadowed.
     pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
         self.established_versions()
             .filter(CustomVersion::is_served)
@@ -16,8 +16,8 @@ impl Crd {
             .collect()
     }
 
-    /// Returns the resource of the storage version, even if it isn't served, or `None` until the
-    /// CRD is established.
+    /// Returns the resource of the storage version, even if it isn't served, or `None` unless the
+    /// CRD is established and not shadowed.
     pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
         self.established_versions()
             .find(|version| version.kind() == version.storage_kind())
