@@ -24,6 +24,12 @@ const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 const RAW_EXTENSION: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
 const RESOURCE_LIST: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList";
+const BUILT_IN_PREFIXES: [&str; 4] = [
+    "io.k8s.api.",
+    "io.k8s.apimachinery.pkg.",
+    "io.k8s.apiextensions-apiserver.pkg.",
+    "io.k8s.kube-aggregator.pkg.",
+];
 
 /// OpenAPI schema definitions by name.
 #[derive(Default)]
@@ -219,7 +225,10 @@ pub(super) fn definition_name(gvk: &GroupVersionKind) -> String {
         None => {
             let mut parts: Vec<&str> = gvk.group.split('.').collect();
             parts.reverse();
-            format!("{}.{}.{}", parts.join("."), gvk.version, gvk.kind)
+            let name = format!("{}.{}.{}", parts.join("."), gvk.version, gvk.kind);
+            // A group such as `core.api.k8s.io` must not replace built-in definitions. The suffix is upstream's.
+            let is_reserved = BUILT_IN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            if is_reserved { format!("{name}_v2") } else { name }
         }
     }
 }

@@ -1,8 +1,7 @@
 //! An OpenAPI v2 document as protobuf: the `openapi.v2.Document` message of gnostic.
 //!
 //! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here
-//! are omitted. Free-form values (`default`, extensions) must be YAML strings, and are written as
-//! JSON, which is valid YAML.
+//! are omitted. Free-form values (`default`, extensions) are YAML strings.
 
 use jsontree::{Map, Value};
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -93,7 +92,9 @@ fn named(out: &mut Vec<u8>, number: u32, name: &str, value: impl FnOnce(&mut Vec
 
 /// Writes gnostic's `Any` message, which has the value as YAML in field 2.
 fn any(out: &mut Vec<u8>, value: &Value) {
-    bytes(out, 2, value.to_string().as_bytes());
+    // JSON is valid YAML too.
+    let text = yaml::to_string(value).unwrap_or_else(|_| value.to_string());
+    bytes(out, 2, text.as_bytes());
 }
 
 fn extensions(out: &mut Vec<u8>, number: u32, map: &Object) {

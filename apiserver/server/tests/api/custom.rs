@@ -441,3 +441,23 @@ async fn a_crd_with_a_built_in_name_leaves_the_resource_and_its_objects_alone() 
         assert_eq!(client.get(&format!("{policies}/a")).await, (200, created.clone()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crd_replaces_no_built_in_definition_of_openapi() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, unapproved("pods", "core.api.k8s.io", "Pod")).await;
+    assert_eq!(client.get("/apis/core.api.k8s.io/v1/pods").await.0, 200);
+    let (_, document) = client.get("/openapi/v2").await;
+    let group = |name: &str| &document["definitions"][name]["x-kubernetes-group-version-kind"][0]["group"];
+    assert_eq!(group("io.k8s.api.core.v1.Pod"), "");
+    assert_eq!(group("io.k8s.api.core.v1.Pod_v2"), "core.api.k8s.io");
+    let accept = [(
+        "accept",
+        "application/com.github.proto-openapi.spec.v2@v1.0+protobuf",
+    )];
+    let (_, _, encoded) = client
+        .send(Method::GET, "/openapi/v2", &accept, Bytes::new())
+        .await;
+    assert!(String::from_utf8_lossy(&encoded).contains("- group: core.api.k8s.io\n"));
+}
