@@ -392,3 +392,72 @@ async fn a_webhook_converts_between_the_versions_of_a_resource() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defaults_add_no_unknown_fields_to_embedded_metadata() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let bare = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {}});
+    let with = |metadata| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
+    let embedded = |key: &str, value| {
+        json!({"type": "object", "x-kubernetes-embedded-resource": true,
+            "x-kubernetes-preserve-unknown-fields": true, key: value})
+    };
+    let text = json!({"type": "string", "default": "a"});
+    let by_field = json!({"metadata": {"type": "object", "properties": {"name": text, "color": text}}});
+    let mut crd = schemaless_toys();
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = json!({"spec": {"type": "object",
+        "properties": {"whole": embedded("default", with(json!({"name": "a", "color": "a"}))),
+            "parts": embedded("properties", by_field)}}});
+    define(&client, crd).await;
+    let created = client.create(TOYS, toy("t", json!({"parts": bare}))).await;
+    let named = with(json!({"name": "a"}));
+    assert_eq!(created["spec"], json!({"whole": named, "parts": named}));
+}
+
+/// Returns a schemaless CRD in a group of Kubernetes.
+fn unapproved(plural: &str, group: &str, kind: &str) -> Value {
+    let mut crd = schemaless_toys();
+    crd["metadata"] = json!({"name": format!("{plural}.{group}"),
+        "annotations": {"api-approved.kubernetes.io": "unapproved"}});
+    crd["spec"]["group"] = json!(group);
+    crd["spec"]["names"] = json!({"plural": plural, "kind": kind});
+    crd
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crd_with_a_built_in_name_leaves_the_resource_and_its_objects_alone() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let policies = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    let created = client.create_named(policies, "a").await;
+    for (plural, kind) in [("networkpolicies", "Other"), ("others", "NetworkPolicy")] {
+        define(&client, unapproved(plural, "networking.k8s.io", kind)).await;
+        let others = client.get("/apis/networking.k8s.io/v1/others").await;
+        assert_eq!(others.0, 404);
+        let path = format!("{CRDS}/{plural}.networking.k8s.io");
+        assert_eq!(client.delete(&path).await.0, 200);
+        until("the CRD is gone", async || client.get(&path).await.0 == 404).await;
+        assert_eq!(client.get(&format!("{policies}/a")).await, (200, created.clone()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crd_replaces_no_built_in_definition_of_openapi() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, unapproved("pods", "core.api.k8s.io", "Pod")).await;
+    assert_eq!(client.get("/apis/core.api.k8s.io/v1/pods").await.0, 200);
+    let (_, document) = client.get("/openapi/v2").await;
+    let group = |name: &str| &document["definitions"][name]["x-kubernetes-group-version-kind"][0]["group"];
+    assert_eq!(group("io.k8s.api.core.v1.Pod"), "");
+    assert_eq!(group("io.k8s.api.core.v1.Pod_v2"), "core.api.k8s.io");
+    let accept = [(
+        "accept",
+        "application/com.github.proto-openapi.spec.v2@v1.0+protobuf",
+    )];
+    let (_, _, encoded) = client
+        .send(Method::GET, "/openapi/v2", &accept, Bytes::new())
+        .await;
+    assert!(String::from_utf8_lossy(&encoded).contains("- group: core.api.k8s.io\n"));
+}
