@@ -91,23 +91,6 @@ pub fn check_no_uid(object: &Value, resource: &Resource) -> Result<(), ApiError>
     ))
 }
 
-/// Checks the UID of a patched object. Only in a PUT is a UID a precondition. A patch tries to change it.
-///
-/// # Errors
-/// Returns 422 for another UID. With another resource version too, [`begin_update`] reports a conflict instead.
-pub fn check_patched_uid(new: &Value, old: &Value, resource: &Resource) -> Result<(), ApiError> {
-    let uid = tree::uid(new);
-    if uid.is_empty() || uid == tree::uid(old) {
-        return Ok(());
-    }
-    let version = tree::resource_version(new);
-    if !matches!(version, "" | "0") && version != tree::resource_version(old) {
-        return Ok(());
-    }
-    let error = FieldError::invalid(&FieldPath::new("metadata.uid"), uid, "field is immutable");
-    Err(resource.invalid(tree::name(old), &[error]))
-}
-
 /// Sets the name from `generateName` if there is no name. Returns whether it did.
 pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
     let base = Object::new(object).metadata().generate_name();

@@ -28,12 +28,6 @@ pub(crate) struct Evictor {
     pub(crate) permits: Arc<Semaphore>,
 }
 
-/// Whether a write has failed because the pod with its UID no longer exists. For a patch, that UID is invalid.
-fn is_gone(status: &kube::core::Status) -> bool {
-    let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    matches!(status.code, 404 | 409) || causes.any(|cause| cause.field == "metadata.uid")
-}
-
 impl Evictor {
     /// Evicts `victims` from `node` for `pod`, one at a time. Stops if the lease is lost.
     /// Returns whether all of them were seen terminating.
@@ -46,7 +40,7 @@ impl Evictor {
             match self.leadership.fenced(write).await {
                 Ok(Ok(())) => self.events.preempted(victim, &pod, &node),
                 // The victim is gone, or another pod has its name.
-                Ok(Err(kube::Error::Api(status))) if is_gone(&status) => {}
+                Ok(Err(kube::Error::Api(status))) if status.code == 404 || status.code == 409 => {}
                 Ok(Err(error)) => {
                     tracing::warn!(
                         pod = pod.key,

@@ -8,7 +8,7 @@ use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
-use apiserver_core::{ApiError, Resource, metadata};
+use apiserver_core::{ApiError, Resource};
 use jsontree::Value;
 use kubeview::{Object, View};
 
@@ -35,9 +35,8 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
             return Err(ApiError::not_found(&group_resource, &name));
         }
         let mut next = patcher.next(current, resource, &view, &mut warnings)?;
-        match current {
-            Some(current) => metadata::check_patched_uid(&next.object, current, resource)?,
-            None => set_name(&mut next.object, &name)?,
+        if current.is_none() {
+            set_name(&mut next.object, &name)?;
         }
         Ok(next)
     };

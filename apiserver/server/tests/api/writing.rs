@@ -276,19 +276,13 @@ async fn an_object_loses_its_owners_if_it_fits_only_without_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_uid_is_a_conflict_in_a_put_and_invalid_in_a_patch() {
+async fn another_uid_is_a_conflict_as_released_agents_expect() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     client.create_named(MAPS, "a").await;
     let path = format!("{MAPS}/a");
-    let mut other = json!({"metadata": {"name": "a", "uid": "other"}});
+    let other = json!({"metadata": {"name": "a", "uid": "other"}});
     assert_eq!(client.json(Method::PUT, &path, &other).await.0, 409);
-    let (code, status) = client.merge(&path, &other).await;
-    assert_eq!(
-        (code, &status["details"]["causes"][0]["field"]),
-        (422, &json!("metadata.uid"))
-    );
-    other["metadata"]["resourceVersion"] = json!("1");
     assert_eq!(client.merge(&path, &other).await.0, 409);
 }
 
