@@ -6,10 +6,10 @@ mod tables;
 
 pub(crate) use decode::decode_body;
 pub(crate) use render::{
-    PLAIN, api_error_response, document_response, error_response, list_response, object_response,
+    PLAIN, api_error_response, document_response, encoder_of, error_response, list_response, object_response,
     value_response,
 };
-pub(crate) use tables::{table, table_of_one, table_options};
+pub(crate) use tables::{cells, table, table_of_one, table_options};
 
 use crate::http::{Accepted, Peer};
 use crate::user::UserInfo;

@@ -255,7 +255,10 @@ async fn created(response: &mut Response) -> Result<Option<Created>, ApiError> {
     }
     let collected = response.body_mut().collect().await;
     let body = collected.map_err(ApiError::internal)?.to_bytes();
-    let object = serde_json::from_slice::<Object>(&body).ok();
+    let object: Option<Object> = match kubeschema::protobuf::decode(&body) {
+        Ok((_, object)) => jsontree::from_value(object).ok(),
+        Err(_) => serde_json::from_slice(&body).ok(),
+    };
     *response.body_mut() = full(body);
     Ok(object.map(|object| object.metadata))
 }

@@ -17,7 +17,7 @@ use crate::admission_settings::AdmissionSettings;
 use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
-use crate::cache::{Accounting, Caches, Decoding, WatchCache};
+use crate::cache::{Accounting, Caches, Decoding, Messages, WatchCache};
 use crate::config::{ApiServerConfig, Budgets};
 use crate::revocation::Revocations;
 use crate::store::{EventLeases, StoreClient};
@@ -50,6 +50,7 @@ pub(crate) struct State {
     pub env: Env,
     pub store: Arc<StoreClient>,
     pub caches: Arc<Caches>,
+    pub messages: Arc<Messages>,
     pub budget: Option<Arc<Budget>>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
@@ -106,7 +107,11 @@ impl State {
         let accounting = budget.as_ref().map_or_else(Accounting::default, |budget| {
             Accounting::new(budget.ledger(Pool::Objects), budget.settings().memory_bytes)
         });
+        let memory_bytes = budget
+            .as_ref()
+            .map_or(u64::MAX, |budget| budget.settings().memory_bytes);
         Self {
+            messages: Arc::new(Messages::new(memory_bytes)),
             budget,
             caches: Arc::new(Caches::new(
                 Arc::clone(&store),

@@ -12,6 +12,7 @@ mod list_body;
 mod pace;
 mod past;
 mod patch;
+mod protobuf_list;
 mod quota;
 mod selection;
 mod store_list;

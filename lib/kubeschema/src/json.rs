@@ -3,11 +3,10 @@
 /// Serializes a JSON value with the escapes of Go's `json.Marshal`. kube-controller-manager compares the data
 /// of ControllerRevisions byte for byte with what it has serialized itself.
 pub fn to_go_string(value: &dyn std::fmt::Display) -> String {
-    let mut text = String::new();
-    for c in value.to_string().chars() {
-        match c {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
-            c => text.push(c),
+    let mut text = value.to_string();
+    for c in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        if text.contains(c) {
+            text = text.replace(c, &format!("\\u{:04x}", u32::from(c)));
         }
     }
     text

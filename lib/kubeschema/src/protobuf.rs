@@ -1,4 +1,4 @@
-//! Converts between Kubernetes protobuf (the `k8s\0` envelope and its messages) and JSON values,
+//! Converts between Kubernetes protobuf (the `k8s\0` envelope and its messages) and JSON,
 //! using the schema table.
 //!
 //! Follows apimachinery `pkg/runtime/serializer/protobuf` (1.36). [`decode`] returns the JSON that a Go
@@ -12,10 +12,12 @@ mod encode;
 mod envelope;
 mod reader;
 mod scalars;
+mod text;
 mod writer;
 
 pub use envelope::{
-    Unknown, decode, decode_as, encode, encode_as, encode_watch_event, is_protobuf, open, seal,
+    CLOSING, Encoder, Unknown, decode, decode_as, encode, encode_as, is_protobuf, item_opening, open, seal,
+    watch_frame,
 };
 
 /// Nesting limit of messages; the same as serde_json's limit for values.

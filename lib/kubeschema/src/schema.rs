@@ -169,6 +169,8 @@ pub struct Field {
     /// The default of a key field in a list of type `map`.
     /// An item that omits the field is keyed by this value.
     pub default: Option<Value>,
+    /// The field's number in the type's own message, or 0 if it isn't in that message.
+    pub(crate) number: u32,
 }
 
 impl Field {
@@ -181,6 +183,7 @@ impl Field {
             strategy: Strategy::default(),
             merge_key: None,
             default: None,
+            number: 0,
         }
     }
 }
@@ -217,13 +220,15 @@ pub struct TypeDef {
     pub resource: bool,
     /// The discriminated unions, as in the `x-kubernetes-unions` extension.
     pub unions: Vec<Value>,
+    /// Whether `wire` has an embedded message.
+    pub(crate) has_inline: bool,
     /// For each [`bucket`], an index of `fields` before which no name is in that bucket.
     pub(crate) starts: [u8; 32],
 }
 
 #[inline]
-fn bucket(name: &str) -> usize {
-    let first = name.bytes().next().map_or(0, usize::from);
+fn bucket(name: &[u8]) -> usize {
+    let first = name.first().copied().map_or(0, usize::from);
     name.len().wrapping_mul(9).wrapping_add(first) % 32
 }
 
@@ -231,18 +236,37 @@ impl TypeDef {
     /// Speeds up [`Self::field`]. The fields mustn't change afterwards.
     pub(crate) fn index_fields(&mut self) {
         for (at, field) in self.fields.iter().enumerate().rev() {
-            self.starts[bucket(&field.json)] = u8::try_from(at).unwrap_or(u8::MAX);
+            self.starts[bucket(field.json.as_bytes())] = u8::try_from(at).unwrap_or(u8::MAX);
+        }
+    }
+
+    /// Copies what the encoder needs from `wire`.
+    pub(crate) fn index_wire(&mut self) {
+        self.fields.iter_mut().for_each(|field| field.number = 0);
+        for wire in &self.wire {
+            match wire.target {
+                WireTarget::Field(at) => self.fields[at].number = wire.number,
+                WireTarget::Inline(_) => self.has_inline = true,
+            }
         }
     }
 
     pub fn field(&self, json: &str) -> Option<&Field> {
+        self.field_of_bytes(json.as_bytes())
+    }
+
+    #[inline]
+    pub(crate) fn field_of_bytes(&self, json: &[u8]) -> Option<&Field> {
         // Comparing for equality mostly ends at the lengths, so a short list is faster to walk
         // than to bisect.
         if self.fields.len() <= 48 {
             let rest = self.fields.get(usize::from(self.starts[bucket(json)])..)?;
-            return rest.iter().find(|field| field.json == json);
+            return rest.iter().find(|field| field.json.as_bytes() == json);
         }
-        let at = self.fields.binary_search_by(|f| f.json.as_ref().cmp(json)).ok()?;
+        let at = self
+            .fields
+            .binary_search_by(|f| f.json.as_bytes().cmp(json))
+            .ok()?;
         self.fields.get(at)
     }
 }

@@ -1,6 +1,7 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
 use super::json::{Form, Json, LARGE_BYTES};
+use super::messages::Slots;
 use super::pool::{Labels, Pool};
 use super::stored_bytes;
 use crate::ledger::{Cost, Extent};
@@ -133,6 +134,7 @@ pub(crate) struct Entry {
     decoded: OnceLock<Arc<Value>>,
     /// A Node as [`ROUTES`] reduces it, or a Pod as [`PEER`] does.
     reduction: OnceLock<Option<Box<Json>>>,
+    pub(super) messages: Slots,
 }
 
 impl Entry {
@@ -191,6 +193,7 @@ impl Entry {
             is_settled: AtomicBool::new(false),
             decoded: OnceLock::new(),
             reduction: OnceLock::new(),
+            messages: Slots::default(),
         })
     }
 

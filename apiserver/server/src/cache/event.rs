@@ -1,9 +1,10 @@
 //! A change of one object. All watchers share it.
 
 use super::json::{LARGE_BYTES, WITHOUT_MANAGED_FIELDS};
-use super::{Entry, Filter, Form};
+use super::{Entry, Filter, Form, Messages};
 use bytes::Bytes;
 use delta::{Delta, members_after_type};
+use kubeschema::protobuf::{CLOSING, Encoder, ProtobufError, watch_frame};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -36,8 +37,8 @@ impl Change {
     }
 }
 
-/// The lines of a large object, by event type, with and without `managedFields`.
-type Lines = [[OnceLock<Bytes>; 2]; 3];
+/// A large object's events by their type: the lines with and without `managedFields`, and the protobuf frame.
+type Lines = [[OnceLock<Bytes>; 3]; 3];
 
 #[derive(Debug)]
 pub(crate) struct Event {
@@ -149,6 +150,34 @@ impl Event {
         let lines = self.lines.get_or_init(Box::default);
         let line = &lines[change as usize][usize::from(form.omits_managed_fields)];
         line.get_or_init(build).clone()
+    }
+
+    /// Like [`Self::line`], for a protobuf watch stream. See [`Messages::of`] for `encoder`.
+    pub(crate) fn frame(
+        &self,
+        change: Change,
+        form: Form,
+        messages: &Messages,
+        encoder: &Encoder,
+    ) -> Result<Bytes, ProtobufError> {
+        let Some(entry) = self.shown(change) else {
+            return Ok(Bytes::new());
+        };
+        let is_shared = entry.size() >= LARGE_BYTES && form == Form::default();
+        let shared = is_shared.then(|| &self.lines.get_or_init(Box::default)[change as usize][2]);
+        if let Some(frame) = shared.and_then(OnceLock::get) {
+            return Ok(frame.clone());
+        }
+        let message = messages.of(entry, form, self.revision, encoder)?;
+        let frame = watch_frame(
+            change.name(),
+            &[&encoder.opening(message.len()), &message, CLOSING],
+        )
+        .into();
+        Ok(match shared {
+            Some(shared) => shared.get_or_init(|| frame).clone(),
+            None => frame,
+        })
     }
 }
 

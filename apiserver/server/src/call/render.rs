@@ -4,10 +4,11 @@ use super::Call;
 use crate::http::{Accepted, Encoding, Offer, Response, View, bytes_response, encode, negotiate};
 use apiserver_core::discovery::Document;
 use apiserver_core::table::{partial_list, partial_object};
-use apiserver_core::{ApiError, Resource};
+use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use http::header::{ETAG, IF_NONE_MATCH, RETRY_AFTER, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use jsontree::{Value, json};
+use kubeschema::protobuf::Encoder;
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
 
@@ -32,6 +33,18 @@ pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Re
         accepted.encoding.media_type(),
         encode(value, accepted.encoding),
     )
+}
+
+/// Returns the protobuf encoder for the objects of `resource` in `view`, if they have one.
+pub(crate) fn encoder_of(resource: &Resource, view: View) -> Option<Encoder> {
+    let kind = match view {
+        View::Object => resource.gvk(),
+        View::PartialMetadata(version) => {
+            GroupVersionKind::new("meta.k8s.io", version, "PartialObjectMetadata")
+        }
+        View::Table(_) | View::Discovery(_) => return None,
+    };
+    Encoder::new(&kind).ok()
 }
 
 pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Response {

@@ -37,6 +37,14 @@ pub(crate) fn table(resource: &Resource, objects: &[Value], metadata: Value, opt
     list_table(printer, objects, metadata, options)
 }
 
+/// Returns the cells of an object's row.
+pub(crate) fn cells(resource: &Resource, object: &Value, options: TableOptions) -> Vec<Value> {
+    match &resource.defined_by {
+        Some(version) => version.cells(object, options),
+        None => (printer_for(&resource.gvr.group, &resource.gvr.resource).cells)(object, options.now),
+    }
+}
+
 /// Builds a `Table` with one row.
 pub(crate) fn table_of_one(resource: &Resource, object: &Value, options: TableOptions) -> Value {
     let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});

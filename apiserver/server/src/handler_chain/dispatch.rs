@@ -79,12 +79,10 @@ fn offer(resource: &Resource, subresource: &str, verb: Verb) -> Offer {
         None => resource.has_verb("get"),
     };
     Offer {
-        protobuf: match (resource.custom, resource.kind.as_str()) {
-            (true, _) if subresource != "scale" => Protobuf::Never,
-            // kube-controller-manager compares a revision's data byte for byte, and only protobuf
-            // has Go's escapes.
-            (false, "ControllerRevision") => Protobuf::IfPreferred,
-            _ => Protobuf::LastResort,
+        protobuf: if resource.custom && subresource != "scale" {
+            Protobuf::Never
+        } else {
+            Protobuf::IfPreferred
         },
         table: is_readable && matches!(subresource, "" | "status" | "scale"),
         metadata: match verb {

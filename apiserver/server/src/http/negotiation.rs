@@ -61,7 +61,7 @@ impl Clause<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protobuf {
     Never,
-    /// Only if the client accepts nothing else. Objects are stored as JSON, which is therefore cheaper.
+    /// Only if the client accepts nothing else.
     LastResort,
     /// Whenever the client prefers it.
     IfPreferred,

@@ -1,7 +1,7 @@
 //! Reads one object (GET).
 
-use crate::cache::{Filter, WatchCache, with_resource_version};
-use crate::call::Call;
+use crate::cache::{Entry, Filter, Form, WatchCache, with_resource_version};
+use crate::call::{Call, encoder_of};
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::objects::{parse, to_served_version};
 use crate::state::State;
@@ -9,7 +9,9 @@ use crate::store::read_object;
 use apiserver_core::request_info::{query_value, truthy};
 use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
+use bytes::Bytes;
 use http::StatusCode;
+use kubeschema::protobuf::{Encoder, ProtobufError};
 use std::sync::Arc;
 
 pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
@@ -23,7 +25,16 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     let name = &call.info.name;
     let missing = || ApiError::not_found(&resource.group_resource(), name);
     let key = resource.key(namespace, name);
-    let plain = |json| Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
+    let plain = |entry: &Arc<Entry>| {
+        let message = |encoder: &Encoder| state.messages.of(entry, Form::default(), entry.revision, encoder);
+        Ok(plain_response(
+            call,
+            resource,
+            StatusCode::OK,
+            || entry.json(),
+            message,
+        ))
+    };
     let get = state.caches.begin_get();
     let cache = match for_get(&wanted)? {
         // The cache of a custom resource may have an earlier schema.
@@ -39,10 +50,11 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                 // The cache has checked and completed every version that it holds.
                 let cached = super::existing::cached_entry(state, resource, namespace, name);
                 if let Some(entry) = cached.filter(|entry| entry.revision == stored.mod_revision) {
-                    return plain(entry.json());
+                    return plain(&entry);
                 }
                 read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
-                return plain(with_resource_version(stored.value.into(), stored.mod_revision));
+                let json = with_resource_version(stored.value.into(), stored.mod_revision);
+                return Ok(json_response(call, resource, StatusCode::OK, &json));
             }
             parse(&stored)?
         }
@@ -55,7 +67,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
             let entry = cache.get(key.strip_prefix(&cache.prefix).unwrap_or(&key));
             let entry = entry.ok_or_else(missing)?;
             if is_plain(call, resource) {
-                return plain(entry.json());
+                return plain(&entry);
             }
             entry.value()
         }
@@ -74,10 +86,33 @@ async fn reached(state: &State, resource: &Resource, revision: u64) -> Result<Ar
     Ok(cache)
 }
 
-/// Whether the stored JSON can be sent without conversion or re-encoding.
+/// Whether the stored object is sent as it is, in JSON or protobuf.
 pub(super) fn is_plain(call: &Call, resource: &Resource) -> bool {
     call.accepted.view == View::Object
-        && call.accepted.encoding == Encoding::Json
+        && matches!(call.accepted.encoding, Encoding::Json | Encoding::Protobuf)
         && !resource.needs_conversion()
         && !resource.has_conversion_webhook()
+}
+
+/// Responds to a [plain](is_plain) request. JSON replaces a message that can't be built.
+pub(super) fn plain_response(
+    call: &Call,
+    resource: &Resource,
+    code: StatusCode,
+    json: impl FnOnce() -> Bytes,
+    message: impl FnOnce(&Encoder) -> Result<Bytes, ProtobufError>,
+) -> Response {
+    if call.accepted.encoding == Encoding::Protobuf
+        && let Some(encoder) = encoder_of(resource, View::Object)
+        && let Ok(message) = message(&encoder)
+    {
+        return bytes_response(code, Encoding::Protobuf.media_type(), encoder.seal(&message));
+    }
+    bytes_response(code, Encoding::Json.media_type(), json())
+}
+
+/// Like [`plain_response`], for an object that isn't cached.
+pub(super) fn json_response(call: &Call, resource: &Resource, code: StatusCode, json: &Bytes) -> Response {
+    let message = |encoder: &Encoder| Ok(encoder.message(json)?.into());
+    plain_response(call, resource, code, || json.clone(), message)
 }

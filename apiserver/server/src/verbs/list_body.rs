@@ -2,21 +2,22 @@
 
 use super::chunk::Chunks;
 use super::list::Listed;
+use super::protobuf_list::{Part, ProtobufList};
 use super::selection::form;
 use crate::cache::{Entry, Form};
-use crate::call::{Call, table, table_options};
+use crate::call::{Call, cells, encoder_of, table, table_options};
 use crate::clients::Client;
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::objects::{all_to_served_version, convert};
 use crate::state::State;
-use apiserver_core::table::{TableOptions, partial_list, partial_object};
+use apiserver_core::table::{IncludeObject, TableOptions, partial_list, partial_object};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::StatusCode;
 use jsontree::{Value, json};
-use kubeschema::protobuf;
+use kubeschema::protobuf::Encoder;
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
 use std::sync::Arc;
@@ -25,8 +26,6 @@ use std::sync::Arc;
 const STREAM_FROM_BYTES: usize = 128 << 10;
 /// The memory overhead of a streamed list: one chunk and the compressor's state.
 const STREAM_BYTES: usize = 512 << 10;
-/// How many items are encoded as protobuf before other tasks get a turn.
-const ENCODED_AT_ONCE: usize = 64;
 
 pub(super) async fn respond(
     state: &State,
@@ -70,21 +69,30 @@ pub(super) async fn respond(
     };
     let charge = reserve(STREAM_BYTES + size_of_val(&*items) + copies)?;
     let client = Client::from_extensions(&call.parts.extensions);
+    let mut message = None;
     if format.encoding == Encoding::Protobuf {
-        let _message = reserve(size)?;
-        match format.protobuf(&head, &items, client.as_deref()).await {
-            Some(message) => {
-                return Ok(bytes_response(
-                    StatusCode::OK,
-                    format.encoding.media_type(),
-                    message,
-                ));
-            }
-            None => format.encoding = Encoding::Json,
-        }
+        // The messages of converted items are held until they are sent.
+        let held = match format.final_form() {
+            Some(_) if !resource.has_conversion_webhook() => None,
+            _ => reserve(size)?,
+        };
+        let chunks = format.protobuf(state, &head, &items, client.as_deref()).await;
+        message = chunks.map(|chunks| (chunks, held));
     }
+    let body: Box<dyn Iterator<Item = Bytes> + Send> = match message {
+        Some((chunks, held)) => Box::new(Charged(chunks, [charge, held])),
+        None => {
+            // JSON replaces a message that can't be built.
+            if format.encoding == Encoding::Protobuf {
+                format.encoding = Encoding::Json;
+            }
+            Box::new(Charged(
+                ListBody::new(format.clone(), head, items),
+                [charge, None],
+            ))
+        }
+    };
     let mut response = bytes_response(StatusCode::OK, format.encoding.media_type(), Bytes::new());
-    let body = ListBody::new(format, head, items, charge);
     if size < STREAM_FROM_BYTES {
         *response.body_mut() = full(body.collect::<Vec<_>>().concat());
     } else {
@@ -165,6 +173,7 @@ impl Shape {
     }
 }
 
+#[derive(Clone)]
 struct Format {
     resource: Arc<Resource>,
     shape: Shape,
@@ -247,6 +256,13 @@ impl Format {
             (Encoding::PrettyJson, ..) => {
                 chunks.push(format!("\n{:#}", self.value(item)).replace('\n', "\n    "))
             }
+            (_, Item::Stored(entry), None)
+                if let Shape::Table(options) = self.shape
+                    && !self.needs_conversion()
+                    && !self.form.is_reduced =>
+            {
+                self.push_row(entry, options, chunks);
+            }
             (_, Item::Stored(entry), Some(form))
                 if self.resource.custom || form.metadata_version.is_some() =>
             {
@@ -281,26 +297,83 @@ impl Format {
         }
     }
 
-    /// Encodes the whole list as protobuf, which can't be streamed because its length comes first.
-    /// Returns `None` for a kind without a protobuf form.
-    async fn protobuf(&self, head: &Value, items: &[Item], client: Option<&Client>) -> Option<Vec<u8>> {
-        let kind =
-            GroupVersionKind::from_api_version(TypeMeta::new(head).api_version(), TypeMeta::new(head).kind());
-        // Concatenating protobuf messages merges their repeated fields, so each item is encoded
-        // as a list of one.
-        let mut message = Vec::new();
-        for index in 0..=items.len() {
-            let part = match index.checked_sub(1) {
-                None => head.clone(),
-                Some(item) => Value::from_iter([(self.shape.field(), [self.value(&items[item])])]),
+    /// Returns the chunks of the list as protobuf, or `None` if it has no such form.
+    async fn protobuf(
+        &self,
+        state: &State,
+        head: &Value,
+        items: &[Item],
+        client: Option<&Client>,
+    ) -> Option<impl Iterator<Item = Bytes> + use<>> {
+        let kind = TypeMeta::new(head);
+        let of_list = Encoder::new(&GroupVersionKind::from_api_version(
+            kind.api_version(),
+            kind.kind(),
+        ))
+        .ok()?;
+        let view = match self.shape {
+            Shape::Objects => View::Object,
+            Shape::Metadata(version) => View::PartialMetadata(version),
+            Shape::Table(_) => return None,
+        };
+        let form = self.final_form();
+        let messages = Arc::clone(&state.messages);
+        let mut list = ProtobufList::new(
+            messages,
+            encoder_of(&self.resource, view)?,
+            form.unwrap_or_default(),
+        );
+        let mut bytes_in_turn = 0;
+        for item in items {
+            let part = match (item, form) {
+                (Item::Stored(entry), Some(_)) => Part::Stored(Arc::clone(entry)),
+                _ => Part::Message(
+                    list.encoder
+                        .message(&encode(&self.value(item), Encoding::Json))
+                        .ok()?
+                        .into(),
+                ),
             };
-            let sealed = protobuf::encode_as(&kind, &part).ok()?;
-            message.extend_from_slice(protobuf::open(&sealed).ok()?.raw);
-            if (index + 1) % ENCODED_AT_ONCE == 0 || sealed.len() >= STREAM_FROM_BYTES {
+            bytes_in_turn += list.push(part).ok()?;
+            if bytes_in_turn >= STREAM_FROM_BYTES {
+                bytes_in_turn = 0;
                 give_way(client).await;
             }
         }
-        Some(protobuf::seal(&kind, &message))
+        let head = of_list.message(&encode(head, Encoding::Json)).ok()?;
+        Some(list.into_chunks(&of_list, head))
+    }
+
+    /// Writes an entry's row of a Table. Only the fields that the cells need are parsed.
+    fn push_row(&self, entry: &Entry, options: TableOptions, chunks: &mut Chunks) {
+        let mut text = r#"{"cells":"#.to_owned();
+        Value::Array(cells(&self.resource, &entry.value(), options)).write(&mut text);
+        let metadata_version = match options.include {
+            IncludeObject::None => return chunks.push(text + "}"),
+            IncludeObject::Metadata => Some(options.version),
+            IncludeObject::Object => None,
+        };
+        chunks.push(text + r#","object":"#);
+        let form = Form {
+            metadata_version,
+            ..self.form
+        };
+        entry.write(form, entry.revision, |piece| chunks.push(piece));
+        chunks.push("}");
+    }
+}
+
+/// A body with the memory that is reserved for it.
+struct Charged<I>(
+    I,
+    #[expect(dead_code, reason = "released with the body")] [Option<Charge>; 2],
+);
+
+impl<I: Iterator> Iterator for Charged<I> {
+    type Item = I::Item;
+
+    fn next(&mut self) -> Option<I::Item> {
+        self.0.next()
     }
 }
 
@@ -319,11 +392,10 @@ struct ListBody {
     chunks: Chunks,
     /// The text after the last item. It is empty once it has been moved to `chunks`.
     closing: &'static str,
-    _charge: Option<Charge>,
 }
 
 impl ListBody {
-    fn new(format: Format, head: Value, items: Vec<Item>, charge: Option<Charge>) -> Self {
+    fn new(format: Format, head: Value, items: Vec<Item>) -> Self {
         let mut chunks = Chunks::default();
         chunks.push(format.opening(head, items.is_empty()));
         Self {
@@ -331,7 +403,6 @@ impl ListBody {
             items: items.into_iter().enumerate(),
             format,
             chunks,
-            _charge: charge,
         }
     }
 }

@@ -6,7 +6,7 @@ use super::selection::{after_conversion, filter, form, narrow};
 use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
 };
-use crate::call::{Call, table_of_one, table_options};
+use crate::call::{Call, encoder_of, table_of_one, table_options};
 use crate::clients::{Client, LARGE_BYTES};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use jsontree::{Value, json};
+use kubeschema::protobuf::{self, Encoder};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,7 @@ const DELTAS_HEADER: &str = "trireme-deltas";
 pub(crate) async fn watch(
     state: &Arc<State>,
     resource: &Arc<Resource>,
-    call: Call,
+    mut call: Call,
 ) -> Result<Response, ApiError> {
     let mut options = ListOptions::from_query(call.query())?;
     if call.info.deprecated_watch {
@@ -66,15 +67,17 @@ pub(crate) async fn watch(
     };
     let bookmark_now = call.header(BOOKMARK_HEADER) == "now";
     let opened = open(state, &cache, from, &options, filter.clone(), bookmark_now).await;
+    let encoder =
+        (call.accepted.encoding == Encoding::Protobuf).then(|| encoder_of(resource, call.accepted.view));
+    if matches!(encoder, Some(None)) {
+        call.accepted.encoding = Encoding::Json;
+    }
     let encoding = call.accepted.encoding;
     let (subscription, skip_to) = match opened {
         Ok(opened) => opened,
         // A 410 is sent as an event in the stream, as upstream does, because that makes clients list again.
         Err(error) if error.code == 410 => {
-            let line = watch_line(
-                "ERROR",
-                &serde_json::to_vec(&error.to_status()).unwrap_or_default(),
-            );
+            let line = encode(encoding, "ERROR", &error.to_status())?;
             return Ok(response(futures::stream::iter([Ok(line)]), encoding));
         }
         Err(error) => return Err(error),
@@ -100,7 +103,10 @@ pub(crate) async fn watch(
     let first_bookmark = until_first_bookmark(&call.user.username, state.now());
     let bookmark_interval = bookmark_interval(node_of(&call.user).is_some(), filter.name.is_some());
     let view = WatchView {
-        sends_deltas: call.header(DELTAS_HEADER) == "true" && final_form == Some(WITHOUT_MANAGED_FIELDS),
+        sends_deltas: call.header(DELTAS_HEADER) == "true"
+            && final_form == Some(WITHOUT_MANAGED_FIELDS)
+            && encoding == Encoding::Json,
+        encoder: encoder.flatten(),
         state: Arc::clone(state),
         form,
         final_form,
@@ -148,8 +154,7 @@ pub(crate) async fn watch(
     Ok(response)
 }
 
-/// Returns the form in which the cache's bytes can be sent without conversion or re-encoding, if
-/// there is one.
+/// Returns the form in which the cache's JSON or its message can be sent without conversion, if there is one.
 fn final_form(call: &Call, resource: &Resource, form: Form) -> Option<Form> {
     let metadata_version = match call.accepted.view {
         View::Object => None,
@@ -157,7 +162,7 @@ fn final_form(call: &Call, resource: &Resource, form: Form) -> Option<Form> {
         View::Table(_) | View::Discovery(_) => return None,
     };
     let is_converted = resource.needs_conversion() || resource.has_conversion_webhook();
-    (call.accepted.encoding == Encoding::Json && !is_converted).then_some(Form {
+    (call.accepted.encoding != Encoding::Yaml && !is_converted).then_some(Form {
         metadata_version,
         ..form
     })
@@ -220,6 +225,8 @@ struct WatchView {
     state: Arc<State>,
     form: Form,
     final_form: Option<Form>,
+    /// Set if the client gets protobuf.
+    encoder: Option<Encoder>,
     sends_deltas: bool,
     /// The field requirements that can only be evaluated after the conversion webhook.
     selector: FieldSelector,
@@ -254,12 +261,17 @@ impl WatchView {
             return Ok(line);
         }
         if let Some(form) = self.final_form {
-            return Ok(event.line(change, form));
+            return match &self.encoder {
+                Some(encoder) => event
+                    .frame(change, form, &self.state.messages, encoder)
+                    .map_err(ApiError::internal),
+                None => Ok(event.line(change, form)),
+            };
         }
         let value = jsontree::parse(&event.object(change, self.form)).map_err(ApiError::internal)?;
         let value = to_served_version(&self.state, value, &self.resource).await?;
         let object = self.view_of(value)?;
-        Ok(self.encode(change.name(), &object))
+        encode(self.call.accepted.encoding, change.name(), &object)
     }
 
     fn view_of(&mut self, value: Value) -> Result<Value, ApiError> {
@@ -277,6 +289,7 @@ impl WatchView {
 
     fn bookmark(&self, revision: i64, initial_events_end: bool) -> Bytes {
         if !initial_events_end
+            && self.encoder.is_none()
             && self
                 .final_form
                 .is_some_and(|form| form.metadata_version.is_none())
@@ -309,25 +322,30 @@ impl WatchView {
             View::PartialMetadata(version) => partial_object(&object, version),
             View::Object | View::Discovery(_) => object,
         };
-        self.encode("BOOKMARK", &object)
+        self.notice("BOOKMARK", &object)
     }
 
-    fn encode(&self, kind: &str, object: &Value) -> Bytes {
-        match self.call.accepted.encoding {
-            Encoding::Yaml => {
-                let event = json!({"type": kind, "object": object});
-                let text = yaml::to_string(&event).unwrap_or_default();
-                format!("---\n{text}").into()
-            }
-            Encoding::Protobuf => {
-                let object = kubeschema::protobuf::encode(object).unwrap_or_default();
-                kubeschema::protobuf::encode_watch_event(kind, &object).into()
-            }
-            Encoding::Json | Encoding::PrettyJson => {
-                watch_line(kind, &serde_json::to_vec(object).unwrap_or_default())
-            }
-        }
+    /// Encodes an event whose object the server has built itself, and which therefore fits its schema.
+    fn notice(&self, kind: &str, object: &Value) -> Bytes {
+        encode(self.call.accepted.encoding, kind, object).unwrap_or_default()
     }
+}
+
+fn encode(encoding: Encoding, kind: &str, object: &Value) -> Result<Bytes, ApiError> {
+    Ok(match encoding {
+        Encoding::Yaml => {
+            let event = json!({"type": kind, "object": object});
+            let text = yaml::to_string(&event).unwrap_or_default();
+            format!("---\n{text}").into()
+        }
+        Encoding::Protobuf => {
+            let object = protobuf::encode(object).map_err(ApiError::internal)?;
+            protobuf::watch_frame(kind, &[&object]).into()
+        }
+        Encoding::Json | Encoding::PrettyJson => {
+            watch_line(kind, &serde_json::to_vec(object).unwrap_or_default())
+        }
+    })
 }
 
 /// The initial events of a watch, which are sent before those in the queue.
@@ -427,7 +445,7 @@ impl WatchStream {
 
     /// Sends an error event and ends the watch, because the client would otherwise miss an event.
     fn fail(&mut self, error: &ApiError) {
-        self.lines.push(self.view.encode("ERROR", &error.to_status()));
+        self.lines.push(self.view.notice("ERROR", &error.to_status()));
         self.ended = true;
     }
 

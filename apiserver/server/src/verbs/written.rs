@@ -1,9 +1,9 @@
 //! The object that a write returns.
 
-use super::get::is_plain;
+use super::get::{is_plain, json_response};
 use crate::cache::{stored_bytes, with_resource_version};
 use crate::call::{Call, object_response};
-use crate::http::{Encoding, Response, bytes_response};
+use crate::http::Response;
 use crate::objects::{set_resource_version, to_served_version};
 use crate::state::State;
 use crate::store::{Guard, Put, StoreError, term_first};
@@ -119,9 +119,7 @@ impl Written {
         code: StatusCode,
     ) -> Result<Response, ApiError> {
         match self {
-            Self::Json(json) if is_plain(call, resource) => {
-                Ok(bytes_response(code, Encoding::Json.media_type(), json))
-            }
+            Self::Json(json) if is_plain(call, resource) => Ok(json_response(call, resource, code, &json)),
             other => object_response(call, resource, code.as_u16(), &other.into_tree()?),
         }
     }

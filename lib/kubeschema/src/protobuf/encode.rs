@@ -1,171 +1,183 @@
-//! Encodes JSON values as protobuf messages.
+//! Transcodes compact JSON to protobuf messages, without building a tree.
+//!
+//! Fields keep the order of the text, which protobuf allows. As in Go, an unknown or `null` field is left out,
+//! and `null` in a list or a map is the zero value.
 
+use super::text::Text;
 use super::{MAX_DEPTH, ProtobufError, scalars, writer};
-use crate::schema::{AnyKind, Field, Scalar, Table, Type, TypeDef, WireTarget};
+use crate::schema::{AnyKind, Scalar, Type, TypeDef, WireTarget};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use jsontree::{Map, Value};
 
-type Result<T> = std::result::Result<T, ProtobufError>;
+/// Why a value can't be written. It is small, because every step returns it.
+#[derive(Clone, Copy)]
+enum Failure {
+    /// The field, once it is known.
+    Value(Option<&'static crate::Field>),
+    TooDeep,
+}
 
-/// Writes the fields of one message in the order of their numbers. Fields that are `null` are omitted.
-pub(super) fn message(
-    table: &Table,
-    def: &TypeDef,
-    object: &Map,
-    depth: usize,
+type Result<T = ()> = std::result::Result<T, Failure>;
+
+const WRONG: Failure = Failure::Value(None);
+
+/// Appends the message for the object in `json`.
+pub(super) fn transcode(
+    def: &'static TypeDef,
+    json: &[u8],
     out: &mut Vec<u8>,
-) -> Result<()> {
+) -> std::result::Result<(), ProtobufError> {
+    message(def, &mut Text::new(json), 0, out).map_err(|failure| match failure {
+        Failure::TooDeep => ProtobufError::TooDeep,
+        Failure::Value(None) => ProtobufError::Value {
+            field: def.name.to_string(),
+            expected: "an object".to_owned(),
+        },
+        Failure::Value(Some(field)) => ProtobufError::Value {
+            field: field.json.to_string(),
+            expected: crate::Schema {
+                table: crate::builtin(),
+                ty: &field.ty,
+            }
+            .go_type(),
+        },
+    })
+}
+
+/// Calls `each` at every member or item between the brackets `open` and `close`.
+#[inline]
+fn sequence<'a>(
+    text: &mut Text<'a>,
+    [open, close]: &[u8; 2],
+    mut each: impl FnMut(&mut Text<'a>) -> Result,
+) -> Result {
+    if !text.take(*open) {
+        return Err(WRONG);
+    }
+    if text.take(*close) {
+        return Ok(());
+    }
+    loop {
+        each(text)?;
+        if !text.take(b',') {
+            return text.take(*close).then_some(()).ok_or(WRONG);
+        }
+    }
+}
+
+fn message(def: &'static TypeDef, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
     if depth > MAX_DEPTH {
-        return Err(ProtobufError::TooDeep);
+        return Err(Failure::TooDeep);
     }
-    for wire in &def.wire {
-        match &wire.target {
-            WireTarget::Inline(id) => writer::message_field(out, wire.number, |out| {
-                message(table, table.def(*id), object, depth + 1, out)
-            })?,
-            WireTarget::Field(at) => {
-                let field = &def.fields[*at];
-                match object.get(field.json.as_ref()) {
-                    None | Some(Value::Null) => {}
-                    Some(value) => write_field(table, field, wire.number, value, depth, out)?,
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn wrong(field: &str, expected: &str) -> ProtobufError {
-    ProtobufError::Value {
-        field: field.to_owned(),
-        expected: expected.to_owned(),
-    }
-}
-
-fn write_field(
-    table: &Table,
-    field: &Field,
-    number: u32,
-    value: &Value,
-    depth: usize,
-    out: &mut Vec<u8>,
-) -> Result<()> {
-    let name = field.json.as_ref();
-    match &field.ty {
-        Type::List {
-            item, wrapped: false, ..
-        } => {
-            let list = value.as_array().ok_or_else(|| wrong(name, "a list"))?;
-            for entry in list {
-                write_value(table, name, item, number, entry, depth, out)?;
-            }
-            Ok(())
-        }
-        Type::Map { value: inner, .. } => {
-            let map = value.as_object().ok_or_else(|| wrong(name, "a map"))?;
-            for (key, entry) in map {
-                writer::message_field(out, number, |out| {
-                    writer::bytes_field(out, 1, key.as_bytes());
-                    write_value(table, name, inner, 2, entry, depth, out)
+    if def.has_inline {
+        // An embedded message picks its fields from the same object.
+        for wire in &def.wire {
+            if let WireTarget::Inline(id) = wire.target {
+                let (inline, mut again) = (crate::builtin().def(id), *text);
+                writer::message_field(out, wire.number, |out| {
+                    message(inline, &mut again, depth + 1, out)
                 })?;
             }
-            Ok(())
         }
-        ty => write_value(table, name, ty, number, value, depth, out),
+    }
+    sequence(text, b"{}", |text| {
+        let name = text.name().ok_or(WRONG)?;
+        match def.field_of_bytes(&name).filter(|field| field.number > 0) {
+            _ if text.take_word("null") => Ok(()),
+            None => text.raw().map(drop).ok_or(WRONG),
+            Some(known) => {
+                field(&known.ty, known.number, text, depth, out).map_err(|failure| match failure {
+                    Failure::Value(None) => Failure::Value(Some(known)),
+                    deeper => deeper,
+                })
+            }
+        }
+    })
+}
+
+fn field(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
+    match ty {
+        Type::List {
+            item, wrapped: false, ..
+        } => sequence(text, b"[]", |text| value(item, number, text, depth, out)),
+        Type::Map { value: inner, .. } => sequence(text, b"{}", |text| {
+            writer::message_field(out, number, |out| {
+                writer::bytes_field(out, 1, &text.name().ok_or(WRONG)?);
+                value(inner, 2, text, depth, out)
+            })
+        }),
+        _ => value(ty, number, text, depth, out),
     }
 }
 
-fn write_value(
-    table: &Table,
-    name: &str,
-    ty: &Type,
-    number: u32,
-    value: &Value,
-    depth: usize,
-    out: &mut Vec<u8>,
-) -> Result<()> {
+fn value(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
     match ty {
-        Type::Scalar(scalar) => {
-            write_scalar(*scalar, number, value, out).ok_or_else(|| wrong(name, &format!("{scalar:?}")))
-        }
-        Type::Any(kind) => writer::message_field(out, number, |out| any(*kind, name, value, depth + 1, out)),
-        Type::List { .. } => {
-            let list = value.as_array().map(Vec::as_slice).unwrap_or_default();
-            writer::message_field(out, number, |out| {
-                for entry in list {
-                    let text = entry.as_str().ok_or_else(|| wrong(name, "a list of strings"))?;
-                    writer::bytes_field(out, 1, text.as_bytes());
+        Type::Any(kind) => writer::message_field(out, number, |out| any(*kind, text, depth + 1, out)),
+        _ if text.take_word("null") => {
+            match ty {
+                Type::Scalar(Scalar::Int32 | Scalar::Int64 | Scalar::Bool) => {
+                    writer::varint_field(out, number, 0)
                 }
-                Ok(())
-            })
+                Type::Scalar(Scalar::Double) => writer::fixed64_field(out, number, 0),
+                _ => writer::bytes_field(out, number, b""),
+            }
+            Ok(())
         }
-        Type::Map { .. } => Err(wrong(name, "a map of maps")),
-        Type::Object { id, .. } => nested(table, table.def(*id), name, number, value, depth, out),
-        Type::Builtin { id, .. } => {
-            let builtin = crate::builtin();
-            nested(builtin, builtin.def(*id), name, number, value, depth, out)
+        Type::Scalar(kind) => scalar(*kind, number, text, out).ok_or(WRONG),
+        Type::List { item, .. } => writer::message_field(out, number, |out| {
+            sequence(text, b"[]", |text| value(item, 1, text, depth, out))
+        }),
+        Type::Map { .. } => Err(WRONG),
+        Type::Object { id, .. } | Type::Builtin { id } => {
+            nested(crate::builtin().def(*id), number, text, depth, out)
         }
     }
 }
 
 fn nested(
-    table: &Table,
-    def: &TypeDef,
-    name: &str,
+    def: &'static TypeDef,
     number: u32,
-    value: &Value,
+    text: &mut Text<'_>,
     depth: usize,
     out: &mut Vec<u8>,
-) -> Result<()> {
-    let empty = Map::new();
-    let object = match value {
-        Value::Object(object) => object,
-        Value::Null => &empty,
-        _ => return Err(wrong(name, "an object")),
-    };
-    writer::message_field(out, number, |out| message(table, def, object, depth + 1, out))
+) -> Result {
+    writer::message_field(out, number, |out| match text.take_word("null") {
+        true => Ok(()),
+        false => message(def, text, depth + 1, out),
+    })
 }
 
-fn write_scalar(scalar: Scalar, number: u32, value: &Value, out: &mut Vec<u8>) -> Option<()> {
-    match scalar {
-        Scalar::String => writer::bytes_field(out, number, value.as_str()?.as_bytes()),
-        Scalar::Int32 | Scalar::Int64 => {
-            let Value::Number(n) = value else { return None };
-            writer::varint_field(out, number, scalars::integer(n)? as u64);
+fn scalar(kind: Scalar, number: u32, text: &mut Text<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let is_string = text.peek() == Some(b'"');
+    let token = if is_string {
+        text.string()?
+    } else {
+        text.raw()?.into()
+    };
+    let word = || str::from_utf8(&token).ok();
+    match (kind, is_string) {
+        (Scalar::String, true) => writer::bytes_field(out, number, &token),
+        (Scalar::Int32 | Scalar::Int64, false) => {
+            writer::varint_field(out, number, scalars::integer(word()?)? as u64)
         }
-        Scalar::Bool => writer::varint_field(out, number, u64::from(value.as_bool()?)),
-        Scalar::Double => writer::fixed64_field(out, number, value.as_f64()?.to_bits()),
-        Scalar::Bytes => {
-            let bytes = match value {
-                Value::Null => Vec::new(),
-                value => STANDARD.decode(value.as_str()?).ok()?,
-            };
-            writer::bytes_field(out, number, &bytes);
-        }
-        Scalar::Quantity => {
-            let text = match value {
-                Value::String(text) => text.clone(),
-                Value::Number(n) => n.to_string(),
-                _ => return None,
-            };
-            sub(out, number, |out| {
-                writer::bytes_field(out, 1, text.as_bytes());
-                Some(())
-            })?;
-        }
-        Scalar::IntOrString => sub(out, number, |out| scalars::write_int_or_string(out, value))?,
-        Scalar::Time => sub(out, number, |out| {
-            scalars::write_time(out, value.as_str()?, false)
+        (Scalar::Bool, false) => writer::varint_field(out, number, word()?.parse::<bool>().ok()?.into()),
+        (Scalar::Double, false) => writer::fixed64_field(out, number, word()?.parse::<f64>().ok()?.to_bits()),
+        (Scalar::Bytes, true) => sub(out, number, |out| STANDARD.decode_vec(&token, out).ok())?,
+        (Scalar::Quantity, _) if is_string || word()?.parse::<f64>().is_ok() => sub(out, number, |out| {
+            writer::bytes_field(out, 1, &token);
+            Some(())
         })?,
-        Scalar::MicroTime => sub(out, number, |out| scalars::write_time(out, value.as_str()?, true))?,
-        Scalar::Duration => {
-            let nanos = duration::parse(value.as_str()?).ok()?;
-            sub(out, number, |out| {
-                writer::varint_field(out, 1, nanos as u64);
-                Some(())
-            })?;
-        }
+        (Scalar::IntOrString, _) => sub(out, number, |out| {
+            scalars::write_int_or_string(out, word()?, is_string)
+        })?,
+        (Scalar::Time | Scalar::MicroTime, true) => sub(out, number, |out| {
+            scalars::write_time(out, word()?, kind == Scalar::MicroTime)
+        })?,
+        (Scalar::Duration, true) => sub(out, number, |out| {
+            writer::varint_field(out, 1, duration::parse(word()?).ok()? as u64);
+            Some(())
+        })?,
+        _ => return None,
     }
     Some(())
 }
@@ -174,36 +186,31 @@ fn sub(out: &mut Vec<u8>, number: u32, body: impl FnOnce(&mut Vec<u8>) -> Option
     writer::message_field(out, number, |out| body(out).ok_or(())).ok()
 }
 
-fn any(kind: AnyKind, name: &str, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let builtin = crate::builtin();
-    let schema = |number: u32, value: &Value, out: &mut Vec<u8>| -> Result<()> {
-        let id = builtin.names.get("apiextensions.v1.JSONSchemaProps");
-        let def = id
-            .map(|id| builtin.def(*id))
-            .ok_or_else(|| wrong(name, "a schema"))?;
-        nested(builtin, def, name, number, value, depth, out)
+fn any(kind: AnyKind, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
+    let schema = |number: u32, text: &mut Text<'_>, out: &mut Vec<u8>| {
+        let table = crate::builtin();
+        let id = table.names.get("apiextensions.v1.JSONSchemaProps").ok_or(WRONG)?;
+        nested(table.def(*id), number, text, depth, out)
     };
-    match (kind, value) {
-        (AnyKind::RawExtension | AnyKind::FieldsV1 | AnyKind::Json, value) => {
-            writer::bytes_field(out, 1, crate::json::to_go_string(value).as_bytes());
+    match (kind, text.peek()) {
+        // Nobody compares the bytes of field sets.
+        (AnyKind::FieldsV1, _) => writer::bytes_field(out, 1, text.raw().ok_or(WRONG)?),
+        (AnyKind::RawExtension | AnyKind::Json, _) => {
+            let json = str::from_utf8(text.raw().ok_or(WRONG)?).map_err(|_| WRONG)?;
+            writer::bytes_field(out, 1, crate::json::to_go_string(&json).as_bytes());
         }
-        (AnyKind::SchemaOrBool, Value::Bool(flag)) => writer::varint_field(out, 1, u64::from(*flag)),
-        (AnyKind::SchemaOrBool, value) => {
+        (AnyKind::SchemaOrBool, Some(b't' | b'f')) => scalar(Scalar::Bool, 1, text, out).ok_or(WRONG)?,
+        (AnyKind::SchemaOrBool, _) => {
             writer::varint_field(out, 1, 1);
-            schema(2, value, out)?;
+            schema(2, text, out)?;
         }
-        (AnyKind::SchemaOrArray, Value::Array(list)) => {
-            for entry in list {
-                schema(2, entry, out)?;
-            }
+        (AnyKind::SchemaOrArray, Some(b'[')) => sequence(text, b"[]", |text| schema(2, text, out))?,
+        (AnyKind::SchemaOrStrings, Some(b'[')) => {
+            sequence(text, b"[]", |text| {
+                scalar(Scalar::String, 2, text, out).ok_or(WRONG)
+            })?;
         }
-        (AnyKind::SchemaOrStrings, Value::Array(list)) => {
-            for entry in list {
-                let text = entry.as_str().ok_or_else(|| wrong(name, "a list of strings"))?;
-                writer::bytes_field(out, 2, text.as_bytes());
-            }
-        }
-        (AnyKind::SchemaOrArray | AnyKind::SchemaOrStrings, value) => schema(1, value, out)?,
+        (AnyKind::SchemaOrArray | AnyKind::SchemaOrStrings, _) => schema(1, text, out)?,
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::reader::{Item, Reader};
 use super::{ProtobufError, decode as decoding, encode as encoding, writer};
-use crate::schema::{GroupVersionKind, Schema};
+use crate::schema::{GroupVersionKind, Schema, TypeDef};
 use jsontree::{Map, Value};
 
 const MAGIC: &[u8; 4] = b"k8s\0";
@@ -114,37 +114,92 @@ pub fn encode(value: &Value) -> Result<Vec<u8>, ProtobufError> {
 
 /// Encodes a built-in object of the kind `gvk` with its envelope.
 pub fn encode_as(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>, ProtobufError> {
-    let object = builtin(gvk)?;
-    let Value::Object(map) = value else {
-        return Err(encoding::wrong(&gvk.kind, "an object"));
-    };
-    let mut raw = Vec::with_capacity(512);
-    encoding::message(object.table, object.def, map, 0, &mut raw)?;
-    Ok(seal(gvk, &raw))
+    let encoder = Encoder::new(gvk)?;
+    let mut json = String::with_capacity(512);
+    value.write(&mut json);
+    Ok(encoder.seal(&encoder.message(json.as_bytes())?))
 }
 
-/// Puts a message in its envelope.
-pub fn seal(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
+/// What follows the message in an envelope: an empty content encoding and content type.
+pub const CLOSING: &[u8] = b"\x1a\x00\x22\x00";
+
+/// Encodes the objects of one built-in kind.
+#[derive(Clone, Debug)]
+pub struct Encoder {
+    def: &'static TypeDef,
+    /// The magic number and the envelope's type.
+    head: Vec<u8>,
+}
+
+impl Encoder {
+    /// # Errors
+    /// When the kind isn't built in.
+    pub fn new(gvk: &GroupVersionKind) -> Result<Self, ProtobufError> {
+        Ok(Self {
+            def: builtin(gvk)?.def,
+            head: head(gvk),
+        })
+    }
+
+    /// Transcodes an object's compact JSON to its message, without an envelope.
+    ///
+    /// # Errors
+    /// When a value doesn't have the type of its field.
+    pub fn message(&self, json: &[u8]) -> Result<Vec<u8>, ProtobufError> {
+        let mut message = Vec::with_capacity(json.len());
+        encoding::transcode(self.def, json, &mut message)?;
+        Ok(message)
+    }
+
+    /// Returns what precedes a message of `length` bytes in its envelope. [`CLOSING`] follows it.
+    pub fn opening(&self, length: usize) -> Vec<u8> {
+        let mut out = self.head.clone();
+        writer::opening(&mut out, 2, length);
+        out
+    }
+
+    /// Puts a message in its envelope.
+    pub fn seal(&self, message: &[u8]) -> Vec<u8> {
+        [&self.opening(message.len()), message, CLOSING].concat()
+    }
+}
+
+fn head(gvk: &GroupVersionKind) -> Vec<u8> {
     let mut meta = Vec::with_capacity(64);
     writer::bytes_field(&mut meta, 1, gvk.api_version().as_bytes());
     writer::bytes_field(&mut meta, 2, gvk.kind.as_bytes());
-    let mut out = Vec::with_capacity(raw.len() + meta.len() + 24);
-    out.extend_from_slice(MAGIC);
+    let mut out = MAGIC.to_vec();
     writer::bytes_field(&mut out, 1, &meta);
+    out
+}
+
+/// Puts a message of any kind in its envelope.
+pub fn seal(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
+    let mut out = head(gvk);
     writer::bytes_field(&mut out, 2, raw);
-    writer::bytes_field(&mut out, 3, b"");
-    writer::bytes_field(&mut out, 4, b"");
+    out.extend_from_slice(CLOSING);
+    out
+}
+
+/// Returns what precedes an item's message of `length` bytes in the message of a list.
+pub fn item_opening(length: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(8);
+    writer::opening(&mut out, 2, length);
     out
 }
 
 /// Encodes one frame of an `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian
-/// length, then a bare `meta.v1.WatchEvent` around the enveloped object.
-pub fn encode_watch_event(event: &str, enveloped: &[u8]) -> Vec<u8> {
-    let mut object = Vec::with_capacity(enveloped.len() + 8);
-    writer::bytes_field(&mut object, 1, enveloped);
-    let mut frame = vec![0; 4];
+/// length, then a bare `meta.v1.WatchEvent` around the pieces of the enveloped object.
+pub fn watch_frame(event: &str, enveloped: &[&[u8]]) -> Vec<u8> {
+    let length = enveloped.iter().map(|piece| piece.len()).sum();
+    let mut raw = Vec::with_capacity(8);
+    writer::opening(&mut raw, 1, length);
+    let mut frame = Vec::with_capacity(length + 32);
+    frame.extend_from_slice(&[0; 4]);
     writer::bytes_field(&mut frame, 1, event.as_bytes());
-    writer::bytes_field(&mut frame, 2, &object);
+    writer::opening(&mut frame, 2, raw.len() + length);
+    frame.extend_from_slice(&raw);
+    enveloped.iter().for_each(|piece| frame.extend_from_slice(piece));
     let length = u32::try_from(frame.len() - 4).unwrap_or(u32::MAX);
     frame[..4].copy_from_slice(&length.to_be_bytes());
     frame

@@ -74,11 +74,10 @@ pub(super) fn read_int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
     })
 }
 
-pub(super) fn write_int_or_string(out: &mut Vec<u8>, value: &Value) -> Option<()> {
-    let (kind, number, text) = match value {
-        Value::String(text) => (1, 0, text.as_str()),
-        Value::Number(n) => (0, i32::try_from(integer(n)?).ok()?, ""),
-        _ => return None,
+pub(super) fn write_int_or_string(out: &mut Vec<u8>, token: &str, is_string: bool) -> Option<()> {
+    let (kind, number, text) = match is_string {
+        true => (1, 0, token),
+        false => (0, i32::try_from(integer(token)?).ok()?, ""),
     };
     writer::varint_field(out, 1, kind);
     writer::varint_field(out, 2, i64::from(number) as u64);
@@ -99,9 +98,9 @@ pub(super) fn read_duration(bytes: &[u8]) -> Result<Value, ProtobufError> {
 }
 
 /// Returns a number as an integer if it is whole, even if it is written as a float.
-pub(super) fn integer(number: &Number) -> Option<i64> {
-    number.as_i64().or_else(|| {
-        let float = number.as_f64()?;
+pub(super) fn integer(number: &str) -> Option<i64> {
+    number.parse().ok().or_else(|| {
+        let float: f64 = number.parse().ok()?;
         (float.fract() == 0.0 && float.abs() < 9.2e18).then_some(float as i64)
     })
 }

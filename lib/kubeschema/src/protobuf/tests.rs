@@ -225,6 +225,41 @@ fn nesting_is_limited() {
 }
 
 #[test]
+fn null_is_absent_in_a_field_and_zero_in_a_list_or_a_map() {
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "later": {"a": ["}"]},
+        "metadata": {"name": null, "labels": {"a": null}, "finalizers": [null, "x".repeat(20_000)]},
+        "spec": {"securityContext": {"supplementalGroups": [null, 1.0]}}});
+    let (_, read) = decode(&encode(&pod).expect("writable")).expect("readable");
+    assert_eq!(
+        read["metadata"],
+        json!({"labels": {"a": ""}, "finalizers": ["", "x".repeat(20_000)]})
+    );
+    assert_eq!(
+        read["spec"]["securityContext"],
+        json!({"supplementalGroups": [0, 1]})
+    );
+}
+
+#[test]
+fn a_value_of_another_type_is_an_error_that_names_its_field() {
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [{"stdin": "yes"}]}});
+    let error = encode(&pod).expect_err("not a boolean");
+    assert_eq!(error.to_string(), "field stdin cannot be written as bool");
+}
+
+#[test]
+fn every_list_has_its_items_in_the_second_field() {
+    let lists = crate::builtin()
+        .types()
+        .filter(|(_, def)| def.kinds.iter().any(|kind| kind.kind.ends_with("List")));
+    let numbers = Vec::from_iter(lists.filter_map(|(_, def)| Some(def.field("items")?.number)));
+    assert!(
+        numbers.len() > 50 && numbers.iter().all(|number| *number == 2),
+        "{numbers:?}"
+    );
+}
+
+#[test]
 fn raw_objects_have_the_escapes_of_go() {
     let revision =
         json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": {"a": "b && c <d>"}});

@@ -1,36 +1,71 @@
 //! Writes protobuf tags and values.
 
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+const VARINT: u64 = 0;
+const FIXED_64: u64 = 1;
+const DELIMITED: u64 = 2;
 
+#[inline]
+fn varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+#[inline]
+fn key(out: &mut Vec<u8>, number: u32, wire_type: u64) {
+    varint(out, u64::from(number) << 3 | wire_type);
+}
+
+#[inline]
 pub(super) fn varint_field(out: &mut Vec<u8>, number: u32, value: u64) {
-    encode_key(number, WireType::Varint, out);
-    encode_varint(value, out);
+    key(out, number, VARINT);
+    varint(out, value);
 }
 
 pub(super) fn fixed64_field(out: &mut Vec<u8>, number: u32, value: u64) {
-    encode_key(number, WireType::SixtyFourBit, out);
+    key(out, number, FIXED_64);
     out.extend_from_slice(&value.to_le_bytes());
 }
 
+/// Writes what precedes a value of `length` bytes.
+#[inline]
+pub(super) fn opening(out: &mut Vec<u8>, number: u32, length: usize) {
+    key(out, number, DELIMITED);
+    varint(out, length as u64);
+}
+
+#[inline]
 pub(super) fn bytes_field(out: &mut Vec<u8>, number: u32, value: &[u8]) {
-    encode_key(number, WireType::LengthDelimited, out);
-    encode_varint(value.len() as u64, out);
+    opening(out, number, value.len());
     out.extend_from_slice(value);
 }
 
-/// Writes a nested message in place and then inserts its length before it.
-/// This moves the bytes once, but needs no extra buffer.
+/// Writes a nested message in place, after one byte for its length. A longer length moves the message.
+#[inline]
 pub(super) fn message_field<E>(
     out: &mut Vec<u8>,
     number: u32,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<(), E> {
-    encode_key(number, WireType::LengthDelimited, out);
+    opening(out, number, 0);
     let start = out.len();
     body(out)?;
-    let length = (out.len() - start) as u64;
-    let mut prefix = [0; 10];
-    encode_varint(length, &mut &mut prefix[..]);
-    out.splice(start..start, prefix[..encoded_len_varint(length)].iter().copied());
+    match out.len() - start {
+        length @ ..0x80 => out[start - 1] = length as u8,
+        length => insert_length(out, start, length),
+    }
     Ok(())
+}
+
+fn insert_length(out: &mut Vec<u8>, start: usize, length: usize) {
+    let end = out.len();
+    varint(out, length as u64);
+    let size = out.len() - end;
+    let mut prefix = [0; 10];
+    prefix[..size].copy_from_slice(&out[end..]);
+    out.copy_within(start..end, start - 1 + size);
+    out[start - 1..][..size].copy_from_slice(&prefix[..size]);
+    out.pop();
 }

@@ -209,6 +209,7 @@ fn finish(table: &mut Table) {
                 *at = sorted.unwrap_or_default();
             }
         }
+        def.index_wire();
         def.wire.sort_by_key(|w| w.number);
     }
 }

@@ -434,6 +434,11 @@ impl CustomVersion {
         self.definition.conversion_webhook().is_none() && self.definition.compiled(self.at).is_shared
     }
 
+    /// Returns the cells of an object's row in a Table.
+    pub fn cells(&self, object: &Value, options: TableOptions) -> Vec<Value> {
+        self.definition.compiled(self.at).columns.cells(object, options)
+    }
+
     /// Renders `objects` as a Table with the given list `metadata`.
     pub fn table(&self, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
         let columns = &self.definition.compiled(self.at).columns;

@@ -1,0 +1,157 @@
+//! Keeps the protobuf messages of cached objects, so that a version is transcoded once for all lists, gets and
+//! watchers. Their total size is bounded, and the oldest are dropped first.
+
+use super::{Entry, Form};
+use bytes::Bytes;
+use kubeschema::protobuf::{Encoder, ProtobufError};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+/// The messages get this part of the server's memory, within the next two bounds.
+const SHARE: u64 = 128;
+/// This holds two of the largest objects.
+const MIN_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 64 << 20;
+/// What a message costs besides its bytes. A weak reference keeps an entry's own allocation.
+const OVERHEAD_BYTES: usize = size_of::<Entry>() + 192;
+
+/// An entry's messages: that of the object, and that of its metadata.
+#[derive(Debug, Default)]
+pub(super) struct Slots(Mutex<Option<Box<[Option<Bytes>; 2]>>>);
+
+struct Kept {
+    entry: Weak<Entry>,
+    slot: usize,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Queue {
+    oldest_first: VecDeque<Kept>,
+    bytes: usize,
+}
+
+pub(crate) struct Messages {
+    limit: usize,
+    queue: Mutex<Queue>,
+}
+
+impl Messages {
+    pub(crate) fn new(memory_bytes: u64) -> Self {
+        let share = usize::try_from(memory_bytes / SHARE).unwrap_or(usize::MAX);
+        Self {
+            limit: share.clamp(MIN_BYTES, MAX_BYTES),
+            queue: Mutex::default(),
+        }
+    }
+
+    /// Returns the message of `entry` in `form`, with `revision` as its resourceVersion. `encoder` is that of the
+    /// stored kind, or of `PartialObjectMetadata` if the form has only the metadata.
+    pub(crate) fn of(
+        &self,
+        entry: &Arc<Entry>,
+        form: Form,
+        revision: i64,
+        encoder: &Encoder,
+    ) -> Result<Bytes, ProtobufError> {
+        let transcode = || encoder.message(&entry.json_as(form, revision));
+        // Only Trireme's own clients ask for less, and they read JSON. An entry without another holder isn't cached.
+        if form.omits_managed_fields
+            || form.is_reduced
+            || revision != entry.revision
+            || Arc::strong_count(entry) == 1
+        {
+            return Ok(transcode()?.into());
+        }
+        let slot = usize::from(form.metadata_version.is_some());
+        let message = {
+            let mut slots = entry.messages.0.lock();
+            let place = &mut slots.get_or_insert_default()[slot];
+            if let Some(message) = place {
+                return Ok(message.clone());
+            }
+            place.insert(transcode()?.into_boxed_slice().into()).clone()
+        };
+        self.note(Kept {
+            entry: Arc::downgrade(entry),
+            slot,
+            bytes: message.len() + OVERHEAD_BYTES,
+        });
+        Ok(message)
+    }
+
+    fn note(&self, new: Kept) {
+        let mut dropped = Vec::new();
+        {
+            let mut queue = self.queue.lock();
+            queue.bytes += new.bytes;
+            queue.oldest_first.push_back(new);
+            while queue.bytes > self.limit
+                && let Some(oldest) = queue.oldest_first.pop_front()
+            {
+                queue.bytes -= oldest.bytes;
+                dropped.push(oldest);
+            }
+        }
+        for Kept { entry, slot, .. } in dropped {
+            if let Some(entry) = entry.upgrade() {
+                let mut slots = entry.messages.0.lock();
+                slots.take_if(|slots| {
+                    slots[slot] = None;
+                    slots.iter().all(Option::is_none)
+                });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Encoder, Entry, Form, MIN_BYTES, Messages};
+    use crate::cache::Decoding;
+    use apiserver_core::GroupVersionKind;
+    use apiserver_core::field_selector::FieldRule;
+    use kubeschema::protobuf::decode;
+
+    fn entry(bytes: usize) -> Arc<Entry> {
+        let decoding = Decoding::new(FieldRule::built_in("", "configmaps", true), None);
+        let data = "x".repeat(bytes);
+        let json = format!(
+            r#"{{"kind":"ConfigMap","apiVersion":"v1","metadata":{{"name":"a"}},"data":{{"a":"{data}"}}}}"#
+        );
+        Arc::new(Entry::decode("a".to_owned(), json.as_bytes(), 7, &decoding, None).expect("readable"))
+    }
+
+    fn encoder() -> Encoder {
+        Encoder::new(&GroupVersionKind::new("", "v1", "ConfigMap")).expect("built in")
+    }
+
+    #[test]
+    fn a_message_is_shared_until_newer_ones_have_taken_its_room() {
+        let messages = Messages::new(0);
+        let entries = [0; 3].map(|_| entry(MIN_BYTES / 3));
+        let _cache = entries.clone();
+        let of = |at: usize| {
+            messages
+                .of(&entries[at], Form::default(), 7, &encoder())
+                .expect("a message")
+        };
+        let (first, second) = (of(0), of(1));
+        assert_eq!(of(0).as_ptr(), first.as_ptr());
+        of(2);
+        assert!(first.is_unique() && !second.is_unique());
+        assert_eq!(of(0), first);
+    }
+
+    #[test]
+    fn a_deletion_has_its_own_revision() {
+        let (messages, entry) = (Messages::new(0), entry(1));
+        let _cache = Arc::clone(&entry);
+        for revision in [7, 9, 7] {
+            let message = messages.of(&entry, Form::default(), revision, &encoder());
+            let (_, object) = decode(&encoder().seal(&message.expect("a message"))).expect("protobuf");
+            assert_eq!(object["metadata"]["resourceVersion"], *revision.to_string());
+        }
+    }
+}
