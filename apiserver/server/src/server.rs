@@ -342,7 +342,7 @@ fn server_tls(config: &ApiServerConfig, policy: TlsPolicy) -> anyhow::Result<Opt
     let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
     let serving = config.serving.as_ref();
     serving
-        .map(|identity| ServerTls::with_policy(identity, client_ca, false, policy))
+        .map(|identity| ServerTls::tolerant(identity, client_ca, policy))
         .transpose()
         .context("failed to load the serving certificate or client CA")
 }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
-use trireme_tls::{ClientTls, PeerIdentity, ServerTls};
+use trireme_tls::{ClientCredential, ClientTls, PeerIdentity, ServerTls};
 
 /// How long connecting may take, TLS handshake included, before it counts as failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -118,6 +118,23 @@ pub struct ConnectInfo {
     pub remote: SocketAddr,
     /// The subject of the verified client certificate, if the client presented one.
     pub identity: Option<Arc<PeerIdentity>>,
+    /// Why a tolerant server doesn't trust the certificate that the client presented.
+    pub rejection: Option<Arc<str>>,
+}
+
+impl ConnectInfo {
+    fn new(remote: SocketAddr, credential: ClientCredential) -> Self {
+        let (identity, rejection) = match credential {
+            ClientCredential::Absent => (None, None),
+            ClientCredential::Verified(identity) => (Some(Arc::new(identity)), None),
+            ClientCredential::Rejected(why) => (None, Some(why.to_string().into())),
+        };
+        Self {
+            remote,
+            identity,
+            rejection,
+        }
+    }
 }
 
 /// An accepted connection, ready for `tonic::transport::Server::serve_with_incoming` or hyper.
@@ -190,16 +207,16 @@ impl Security {
     /// The first byte of a TLS handshake; no HTTP method begins with it.
     const HANDSHAKE: u8 = 22;
 
-    async fn secure(&self, stream: BoxedIo) -> io::Result<(BoxedIo, Option<PeerIdentity>)> {
+    async fn secure(&self, stream: BoxedIo) -> io::Result<(BoxedIo, ClientCredential)> {
         match self {
-            Self::Plain => Ok((stream, None)),
-            Self::Tls(tls) => tls.accept(stream).await,
+            Self::Plain => Ok((stream, ClientCredential::Absent)),
+            Self::Tls(tls) => tls.handshake(stream).await,
             Self::Either(tls) => {
                 // The buffer holds only the first byte, so later reads bypass it.
                 let mut stream = BufReader::with_capacity(1, stream);
                 match stream.fill_buf().await? {
-                    [Self::HANDSHAKE] => tls.accept(Box::new(stream)).await,
-                    _ => Ok((Box::new(stream), None)),
+                    [Self::HANDSHAKE] => tls.handshake(Box::new(stream)).await,
+                    _ => Ok((Box::new(stream), ClientCredential::Absent)),
                 }
             }
         }
@@ -279,15 +296,12 @@ fn accept(
             let handshake = handshakes.begin();
             support::panics::spawn("TLS handshake", async move {
                 let accepted = match security {
-                    Security::Plain => Ok((stream, None)),
+                    Security::Plain => Ok((stream, ClientCredential::Absent)),
                     _ => handshake.run(security.secure(stream)).await,
                 };
                 match accepted {
-                    Ok((io, identity)) => {
-                        let info = ConnectInfo {
-                            remote,
-                            identity: identity.map(Arc::new),
-                        };
+                    Ok((io, credential)) => {
+                        let info = ConnectInfo::new(remote, credential);
                         // If the server has stopped, the send fails and the connection is dropped.
                         let _ = sender.send(Ok(Incoming { io, info })).await;
                     }

@@ -120,6 +120,52 @@ impl ClientCertVerifier for ClientCheck {
     }
 }
 
+/// Lets a handshake complete with any certificate, if the client proves that it has the key.
+/// The chain must be given to the inner check afterwards.
+#[derive(Debug)]
+pub struct DeferredClientCheck(pub Arc<ClientCheck>);
+
+impl ClientCertVerifier for DeferredClientCheck {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, cert, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, cert, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
+
 /// Verifies server certificates. Without `inner` and its CAs, every certificate is accepted: the connection
 /// is encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
 #[derive(Debug)]

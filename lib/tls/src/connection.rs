@@ -1,20 +1,21 @@
 //! Both ends of a TLS connection over any byte stream.
 
-use super::check::{ClientCheck, Conditions, ServerCheck};
+use super::check::{ClientCheck, Conditions, DeferredClientCheck, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
 use super::version1::readable;
-use super::{Identity, PeerIdentity, TlsError, peer_identity};
+use super::{ClientCredential, Identity, PeerIdentity, TlsError, peer_identity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::io;
 use std::sync::Arc;
 use support::BoxFuture;
@@ -109,8 +110,10 @@ impl ClientTls {
 #[derive(Clone)]
 pub struct ServerTls {
     config: Arc<Reloading<ServerConfig>>,
-    client_ca: Option<String>,
-    client_required: bool,
+    /// The verifier of the configurations that [`ServerTls::replace`] builds.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
+    /// The check that follows the handshake, because `verifier` leaves it out.
+    deferred: Option<Arc<ClientCheck>>,
     policy: TlsPolicy,
 }
 
@@ -132,11 +135,35 @@ impl ServerTls {
         client_required: bool,
         policy: TlsPolicy,
     ) -> Result<Self, TlsError> {
-        let config = plain_server_config(identity, client_ca, client_required, &policy)?;
+        let check = fixed_client_check(client_ca, client_required, &policy)?;
+        Self::fixed(identity, check.map(|check| check as _), None, policy)
+    }
+
+    /// Creates a server that completes the handshake even if it doesn't trust the client's certificate,
+    /// so that the client can get a response or use other credentials. See [`ServerTls::handshake`].
+    pub fn tolerant(
+        identity: &Identity,
+        client_ca: Option<&str>,
+        policy: TlsPolicy,
+    ) -> Result<Self, TlsError> {
+        let deferred = fixed_client_check(client_ca, false, &policy)?;
+        let verifier = deferred
+            .clone()
+            .map(|check| Arc::new(DeferredClientCheck(check)) as _);
+        Self::fixed(identity, verifier, deferred, policy)
+    }
+
+    fn fixed(
+        identity: &Identity,
+        verifier: Option<Arc<dyn ClientCertVerifier>>,
+        deferred: Option<Arc<ClientCheck>>,
+        policy: TlsPolicy,
+    ) -> Result<Self, TlsError> {
+        let config = server_config(identity, verifier.clone(), &policy)?;
         Ok(Self {
             config: Arc::new(Reloading::fixed(config)),
-            client_ca: client_ca.map(str::to_owned),
-            client_required,
+            verifier,
+            deferred,
             policy,
         })
     }
@@ -154,12 +181,13 @@ impl ServerTls {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
             };
-            server_config(&identity, cas.as_deref(), true, conditions, &policy)
+            let check = cas.map(|cas| client_check(&cas, true, conditions, &policy));
+            server_config(&identity, check.transpose()?.map(|check| check as _), &policy)
         })?;
         Ok(Self {
             config: Arc::new(config),
-            client_ca: None,
-            client_required: false,
+            verifier: None,
+            deferred: None,
             policy: TlsPolicy::default(),
         })
     }
@@ -170,8 +198,7 @@ impl ServerTls {
     /// # Errors
     /// When a PEM text can't be parsed; the old certificate stays.
     pub fn replace(&self, identity: &Identity) -> Result<(), TlsError> {
-        let client_ca = self.client_ca.as_deref();
-        let config = plain_server_config(identity, client_ca, self.client_required, &self.policy)?;
+        let config = server_config(identity, self.verifier.clone(), &self.policy)?;
         self.config.replace(config);
         Ok(())
     }
@@ -182,17 +209,41 @@ impl ServerTls {
     /// When the handshake fails or the client's certificate isn't trusted.
     pub fn accept(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, Option<PeerIdentity>)>> {
         Box::pin(async move {
-            let stream = TlsAcceptor::from(self.config.newest().await)
-                .accept(stream)
-                .await?;
-            let identity = stream
-                .get_ref()
-                .1
-                .peer_certificates()
-                .and_then(<[_]>::first)
-                .and_then(|c| peer_identity(c));
-            Ok((Box::new(stream) as BoxedIo, identity))
+            match self.handshake(stream).await? {
+                (stream, ClientCredential::Absent) => Ok((stream, None)),
+                (stream, ClientCredential::Verified(identity)) => Ok((stream, Some(identity))),
+                (_, ClientCredential::Rejected(why)) => Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+            }
         })
+    }
+
+    /// Like [`ServerTls::accept`], but a tolerant server keeps a connection whose certificate it rejects.
+    ///
+    /// # Errors
+    /// When the handshake fails.
+    pub fn handshake(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, ClientCredential)>> {
+        Box::pin(async move {
+            let config = self.config.newest().await;
+            let stream = TlsAcceptor::from(Arc::clone(&config)).accept(stream).await?;
+            // A resumed session has the chain of its first handshake, so that is checked again.
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let credential = self.credential(chain, config.time_provider.current_time());
+            Ok((Box::new(stream) as BoxedIo, credential))
+        })
+    }
+
+    fn credential(&self, chain: &[CertificateDer<'_>], now: Option<UnixTime>) -> ClientCredential {
+        let Some((end, intermediates)) = chain.split_first() else {
+            return ClientCredential::Absent;
+        };
+        if let Some(check) = &self.deferred
+            && let Err(why) = now
+                .ok_or(rustls::Error::FailedToGetCurrentTime)
+                .and_then(|now| check.verify_client_cert(end, intermediates, now))
+        {
+            return ClientCredential::Rejected(why);
+        }
+        peer_identity(end).map_or(ClientCredential::Absent, ClientCredential::Verified)
     }
 }
 
@@ -239,46 +290,50 @@ fn client_config(
     Ok(config)
 }
 
-fn plain_server_config(
-    identity: &Identity,
+fn fixed_client_check(
     client_ca: Option<&str>,
     client_required: bool,
     policy: &TlsPolicy,
-) -> Result<ServerConfig, TlsError> {
+) -> Result<Option<Arc<ClientCheck>>, TlsError> {
     let conditions = Conditions {
         allowed: policy.allowed.clone(),
         ..Conditions::default()
     };
-    server_config(identity, client_ca, client_required, conditions, policy)
+    let check = client_ca.map(|ca_pem| client_check(ca_pem, client_required, conditions, policy));
+    check.transpose()
+}
+
+fn client_check(
+    ca_pem: &str,
+    client_required: bool,
+    conditions: Conditions,
+    policy: &TlsPolicy,
+) -> Result<Arc<ClientCheck>, TlsError> {
+    let cas = TrustedCas::from_pem(ca_pem)?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&cas.roots), policy.provider()?);
+    let verifier = if client_required {
+        verifier
+    } else {
+        verifier.allow_unauthenticated()
+    };
+    Ok(Arc::new(ClientCheck {
+        inner: verifier.build()?,
+        cas,
+        conditions,
+    }))
 }
 
 fn server_config(
     identity: &Identity,
-    client_ca: Option<&str>,
-    client_required: bool,
-    conditions: Conditions,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     policy: &TlsPolicy,
 ) -> Result<ServerConfig, TlsError> {
     let provider = policy.provider()?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&policy.versions())?;
-    let builder = match client_ca {
+    let builder = match verifier {
         None => builder.with_no_client_auth(),
-        Some(ca_pem) => {
-            let cas = TrustedCas::from_pem(ca_pem)?;
-            let roots = Arc::clone(&cas.roots);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-            let verifier = if client_required {
-                verifier
-            } else {
-                verifier.allow_unauthenticated()
-            };
-            builder.with_client_cert_verifier(Arc::new(ClientCheck {
-                inner: verifier.build()?,
-                cas,
-                conditions,
-            }))
-        }
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
     let resolver = presented(identity, &provider)?;
     let mut config = builder.with_cert_resolver(resolver);
@@ -288,9 +343,10 @@ fn server_config(
 
 #[cfg(test)]
 mod tests {
+    use super::{Arc, CertifiedKey, ClientConfig, Reloading, SingleCertAndKey, parse};
     use crate::{
-        CertificateAuthority, CertificateRequest, ClientTls, Identity, PeerIdentity, ServerTls, Usage,
-        is_from_another_ca,
+        CertificateAuthority, CertificateRequest, ClientCredential, ClientTls, Identity, PeerIdentity,
+        ServerTls, TlsPolicy, TlsVersion, Usage, is_from_another_ca,
     };
     use jiff::Timestamp;
     use std::time::Duration;
@@ -331,6 +387,70 @@ mod tests {
         assert_eq!(identity.organizations, ["system:nodes"]);
         let valid_seconds = identity.expires_at.as_second() - Timestamp::now().as_second();
         assert!((3500..=3600).contains(&valid_seconds), "{valid_seconds}");
+    }
+
+    /// Each client connects twice, because its second handshake resumes the session of the first.
+    #[tokio::test]
+    async fn a_tolerant_server_names_only_a_trusted_client_that_has_the_key() {
+        let now = Timestamp::now();
+        let [ca, other] = ["test"; 2].map(|name| CertificateAuthority::generate(name, now).expect("a root"));
+        let serving = issue(&ca, "server", Usage::Server);
+        let [good, foreign] = [&ca, &other].map(|ca| issue(ca, "ann", Usage::Client));
+        let ca_pem = ca.cert_pem();
+        for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
+            let policy = TlsPolicy {
+                max: Some(version),
+                ..TlsPolicy::default()
+            };
+            let server = ServerTls::tolerant(&serving, Some(ca_pem), policy).expect("tls");
+            server.replace(&serving).expect("replaced");
+            for (certificate, key, expected) in [
+                (&good, &good, "ann"),
+                (&foreign, &foreign, "rejected"),
+                (&serving, &serving, "rejected"),
+                (&good, &foreign, "failed"),
+            ] {
+                let client = presenting(ca_pem, certificate, key);
+                for _ in 0..2 {
+                    assert_eq!(outcome(&client, &server).await, expected, "{version:?}");
+                }
+            }
+            assert!(
+                handshake(presenting(ca_pem, &foreign, &foreign), server)
+                    .await
+                    .is_err()
+            );
+        }
+    }
+
+    /// Builds a client without checking that the key belongs to the certificate.
+    fn presenting(ca_pem: &str, certificate: &Identity, key: &Identity) -> ClientTls {
+        let mut config = ClientConfig::clone(&ClientTls::new(ca_pem, None).expect("tls").config());
+        let keys = config.crypto_provider().key_provider;
+        let key = keys.load_private_key(parse(key).expect("PEM").1).expect("a key");
+        let certified = CertifiedKey::new(parse(certificate).expect("PEM").0, key);
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+        ClientTls {
+            config: Arc::new(Reloading::fixed(config)),
+        }
+    }
+
+    async fn outcome(client: &ClientTls, server: &ServerTls) -> String {
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let connecting = async {
+            // Reading until the end takes in the session's tickets.
+            let mut stream = client.connect("127.0.0.1:1", Box::new(near)).await?;
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        };
+        let accepting = async {
+            match server.handshake(Box::new(far)).await {
+                Ok((_, ClientCredential::Verified(identity))) => identity.common_name,
+                Ok((_, ClientCredential::Rejected(_))) => "rejected".to_owned(),
+                Ok((_, ClientCredential::Absent)) => "absent".to_owned(),
+                Err(_) => "failed".to_owned(),
+            }
+        };
+        tokio::join!(connecting, accepting).1
     }
 
     /// During a CA rotation, some clients know only the old CA.

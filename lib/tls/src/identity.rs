@@ -33,6 +33,16 @@ pub struct PeerIdentity {
     pub expires_at: Timestamp,
 }
 
+/// What a completed handshake says about the client.
+#[derive(Debug)]
+pub enum ClientCredential {
+    /// It has sent no certificate, or a trusted one that names nobody.
+    Absent,
+    Verified(PeerIdentity),
+    /// Its certificate isn't trusted. Only a [tolerant](crate::ServerTls::tolerant) server gets this far.
+    Rejected(rustls::Error),
+}
+
 /// The subject of a DER certificate; `None` when it has no common name, or can't be read.
 pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;

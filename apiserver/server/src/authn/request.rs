@@ -13,6 +13,7 @@ use trireme_tls::PeerIdentity;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 /// Returns the user of a request. A request without credentials is `system:anonymous`.
+/// Beside a certificate that isn't trusted, only a token can name a user.
 ///
 /// # Errors
 /// 401 for invalid or revoked credentials, and for missing ones where anonymous requests are disabled.
@@ -49,7 +50,7 @@ pub(crate) async fn authenticate(
             None => Err(ApiError::unauthorized()),
         };
     }
-    if state.authenticators.anonymous.accepts(parts.uri.path()) {
+    if peer.rejection.is_none() && state.authenticators.anonymous.accepts(parts.uri.path()) {
         Ok(UserInfo::anonymous())
     } else {
         Err(ApiError::unauthorized())

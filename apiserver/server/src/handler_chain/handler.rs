@@ -55,7 +55,7 @@ struct RequestState {
     claim: Option<Claim>,
     counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
-    /// The warnings of admission for a proxied request.
+    /// The warnings of authentication, and those of admission for a proxied request.
     warnings: Vec<String>,
 }
 
@@ -420,6 +420,13 @@ impl HandlerChain {
             .await
             .inspect_err(|error| {
                 if error.code == 401 {
+                    if let Some(why) = &peer.rejection {
+                        // A client can present another certificate only on a new connection.
+                        peer.retire.cancel();
+                        request_state
+                            .warnings
+                            .push(format!("the client certificate isn't trusted: {why}"));
+                    }
                     request_state.record =
                         self.record(request_state, parts, peer, info, &UserInfo::default());
                     request_state.record_decision(Some(error));

@@ -42,6 +42,8 @@ const PING: &str = "/livez/ping";
 pub(crate) struct Peer {
     pub remote: SocketAddr,
     pub identity: Option<Arc<PeerIdentity>>,
+    /// Why the client's certificate isn't trusted. Then it has no `identity`.
+    pub rejection: Option<Arc<str>>,
     /// Closes the connection at once and frees its unsent data.
     pub hang_up: CancellationToken,
     /// Closes the connection after the requests in progress have completed.
@@ -123,6 +125,7 @@ pub(crate) async fn serve<H: Handler>(
             connected_at: tokio::time::Instant::now(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
+            rejection: connection.info().rejection.clone(),
         };
         let ends = last_request(&*env.clock, peer.identity.as_deref(), peer.retire.clone());
         let has_request = CancellationToken::new();

@@ -40,6 +40,7 @@ mod store;
 mod store_failures;
 mod unknown_outcomes;
 mod unreadable;
+mod untrusted_certificates;
 mod views;
 mod waiting;
 mod watching;
