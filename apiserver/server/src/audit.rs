@@ -13,7 +13,7 @@ use crate::http::{Response, full};
 use crate::user::UserInfo;
 use anyhow::Context as _;
 use apiserver_core::audit::{Level, Policy, RequestAuditConfig};
-use apiserver_core::{RequestInfo, tree};
+use apiserver_core::{ApiError, RequestInfo, tree};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
@@ -374,6 +374,16 @@ impl Record {
         });
     }
 
+    /// Records why the request has failed. Below the level `Request`, only a refusal of access has its
+    /// message recorded, because other messages can quote the object.
+    pub(crate) fn failed(&mut self, error: &ApiError) {
+        let mut status = json!({"metadata": {}, "status": "Failure", "reason": error.reason.as_str()});
+        if matches!(error.code, 401 | 403) || self.wanted.level >= Level::Request {
+            status["message"] = json!(error.message);
+        }
+        self.event["responseStatus"] = status;
+    }
+
     /// Returns a handle through which admission adds annotations to this event.
     pub(crate) fn annotations(&self) -> Annotations {
         self.annotations.clone()
@@ -392,7 +402,10 @@ impl Record {
     /// For a long-running request, the event is written when the response body is dropped.
     pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Result<Response, Hung> {
         let status = response.status().as_u16();
-        self.event["responseStatus"] = json!({"metadata": {}, "code": status});
+        if self.event.get("responseStatus").is_none() {
+            self.event["responseStatus"] = json!({"metadata": {}});
+        }
+        self.event["responseStatus"]["code"] = json!(status);
         if long_running && response.status().is_success() {
             self.write("ResponseStarted");
             let mut open = Open(self);

@@ -5,6 +5,7 @@ mod aggregation;
 mod attempts;
 mod configurations;
 mod crds;
+mod impersonators;
 mod quota_queues;
 mod reachability;
 mod readings;
@@ -56,6 +57,7 @@ pub(crate) struct State {
     pub quotas: QuotaQueues,
     pub absences: AbsenceCache,
     pub attempts: attempts::Attempts,
+    pub impersonators: impersonators::Impersonators,
     pub tokens: TokenKeys,
     pub revocations: Revocations,
     /// The configured external authenticators, and the chain of authorizers.
@@ -120,6 +122,7 @@ impl State {
             quotas: QuotaQueues::default(),
             absences: AbsenceCache::default(),
             attempts: attempts::Attempts::default(),
+            impersonators: impersonators::Impersonators::default(),
             tokens,
             revocations: Revocations::default(),
             authenticators,

@@ -1,7 +1,7 @@
 //! `Impersonate-*` headers: acting as another user, if the authorizers allow it.
 //!
-//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is checked
-//! first, then constrained impersonation. If both are denied, the client gets the denial of `impersonate`.
+//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). Constrained impersonation is
+//! tried first, then the verb `impersonate`. If both are denied, the client gets the first denial.
 
 mod constrained;
 
@@ -9,7 +9,9 @@ use crate::access::{allowed, forbidden};
 use crate::authz::AccessRequest;
 use crate::state::State;
 use crate::user::{UserInfo, service_account_groups};
+use apiserver_core::field_error::quote;
 use apiserver_core::{ApiError, RequestInfo, names};
+use constrained::Mode;
 use http::{HeaderMap, HeaderValue};
 
 const GROUP: &str = "authentication.k8s.io";
@@ -38,29 +40,78 @@ pub(crate) async fn impersonated(
         return Ok(None);
     }
     if requested.username.is_empty() {
-        return Err(ApiError::bad_request(
-            "requested impersonation without impersonating a user",
-        ));
+        return Err(without_name(&requested));
     }
     if crate::machine_objects::is_server(&requested) {
         let text = "nobody may impersonate the cluster's servers".to_owned();
         return Err(ApiError::new(403, apiserver_core::Reason::Forbidden, text));
     }
-    let mut granted = match denial(state, requester, &access_requests(&requested, "impersonate", "")).await? {
-        None => Impersonation {
-            user: requested,
-            constraint: None,
-        },
-        Some(denial) => {
-            let request = AccessRequest::from_request(info, query);
-            constrained::grant(state, requester, requested, &request)
-                .await?
-                .ok_or(denial)?
-        }
-    };
+    let request = AccessRequest::from_request(info, query);
+    let mut granted = grant(state, requester, requested, &request).await?;
     add_implied_groups(&mut granted.user);
     tracing::debug!(by = %requester.username, "as" = %granted.user.username, "allowed an impersonation");
     Ok(Some(granted))
+}
+
+async fn grant(
+    state: &State,
+    requester: &UserInfo,
+    requested: UserInfo,
+    request: &AccessRequest,
+) -> Result<Impersonation, ApiError> {
+    let modes = constrained::modes(requester, &requested)
+        .iter()
+        .copied()
+        .map(Some);
+    let mut modes: Vec<Option<Mode>> = modes.chain([None]).collect();
+    // A node gets its group only from a constrained mode, so for it the order never changes.
+    let has_one_outcome = constrained::node(&requested.username).is_none();
+    if has_one_outcome && state.impersonators.is_unconstrained(&requester.username) {
+        modes.rotate_right(1);
+    }
+    let mut first_denial = None;
+    for (tried, &mode) in modes.iter().enumerate() {
+        let needed = match mode {
+            Some(mode) => mode.access_requests(&requested, request),
+            None => access_requests(&requested, "impersonate", ""),
+        };
+        if let Some(denial) = denial(state, requester, &needed).await? {
+            first_denial.get_or_insert(denial);
+            continue;
+        }
+        if has_one_outcome && tried > 0 {
+            state.impersonators.note(&requester.username, mode.is_none());
+        }
+        return Ok(match mode {
+            Some(mode) => mode.grant(requested),
+            None => Impersonation {
+                user: requested,
+                constraint: None,
+            },
+        });
+    }
+    Err(first_denial.unwrap_or_else(|| ApiError::internal("no mode of impersonation was tried")))
+}
+
+/// Returns the error for headers that lack `Impersonate-User`. It shows them in Go's syntax, as upstream.
+fn without_name(user: &UserInfo) -> ApiError {
+    let braced = |items: Vec<String>| match items.as_slice() {
+        [] => "(nil)".to_owned(),
+        items => format!("{{{}}}", items.join(", ")),
+    };
+    let list = |values: &[String]| {
+        let quoted = values.iter().map(|value| quote(value));
+        format!("[]string{}", braced(quoted.collect()))
+    };
+    let extra = user.extra.iter();
+    let extra = extra.map(|(key, values)| format!("{}:{}", quote(key), list(values)));
+    ApiError::bad_request(format!(
+        "requested &user.DefaultInfo{{Name:\"\", UID:{}, Groups:{}, Extra:map[string][]string{}}} \
+         without impersonating a user name",
+        quote(&user.uid),
+        list(&user.groups),
+        braced(extra.collect())
+    ))
 }
 
 fn requested_user(headers: &HeaderMap) -> UserInfo {
@@ -92,9 +143,6 @@ fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<Acc
         }
         None => AccessRequest::resource(verb, api_group, "users", "", "", &requested.username),
     }];
-    for group in &requested.groups {
-        all.push(AccessRequest::resource(verb, api_group, "groups", "", "", group));
-    }
     if !requested.uid.is_empty() {
         all.push(AccessRequest::resource(
             verb,
@@ -104,6 +152,9 @@ fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<Acc
             "",
             &requested.uid,
         ));
+    }
+    for group in &requested.groups {
+        all.push(AccessRequest::resource(verb, api_group, "groups", "", "", group));
     }
     for (key, values) in &requested.extra {
         for value in values {
@@ -120,8 +171,9 @@ async fn denial(
     access_requests: &[AccessRequest],
 ) -> Result<Option<ApiError>, ApiError> {
     for access in access_requests {
-        if !allowed(state, user, access).await?.allowed {
-            return Ok(Some(forbidden(user, access, "")));
+        let decision = allowed(state, user, access).await?;
+        if !decision.allowed {
+            return Ok(Some(forbidden(user, access, &decision.reason)));
         }
     }
     Ok(None)

@@ -159,7 +159,12 @@ impl HandlerChain {
         let seat = request_state.seat.take().and_then(Arc::into_inner);
         let mut response = match outcome.map(|response| request_state.admit(response?)) {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => error_response(&error, &request_headers),
+            Ok(Err(error)) => {
+                if let Some(record) = &mut request_state.record {
+                    record.failed(&error);
+                }
+                error_response(&error, &request_headers)
+            }
             Err(_) => {
                 tracing::error!(%method, %path, "request handler panicked");
                 api_error_response(
@@ -438,8 +443,7 @@ impl HandlerChain {
             parts.extensions.insert(record.annotations());
         }
         let query = selectors(info, parts.uri.query().unwrap_or_default());
-        let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
-        let Some(other) = other.inspect_err(|error| request_state.record_decision(Some(error)))? else {
+        let Some(other) = impersonated(&self.state, &user, &parts.headers, info, query).await? else {
             return Ok(user);
         };
         if let Some(record) = &mut request_state.record {

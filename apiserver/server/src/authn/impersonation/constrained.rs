@@ -1,16 +1,15 @@
 //! Constrained impersonation needs two permissions: `impersonate:MODE` for the identity, and
 //! `impersonate-on:MODE:VERB` for the request.
 
-use super::{GROUP, Impersonation, access_requests, denial, service_account};
+use super::{GROUP, Impersonation, access_requests, service_account};
 use crate::authz::AccessRequest;
-use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::{ApiError, names};
+use apiserver_core::names;
 
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
+pub(super) enum Mode {
     /// The requester impersonates the node on which its own pod runs.
     AssociatedNode,
     ArbitraryNode,
@@ -27,43 +26,41 @@ impl Mode {
             Self::UserInfo => "user-info",
         }
     }
-}
 
-/// Tries each applicable mode of constrained impersonation. Returns `None` if no mode allows the request.
-pub(super) async fn grant(
-    state: &State,
-    requester: &UserInfo,
-    mut requested: UserInfo,
-    request: &AccessRequest,
-) -> Result<Option<Impersonation>, ApiError> {
-    for &mode in modes(requester, &requested) {
-        let verb = format!("impersonate:{}", mode.name());
+    fn verb(self) -> String {
+        format!("impersonate:{}", self.name())
+    }
+
+    /// Returns the permissions that are needed to make `request` as `requested`.
+    pub(super) fn access_requests(self, requested: &UserInfo, request: &AccessRequest) -> Vec<AccessRequest> {
+        let verb = self.verb();
         let mut needed = vec![AccessRequest {
-            verb: format!("impersonate-on:{}:{}", mode.name(), request.verb),
+            verb: format!("impersonate-on:{}:{}", self.name(), request.verb),
             ..request.clone()
         }];
         match node(&requested.username) {
             Some(name) => {
-                let name = if mode == Mode::AssociatedNode { "*" } else { name };
+                let name = if self == Self::AssociatedNode { "*" } else { name };
                 needed.push(AccessRequest::resource(&verb, GROUP, "nodes", "", "", name));
             }
-            None => needed.extend(access_requests(&requested, &verb, GROUP)),
+            None => needed.extend(access_requests(requested, &verb, GROUP)),
         }
-        if denial(state, requester, &needed).await?.is_none() {
-            if matches!(mode, Mode::AssociatedNode | Mode::ArbitraryNode) {
-                requested.groups.push("system:nodes".to_owned());
-            }
-            return Ok(Some(Impersonation {
-                user: requested,
-                constraint: Some(verb),
-            }));
+        needed
+    }
+
+    pub(super) fn grant(self, mut user: UserInfo) -> Impersonation {
+        if matches!(self, Self::AssociatedNode | Self::ArbitraryNode) {
+            user.groups.push("system:nodes".to_owned());
+        }
+        Impersonation {
+            user,
+            constraint: Some(self.verb()),
         }
     }
-    Ok(None)
 }
 
 /// Returns the modes under which `requester` could impersonate this user.
-fn modes(requester: &UserInfo, requested: &UserInfo) -> &'static [Mode] {
+pub(super) fn modes(requester: &UserInfo, requested: &UserInfo) -> &'static [Mode] {
     let is_name_only = requested.uid.is_empty() && requested.groups.is_empty() && requested.extra.is_empty();
     let runs_on = |node: &str| {
         service_account(&requester.username).is_some()
@@ -81,7 +78,7 @@ fn modes(requester: &UserInfo, requested: &UserInfo) -> &'static [Mode] {
     }
 }
 
-fn node(username: &str) -> Option<&str> {
+pub(super) fn node(username: &str) -> Option<&str> {
     username
         .strip_prefix("system:node:")
         .filter(|name| names::dns1123_subdomain(name, false).is_empty())
