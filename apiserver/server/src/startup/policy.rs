@@ -18,6 +18,8 @@ use kubeview::{Object, View};
 use std::collections::BTreeMap;
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
+const PUBLIC_INFO: &str = "system:public-info-viewer";
+const DISCOVERY: &str = "system:discovery";
 
 pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>) -> Result<(), ApiError> {
     let resource = state.built_in("rbac.authorization.k8s.io", resource)?;
@@ -29,7 +31,11 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
     let mut missing = Vec::new();
     for object in desired {
         let Some(entry) = present.get(&(tree::namespace(&object), tree::name(&object))) else {
-            missing.push(object);
+            let is_public_info = resource.kind == "ClusterRoleBinding" && tree::name(&object) == PUBLIC_INFO;
+            missing.push(match present.get(&("", DISCOVERY)).filter(|_| is_public_info) {
+                Some(discovery) => inherited(&object, &discovery.value()),
+                None => object,
+            });
             continue;
         };
         if completed(&entry.value(), &object).is_none() {
@@ -56,6 +62,24 @@ pub(super) async fn allow_nodes_once(state: &State) -> Result<(), ApiError> {
         return Ok(());
     }
     create_all(state, &resource, approvals()).await
+}
+
+/// Returns a default binding with the subjects, labels and annotations of the one from which it was split.
+/// So it doesn't let anonymous users in again, where an administrator has locked them out of that one.
+fn inherited(desired: &Value, source: &Value) -> Value {
+    let mut binding = desired.clone();
+    *RoleBinding::edit(&mut binding).list_mut(RoleBinding::SUBJECTS) =
+        RoleBinding::new(source).subjects().as_slice().to_vec();
+    for field in [ObjectMeta::LABELS, ObjectMeta::ANNOTATIONS] {
+        let entries: kubeview::Map<'_, &str> = Object::new(source).metadata().get_as(field);
+        for (key, value) in entries.iter() {
+            Object::edit(&mut binding)
+                .metadata()
+                .map_mut(field)
+                .insert(key.to_owned(), value.into());
+        }
+    }
+    completed(&binding, desired).unwrap_or(binding)
 }
 
 /// Returns `present` with the missing parts of the default object added, or `None` if nothing is missing.

@@ -4,6 +4,7 @@ mod admission_speed;
 mod advisories;
 mod aggregation;
 mod audit;
+mod authorizers;
 mod bad_input;
 mod budgets;
 mod cluster;
