@@ -19,6 +19,8 @@ use kubeview::rbac_v1::ClusterRole;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
+/// An invalid claim can name any number of drivers, and each check may call a webhook.
+const MAX_CHECKS_IF_INVALID: usize = 8;
 /// The fields that the garbage collector changes, which need no check. A change of any other field can grant
 /// permissions. Even a label can, through ClusterRole aggregation.
 const HARMLESS: [[&str; 2]; 3] = [
@@ -52,11 +54,30 @@ pub(crate) async fn check(
         (RBAC, _, Some(old)) if tree::same_except(new, old, &HARMLESS) => Ok(()),
         (RBAC, "roles" | "clusterroles", _) => write.role(old).await,
         (RBAC, "rolebindings" | "clusterrolebindings", _) => write.binding().await,
-        (DEVICES, "resourceclaims", Some(old)) if writer.subresource == "status" => {
-            write.claim_status(old).await
-        }
+        (_, _, Some(old)) if write.is_claim_status() => write.claim_status(old, usize::MAX).await,
         _ => Ok(()),
     }
+}
+
+/// Checks the permissions for an update that has failed validation, so that the user learns first
+/// if a valid one would be refused too.
+pub(crate) async fn check_invalid(
+    state: &State,
+    resource: &Resource,
+    writer: &Writer,
+    new: &Value,
+    old: &Value,
+) -> Result<(), ApiError> {
+    let write = Write {
+        state,
+        resource,
+        writer,
+        new,
+    };
+    if write.is_claim_status() {
+        write.claim_status(old, MAX_CHECKS_IF_INVALID).await?;
+    }
+    Ok(())
 }
 
 struct Write<'a> {
@@ -120,14 +141,20 @@ impl Write<'_> {
         self.holds(&rules_of(&role), "roleRef")
     }
 
-    async fn claim_status(&self, old: &Value) -> Result<(), ApiError> {
+    fn is_claim_status(&self) -> bool {
+        let gvr = &self.resource.gvr;
+        gvr.group == DEVICES && gvr.resource == "resourceclaims" && self.writer.subresource == "status"
+    }
+
+    async fn claim_status(&self, old: &Value, max_checks: usize) -> Result<(), ApiError> {
         let change = ClaimStatusChange {
             new: self.new,
             old,
             verb: self.writer.verb,
             node: node_of_account(&self.writer.user),
         };
-        'permissions: for permission in change.required_permissions() {
+        let mut rejections = Vec::new();
+        'permissions: for permission in change.required_permissions().into_iter().take(max_checks) {
             let mut denial = None;
             for verb in &permission.verbs {
                 let access = AccessRequest::resource(
@@ -145,9 +172,12 @@ impl Write<'_> {
             }
             let mut rejection = permission.rejection;
             rejection.detail = format!("{}: {}", rejection.detail, denial.unwrap_or_default());
-            return Err(self.invalid(rejection));
+            rejections.push(rejection);
         }
-        Ok(())
+        if rejections.is_empty() {
+            return Ok(());
+        }
+        Err(self.invalid(&rejections))
     }
 
     /// Checks that the user holds all `wanted` rules. `field` is the path to report in an error.
@@ -165,7 +195,7 @@ impl Write<'_> {
                     user.username, user.groups
                 )),
                 Escalation::TooManyPermissions | Escalation::TooManyComparisons => {
-                    self.invalid(FieldError::forbidden(&FieldPath::new(field), error.to_string()))
+                    self.invalid(&[FieldError::forbidden(&FieldPath::new(field), error.to_string())])
                 }
             })
     }
@@ -178,12 +208,12 @@ impl Write<'_> {
         ApiError::forbidden(&self.resource.group_resource(), tree::name(self.new), why)
     }
 
-    fn invalid(&self, error: FieldError) -> ApiError {
+    fn invalid(&self, errors: &[FieldError]) -> ApiError {
         ApiError::invalid(
             &self.resource.gvr.group,
             &self.resource.kind,
             tree::name(self.new),
-            &[error],
+            errors,
         )
     }
 }

@@ -290,7 +290,15 @@ pub(super) async fn check(
 ) -> Result<(), ApiError> {
     limits::check(new, old, resource)?;
     match old {
-        Some(old) => metadata::validate_change(new, old, resource, &writer.subresource)?,
+        Some(old) => {
+            if let Err(invalid) = metadata::validate_change(new, old, resource, &writer.subresource) {
+                Box::pin(crate::escalation::check_invalid(
+                    state, resource, writer, new, old,
+                ))
+                .await?;
+                return Err(invalid);
+            }
+        }
         None => metadata::validate_create(new, resource)?,
     }
     let operation = old.map_or(Operation::Create, |_| Operation::Update);
