@@ -114,7 +114,7 @@ impl Write<'_> {
                 .is_empty()
         };
         if (aggregates(self.new) || old.is_some_and(aggregates))
-            && self.holds(&[everything()], "rules").is_err()
+            && self.holds(&[Rule::everything()], "rules").is_err()
         {
             return Err(self.forbidden("must have cluster-admin privileges to use the aggregationRule"));
         }
@@ -215,17 +215,6 @@ impl Write<'_> {
             tree::name(self.new),
             errors,
         )
-    }
-}
-
-fn everything() -> Rule {
-    let all = || vec!["*".to_owned()];
-    Rule {
-        verbs: all(),
-        api_groups: all(),
-        resources: all(),
-        resource_names: Vec::new(),
-        non_resource_urls: all(),
     }
 }
 

@@ -90,6 +90,7 @@ pub mod store_health;
 pub use self::http::ClientCertificate;
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
+pub use apiserver_core::authorization::AbacPolicy;
 pub use apiserver_core::history::Retention;
 pub use audit::{AuditLog, AuditRotation};
 pub use authenticators::is_verified_by;

@@ -161,7 +161,10 @@ fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiErr
     if namespace.is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
     }
-    let mut set = RuleSet::from_rules(&state.authorizer.rules_for(user.subject(), namespace));
+    let rules = state
+        .authorizers
+        .rules_for(&state.authorizer, user.subject(), namespace);
+    let mut set = RuleSet::from_rules(&rules);
     if user.in_group("system:masters") {
         set.resource_rules
             .insert(0, json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}));

@@ -12,8 +12,8 @@ mod tests;
 use crate::flags::{ApiSettings, CLUSTER_DOMAIN, Protection, Tolerations, duration};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
-    ApiServer, ApiServerConfig, KubeletConfig, Plugin, Presence, ServiceAccountConfig, ServingLimits,
-    StoreConfig,
+    AbacPolicy, ApiServer, ApiServerConfig, KubeletConfig, Plugin, Presence, ServiceAccountConfig,
+    ServingLimits, StoreConfig,
 };
 use clap::{CommandFactory as _, Parser};
 use ipnet::IpNet;
@@ -74,6 +74,9 @@ pub struct KubeApiserver {
     /// Static bearer tokens: a CSV file with the columns token, user, uid and groups
     #[arg(long, value_name = "FILE")]
     token_auth_file: Option<PathBuf>,
+    /// Policy of the authorizer ABAC: a file with one JSON object on each line
+    #[arg(long, value_name = "FILE")]
+    authorization_policy_file: Option<PathBuf>,
     /// URLs of the store's members
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     etcd_servers: Vec<String>,
@@ -148,6 +151,15 @@ impl KubeApiserver {
         }
         options.api.check()?;
         let reviewers = &mut options.protection.reviewers;
+        ensure!(
+            reviewers.authorization_mode.iter().any(|mode| mode == "ABAC")
+                == options.authorization_policy_file.is_some(),
+            "the mode ABAC and --authorization-policy-file need each other"
+        );
+        if let Some(file) = &options.authorization_policy_file {
+            let policy = AbacPolicy::read(&files::read(file)?);
+            reviewers.abac = Some(policy.with_context(|| file.display().to_string())?);
+        }
         if reviewers.authorization_mode.is_empty() && reviewers.authorization_config.is_none() {
             reviewers.authorization_mode.push(ALWAYS_ALLOW.to_owned());
         }

@@ -6,13 +6,14 @@
 
 use super::{AccessDecision, AccessRequest, Authorizer, WebhookAuthorizer};
 use crate::user::UserInfo;
-use apiserver_core::authorization::{Attributes, Decision};
+use apiserver_core::authorization::{AbacPolicy, Attributes, Decision, Rule, Subject};
 
 /// One authorizer of the chain: a value of `--authorization-mode`, or a type in an
 /// `AuthorizationConfiguration`.
 pub(super) enum ChainEntry {
     Node,
     Rbac,
+    Abac(AbacPolicy),
     AlwaysAllow,
     AlwaysDeny,
     Webhook(Box<WebhookAuthorizer>),
@@ -46,6 +47,17 @@ impl Authorizers {
             .any(|entry| matches!(entry, ChainEntry::Webhook(_)))
     }
 
+    /// Returns what the authorizers that have rules allow the user in a namespace.
+    pub(crate) fn rules_for(&self, rules: &Authorizer, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
+        let of_entry = |entry: &ChainEntry| match entry {
+            ChainEntry::Rbac => rules.rules_for(user, namespace),
+            ChainEntry::Abac(policy) => policy.rules_for(user, namespace),
+            ChainEntry::AlwaysAllow => vec![Rule::everything()],
+            ChainEntry::Node | ChainEntry::AlwaysDeny | ChainEntry::Webhook(_) => Vec::new(),
+        };
+        self.entries.iter().flat_map(of_entry).collect()
+    }
+
     /// Runs the chain without calling webhooks. `webhook_results` are the results of the webhooks
     /// called so far, in order.
     ///
@@ -65,6 +77,7 @@ impl Authorizers {
             let decision = match entry {
                 ChainEntry::Node => rules.by_node(attributes),
                 ChainEntry::Rbac => rules.by_rbac(attributes),
+                ChainEntry::Abac(policy) => policy.authorize(attributes),
                 ChainEntry::AlwaysAllow => Decision::Allow(String::new()),
                 ChainEntry::AlwaysDeny => Decision::NoOpinion("Everything is forbidden.".to_owned()),
                 ChainEntry::Webhook(webhook) => {

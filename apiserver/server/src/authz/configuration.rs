@@ -6,6 +6,7 @@
 
 use super::{AuthorizationWebhookConfig, Authorizers, ChainEntry, WebhookAuthorizer};
 use anyhow::{Context as _, ensure};
+use apiserver_core::authorization::AbacPolicy;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -90,13 +91,14 @@ struct MatchCondition {
 pub enum AuthorizerConfig {
     Node,
     Rbac,
+    Abac(AbacPolicy),
     AlwaysAllow,
     AlwaysDeny,
     Webhook(AuthorizationWebhookConfig),
 }
 
 impl AuthorizerConfig {
-    /// Returns the authorizer with this name. Returns `None` for unknown names and for `Webhook`, which needs
+    /// Returns the authorizer with this name. Returns `None` for unknown names, and for `ABAC` and `Webhook`, which need
     /// further settings.
     pub fn named(name: &str) -> Option<Self> {
         match name {
@@ -210,6 +212,7 @@ impl Authorizers {
             Ok(match config {
                 AuthorizerConfig::Node => ChainEntry::Node,
                 AuthorizerConfig::Rbac => ChainEntry::Rbac,
+                AuthorizerConfig::Abac(policy) => ChainEntry::Abac(policy.clone()),
                 AuthorizerConfig::AlwaysAllow => ChainEntry::AlwaysAllow,
                 AuthorizerConfig::AlwaysDeny => ChainEntry::AlwaysDeny,
                 AuthorizerConfig::Webhook(config) => {

@@ -1,9 +1,8 @@
 //! The built-in authorizers, and their default policy.
 
-use crate::cluster::Cluster;
-use apiserver_server::{Plugin, Plugins};
+use crate::cluster::{Cluster, MAPS, PODS};
+use apiserver_server::{AbacPolicy, AuthorizerConfig, Plugin, Plugins};
 use serde_json::json;
-use trireme_tls::Usage;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_binding_for_public_information_comes_back_like_that_for_discovery() {
@@ -29,4 +28,32 @@ async fn a_deleted_binding_for_public_information_comes_back_like_that_for_disco
         let subjects = binding["subjects"].to_string();
         assert_eq!(subjects.contains("system:unauthenticated"), has_anonymous);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abac_decides_requests_and_shows_in_a_rules_review() {
+    let policy = r#"{"user": "ann", "resource": "pods", "readonly": true}
+        {"user": "ann", "resource": "selfsubjectrulesreviews"}"#;
+    let chain = [AuthorizerConfig::Abac(
+        AbacPolicy::read(policy).expect("a policy"),
+    )];
+    let mut cluster = Cluster::without_server().await;
+    cluster
+        .add_server_with(|server| server.with_authorizers(&chain).expect("a chain"))
+        .await;
+    let ann = cluster.client_to(0, Some(&cluster.issue("ann", "people", Usage::Client)));
+    assert_eq!(ann.get(PODS).await.0, 200);
+    assert_eq!(ann.delete(PODS).await.0, 403);
+    assert_eq!(ann.get(MAPS).await.0, 403);
+    let reviews = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+    let review = ann
+        .create(reviews, json!({"spec": {"namespace": "default"}}))
+        .await;
+    assert_eq!(
+        review["status"]["resourceRules"],
+        json!([
+            {"verbs": ["get", "list", "watch"], "apiGroups": ["*"], "resources": ["pods"]},
+            {"verbs": ["*"], "apiGroups": ["*"], "resources": ["selfsubjectrulesreviews"]},
+        ])
+    );
 }

@@ -3,7 +3,7 @@
 use super::durations::period;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
-    Anonymous, ApiServer, AuthorizationWebhookConfig, AuthorizerConfig, TokenWebhookConfig,
+    AbacPolicy, Anonymous, ApiServer, AuthorizationWebhookConfig, AuthorizerConfig, TokenWebhookConfig,
 };
 use clap::Args;
 use serde::Serialize;
@@ -67,6 +67,10 @@ pub struct Reviewers {
     #[arg(long, value_name = "DURATION", value_parser = checked, requires = "authorization_webhook_config_file")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization_webhook_cache_unauthorized_ttl: Option<String>,
+    /// The policy of the mode ABAC, which exists only under the name kube-apiserver.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub abac: Option<AbacPolicy>,
 }
 
 /// Validates a duration and returns its original text, so that configuration files keep the user's spelling.
@@ -124,7 +128,11 @@ impl Reviewers {
                 !modes[..i].contains(mode),
                 "--authorization-mode has {mode} twice"
             );
-            authorizers.push(match (AuthorizerConfig::named(mode), mode.as_str()) {
+            let abac = self.abac.clone().filter(|_| mode == "ABAC");
+            let known = abac
+                .map(AuthorizerConfig::Abac)
+                .or_else(|| AuthorizerConfig::named(mode));
+            authorizers.push(match (known, mode.as_str()) {
                 (Some(authorizer), _) => authorizer,
                 (None, WEBHOOK) => AuthorizerConfig::Webhook(self.webhook()?),
                 _ => bail!("--authorization-mode {mode}: unknown authorizer"),

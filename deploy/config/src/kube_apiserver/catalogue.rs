@@ -114,7 +114,7 @@ pub const GROUPS: &[Group] = &[
     group(
         Refused,
         "admission-control aggregator-reject-forwarding-redirect audit-webhook-* \
-         authorization-policy-file coordinated-leadership-* cors-allowed-origins egress-selector-config-file \
+         coordinated-leadership-* cors-allowed-origins egress-selector-config-file \
          etcd-servers-overrides oidc-signing-algs peer-* service-account-max-token-expiration \
          service-account-signing-endpoint strict-transport-security-directives tls-curve-preferences \
          tls-sni-cert-key",

@@ -92,6 +92,7 @@ fn a_flag_works_or_is_logged_or_is_refused_by_name() {
     assert!(with("--runtime-config=api/all=true,api/v1,apps/v1=,batch/v1=1 --token-auth-file=f").is_ok());
     for (flag, why) in [
         ("--runtime-config=api/all=true,batch/v1=false", "isn't supported"),
+        ("--authorization-policy-file=f", "need each other"),
         ("--insecure-port=0", "unknown flag: --insecure-port"),
         (
             "--allow-privileged=false",

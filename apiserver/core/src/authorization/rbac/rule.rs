@@ -53,6 +53,18 @@ pub fn rules_of(role: &Value) -> Vec<Rule> {
 }
 
 impl Rule {
+    /// Returns the rule that allows every request.
+    pub fn everything() -> Self {
+        let all = || vec![ALL.to_owned()];
+        Self {
+            verbs: all(),
+            api_groups: all(),
+            resources: all(),
+            resource_names: Vec::new(),
+            non_resource_urls: all(),
+        }
+    }
+
     fn read(rule: PolicyRule<'_>) -> Self {
         let texts = |list: List<'_, &str>| list.iter().map(str::to_owned).collect();
         Self {
