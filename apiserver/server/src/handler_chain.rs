@@ -10,4 +10,4 @@ mod load;
 mod preconditions;
 mod warnings;
 
-pub(crate) use handler::HandlerChain;
+pub(crate) use handler::{HandlerChain, HttpSettings};

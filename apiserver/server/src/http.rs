@@ -8,6 +8,7 @@ mod listener;
 mod negotiation;
 mod response;
 mod socket;
+mod transport_security;
 mod websocket;
 
 pub(crate) use apiserver_core::openapi::MEDIA_TYPES;
@@ -21,4 +22,5 @@ pub(crate) use response::{
     Body, Response, buffered_size, bytes_response, empty, encode, full, redirect, stream_body, text_response,
 };
 pub(crate) use support::shortcut::Body as RequestBody;
+pub use transport_security::{TransportSecurity, UnknownDirective};
 pub(crate) use websocket::{accept_websocket, send_only, websocket_upgrade};

@@ -87,7 +87,7 @@ mod writer;
 
 pub mod store_health;
 
-pub use self::http::ClientCertificate;
+pub use self::http::{ClientCertificate, TransportSecurity, UnknownDirective};
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
 pub use apiserver_core::authorization::AbacPolicy;

@@ -12,10 +12,10 @@ use crate::config::Presence;
 use crate::config::{ApiServerConfig, Budgets, TokenSettings};
 use crate::diagnosis::{CertificateExpiries, Diagnosis};
 use crate::faults::Faults;
-use crate::handler_chain::HandlerChain;
+use crate::handler_chain::{HandlerChain, HttpSettings};
 use crate::health::Health;
 use crate::history::{History, HistorySettings};
-use crate::http::serve;
+use crate::http::{TransportSecurity, serve};
 use crate::metrics::MoreMetrics;
 use crate::state::State;
 use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_members};
@@ -54,6 +54,7 @@ pub struct ApiServer {
     encryption_providers: EncryptionProviders,
     authenticators: Authenticators,
     authorizers: Authorizers,
+    http: HttpSettings,
 }
 
 impl ApiServer {
@@ -93,6 +94,7 @@ impl ApiServer {
             encryption_providers: EncryptionProviders::default(),
             authenticators: Authenticators::default(),
             authorizers: Authorizers::default(),
+            http: HttpSettings::default(),
         })
     }
 
@@ -293,6 +295,13 @@ impl ApiServer {
         Ok(self)
     }
 
+    /// Sets the header `Strict-Transport-Security` of all responses.
+    #[must_use]
+    pub fn with_transport_security(mut self, directives: Option<TransportSecurity>) -> Self {
+        self.http.transport_security = directives;
+        self
+    }
+
     /// Returns a handle that replaces the serving certificate at run time, or `None` for plain TCP.
     pub fn tls(&self) -> Option<ServerTls> {
         self.tls.clone()
@@ -391,7 +400,7 @@ impl BoundApiServer {
         let history = server
             .history
             .map(|settings| Arc::new(History::new(settings, state.env.clone())));
-        let chain = Arc::new(HandlerChain::new(
+        let chain = HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
             Diagnosis::new(server.certificates),
@@ -399,7 +408,8 @@ impl BoundApiServer {
             audit.clone(),
             history.clone(),
             server.has_faults.then(Faults::default),
-        ));
+        );
+        let chain = Arc::new(chain.with_http(server.http));
         let tasks = TaskTracker::new();
         let background = Background {
             tasks: &tasks,

@@ -13,7 +13,7 @@ use crate::flags::{ApiSettings, CLUSTER_DOMAIN, Protection, Tolerations, duratio
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
     AbacPolicy, ApiServer, ApiServerConfig, KubeletConfig, Plugin, Presence, ServiceAccountConfig,
-    ServingLimits, StoreConfig,
+    ServingLimits, StoreConfig, TransportSecurity,
 };
 use clap::{CommandFactory as _, Parser};
 use ipnet::IpNet;
@@ -116,6 +116,9 @@ pub struct KubeApiserver {
     /// Timeout of requests that aren't long-running
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     request_timeout: Duration,
+    /// Directives of the header Strict-Transport-Security, such as max-age=31536000,includeSubDomains
+    #[arg(long, value_name = "LIST")]
+    strict_transport_security_directives: Option<TransportSecurity>,
     /// A watch without a timeout ends after a random time between this and twice this
     #[arg(long, value_name = "SECONDS", default_value = "1800")]
     min_request_timeout: u32,
@@ -195,6 +198,7 @@ impl KubeApiserver {
         }
         let server = server
             .with_tolerations(self.tolerations.defaults())
+            .with_transport_security(self.strict_transport_security_directives.clone())
             .with_presence(Presence {
                 has_endpoint: self.endpoint_reconciler_type == "lease",
                 hostname: Some(

@@ -17,8 +17,8 @@ use crate::heartbeats::Heartbeats;
 use crate::history::{self, History};
 use crate::http::RequestBody;
 use crate::http::{
-    Compressible, Handler, Peer, Response, bytes_response, compress, is_health_check, read_body,
-    text_response,
+    Compressible, Handler, Peer, Response, TransportSecurity, bytes_response, compress, is_health_check,
+    read_body, text_response,
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Gauge, Label, Metrics, MoreMetrics, delays, write_build_info};
@@ -30,7 +30,7 @@ use apiserver_core::routes::Route;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, STRICT_TRANSPORT_SECURITY};
 use http::{HeaderValue, Method, Request, StatusCode};
 use jiff::Timestamp;
 use std::pin::pin;
@@ -74,6 +74,12 @@ impl RequestState {
     }
 }
 
+/// How the chain speaks HTTP.
+#[derive(Default)]
+pub(crate) struct HttpSettings {
+    pub transport_security: Option<TransportSecurity>,
+}
+
 /// The entry point for all requests.
 pub(crate) struct HandlerChain {
     pub state: Arc<State>,
@@ -88,6 +94,7 @@ pub(crate) struct HandlerChain {
     in_flight: InFlight,
     heartbeats: Heartbeats,
     faults: Option<Faults>,
+    http: HttpSettings,
 }
 
 impl HandlerChain {
@@ -114,9 +121,14 @@ impl HandlerChain {
             history,
             faults,
             metrics: Metrics::default(),
+            http: HttpSettings::default(),
             health,
             state,
         }
+    }
+
+    pub(crate) fn with_http(self, http: HttpSettings) -> Self {
+        Self { http, ..self }
     }
 
     /// Runs the background work of flow control and disconnects stalled clients, until dropped.
@@ -527,6 +539,11 @@ impl Handler for HandlerChain {
             response
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
+        }
+        if let Some(TransportSecurity(directives)) = &self.http.transport_security {
+            response
+                .headers_mut()
+                .insert(STRICT_TRANSPORT_SECURITY, directives.clone());
         }
         // Closing the connection lets the client reach a healthy server through its load balancer or Service.
         if self.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {

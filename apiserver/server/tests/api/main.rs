@@ -37,6 +37,7 @@ mod revocation;
 mod rights;
 mod routes;
 mod services;
+mod stand_in;
 mod store;
 mod store_failures;
 mod unknown_outcomes;

@@ -116,7 +116,7 @@ pub const GROUPS: &[Group] = &[
         "admission-control aggregator-reject-forwarding-redirect audit-webhook-* \
          coordinated-leadership-* cors-allowed-origins egress-selector-config-file \
          etcd-servers-overrides oidc-signing-algs peer-* service-account-max-token-expiration \
-         service-account-signing-endpoint strict-transport-security-directives tls-curve-preferences \
+         service-account-signing-endpoint tls-curve-preferences \
          tls-sni-cert-key",
         "this isn't implemented",
     ),
