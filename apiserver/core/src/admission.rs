@@ -37,7 +37,7 @@ pub mod webhook;
 
 pub use expressions::Inputs;
 pub use plugins::{Plugin, PluginError, Plugins};
-pub use pod_security::{PodSecurityConfig, PodSecurityConfigError};
+pub use pod_security::{PodSecurityConfig, PodSecurityConfigError, PodSecurityFinding};
 pub use quota::{QuotaCharge, QuotaConfig, QuotaConfigError};
 pub use reinvocation::Reinvocation;
 pub use review::{Matched, Review, User};
@@ -113,6 +113,8 @@ pub struct Context<'a> {
     pub suffix: &'a mut dyn FnMut() -> String,
     pub tolerations: DefaultTolerations,
     pub pod_security: &'a PodSecurityConfig,
+    /// What PodSecurity has found, for the metrics.
+    pub findings: Vec<PodSecurityFinding>,
     pub warnings: Vec<String>,
     /// The annotations for the audit log, or `None` if the request isn't audited.
     pub annotations: Option<Vec<(String, String)>>,

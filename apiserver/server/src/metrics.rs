@@ -2,6 +2,11 @@
 //! (`apiserver/pkg/endpoints/metrics/metrics.go`, Kubernetes 1.36).
 
 pub(crate) mod delays;
+mod pod_security;
+mod signing;
+
+pub(crate) use pod_security::PodSecurityCounts;
+pub(crate) use signing::{Issuance, IssuanceCounts};
 
 use apiserver_core::{GroupVersionResource, Registry, RequestInfo};
 use delays::Delays;

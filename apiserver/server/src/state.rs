@@ -20,6 +20,7 @@ use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
 use crate::cache::{Accounting, Caches, Decoding, WatchCache};
 use crate::config::{ApiServerConfig, Budgets};
+use crate::metrics::{IssuanceCounts, PodSecurityCounts};
 use crate::revocation::Revocations;
 use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
@@ -68,6 +69,8 @@ pub(crate) struct State {
     pub admission: AdmissionSettings,
     /// The aggregated API servers.
     pub aggregation: Aggregation,
+    pub pod_security_counts: PodSecurityCounts,
+    pub issuance_counts: IssuanceCounts,
     pub readings: NodeReadings,
     pub reachability: Reachability,
     /// The CRDs that are served.
@@ -130,6 +133,8 @@ impl State {
             authorizer: Authorizer::new(),
             admission,
             aggregation: Aggregation::default(),
+            pod_security_counts: PodSecurityCounts::default(),
+            issuance_counts: IssuanceCounts::default(),
             readings: NodeReadings::default(),
             reachability: Reachability::default(),
             crds: ServedCrds::default(),

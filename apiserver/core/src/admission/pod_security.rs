@@ -3,14 +3,17 @@
 
 mod checks;
 mod configuration;
+mod findings;
 mod policy;
 
 pub use configuration::{PodSecurityConfig, PodSecurityConfigError};
+pub use findings::PodSecurityFinding;
 
 use super::{Context, Operation, Outcome, Request};
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
+use findings::{About, Verdict};
 use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Container, Pod, PodTemplateSpec};
@@ -20,6 +23,8 @@ use std::sync::Arc;
 
 /// The most pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
 const MAX_PODS: usize = 3000;
+/// The parts of a pod through which its containers can change.
+const POD_SUBRESOURCES: [&str; 3] = ["", "ephemeralcontainers", "resize"];
 
 pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(object) = object else { return Ok(()) };
@@ -29,8 +34,7 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
     if request.is("", "namespaces") {
         return namespace(request, object, context);
     }
-    let is_pod =
-        request.concerns("", "pods") && matches!(request.subresource, "" | "ephemeralcontainers" | "resize");
+    let is_pod = request.concerns("", "pods") && POD_SUBRESOURCES.contains(&request.subresource);
     // Violations in a pod template only cause warnings.
     let template = template_path(&request.resource.gvr.group, &request.resource.gvr.resource)
         .filter(|_| request.subresource.is_empty())
@@ -40,6 +44,9 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         Some(template) => template,
         None => return Ok(()),
     };
+    let about = About::request(request, is_pod);
+    let count =
+        |context: &mut Context<'_>, outcome| context.findings.push(PodSecurityFinding { outcome, about });
     let PodSecurityConfig { defaults, exemptions } = context.pod_security;
     let exempt = [
         ("namespace", exemptions.has_namespace(request.namespace)),
@@ -48,6 +55,7 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
     ];
     if let Some((reason, _)) = exempt.into_iter().find(|(_, applies)| *applies) {
         annotate(context, "exempt", || Some(reason.to_owned()));
+        count(context, Verdict::Exempt);
         return Ok(());
     }
     if is_pod
@@ -58,6 +66,7 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         return Ok(());
     }
     let Some(namespace) = context.objects.get("", "namespaces", "", request.namespace) else {
+        count(context, Verdict::Error { is_fatal: true });
         // Fail closed: if the namespace is missing, its pod security policy is unknown.
         if is_pod {
             let why = format!("failed to look up namespace \"{}\"", request.namespace);
@@ -65,15 +74,31 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         }
         return Ok(());
     };
-    let (policies, _) = policy::from_namespace(&namespace, *defaults);
+    let (policies, errors) = policy::from_namespace(&namespace, *defaults);
+    if !errors.is_empty() {
+        count(context, Verdict::Error { is_fatal: false });
+    }
     annotate(context, "enforce-policy", || {
         is_pod.then(|| policies.enforce.to_string())
     });
-    annotate(context, "audit-violations", || would_violate(pod, policies.audit));
-    if is_pod && let Some(listed) = violations(pod, policies.enforce) {
-        return Err(request.forbidden(format!("violates PodSecurity \"{}\": {listed}", policies.enforce)));
+    if let Some(text) = would_violate(pod, policies.audit) {
+        count(context, Verdict::evaluated("audit", policies.audit, false));
+        annotate(context, "audit-violations", || Some(text));
     }
-    context.warnings.extend(would_violate(pod, policies.warn));
+    if is_pod {
+        let listed = violations(pod, policies.enforce);
+        count(
+            context,
+            Verdict::evaluated("enforce", policies.enforce, listed.is_none()),
+        );
+        if let Some(listed) = listed {
+            return Err(request.forbidden(format!("violates PodSecurity \"{}\": {listed}", policies.enforce)));
+        }
+    }
+    if let Some(text) = would_violate(pod, policies.warn) {
+        count(context, Verdict::evaluated("warn", policies.warn, false));
+        context.warnings.push(text);
+    }
     Ok(())
 }
 

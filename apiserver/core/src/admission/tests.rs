@@ -109,6 +109,7 @@ fn run_with(
         plugins,
         suffix: &mut suffix,
         pod_security: &super::PodSecurityConfig::default(),
+        findings: Vec::new(),
         tolerations: DefaultTolerations {
             not_ready_seconds: 30,
             unreachable_seconds: 5,

@@ -54,7 +54,7 @@ async fn run<T>(
 ) -> Result<T, ApiError> {
     let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
-        let (outcome, warnings, annotations) = {
+        let (outcome, warnings, annotations, findings) = {
             let mut suffix = suffix(state);
             let mut context = Context {
                 objects: &objects,
@@ -63,6 +63,7 @@ async fn run<T>(
                 suffix: &mut suffix,
                 tolerations: state.admission.tolerations,
                 pod_security: &state.admission.pod_security,
+                findings: Vec::new(),
                 warnings: Vec::new(),
                 annotations: writer.annotations.are_kept().then(Vec::new),
             };
@@ -70,6 +71,7 @@ async fn run<T>(
                 plugins(writer, &mut context),
                 context.warnings,
                 context.annotations,
+                context.findings,
             )
         };
         // Both success and rejection may rest on an outdated cache, so objects that it lacked are
@@ -78,6 +80,7 @@ async fn run<T>(
             continue;
         }
         writer.annotations.extend(annotations.unwrap_or_default());
+        state.pod_security_counts.add(&findings);
         let result = outcome?;
         writer.warnings.extend(warnings);
         return Ok(result);

@@ -507,6 +507,8 @@ impl HandlerChain {
                 text.push_str(&crate::leaders::metrics(&self.state).await);
                 self.flow_controller.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
+                self.state.pod_security_counts.write(&mut text);
+                self.state.issuance_counts.write(&mut text);
                 text.push_str(&self.state.caches.metrics());
                 if let Some(budget) = &self.state.budget {
                     budget.write_metrics(&mut text);

@@ -9,6 +9,7 @@ use crate::access::check_permission;
 use crate::admission::{self, Operation};
 use crate::call::Call;
 use crate::http::Response;
+use crate::metrics::Issuance;
 use crate::objects::{set_resource_version, to_storage};
 use crate::ownership::{Next, Ownership};
 use crate::services::{self, Reserved};
@@ -172,6 +173,7 @@ async fn change_from(
     if writer.dry_run {
         return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
     }
+    let issuance = Issuance::of_update(resource, &new, old);
     let bytes = to_storage(state, &new, resource).await?;
     let mut pending = Pending::new(resource, new, bytes, needs_owners);
     // The old tree is dropped too, unless the new one is kept.
@@ -185,6 +187,9 @@ async fn change_from(
     let put = pending.put(state, key, writer.guard(revision), lease).await;
     Ok(match put {
         Ok(Put::Done { revision }) => {
+            if let Some(issuance) = issuance {
+                state.issuance_counts.add(issuance);
+            }
             if let Some(old) = &old {
                 services::release_unused(state, resource, pending.tree(), old, revision).await;
             }

@@ -36,6 +36,7 @@ mod reviewers;
 mod revocation;
 mod rights;
 mod routes;
+mod security_metrics;
 mod services;
 mod stand_in;
 mod store;

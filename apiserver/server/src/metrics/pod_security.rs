@@ -1,0 +1,37 @@
+//! Counts the findings of the admission plugin PodSecurity.
+
+use apiserver_core::admission::PodSecurityFinding;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use support::prometheus::{declare, sample};
+
+pub(crate) struct PodSecurityCounts(Mutex<BTreeMap<PodSecurityFinding, u64>>);
+
+impl Default for PodSecurityCounts {
+    fn default() -> Self {
+        let zeros = PodSecurityFinding::usual()
+            .into_iter()
+            .map(|finding| (finding, 0));
+        Self(Mutex::new(zeros.collect()))
+    }
+}
+
+impl PodSecurityCounts {
+    pub(crate) fn add(&self, findings: &[PodSecurityFinding]) {
+        for &finding in findings {
+            *self.0.lock().entry(finding).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn write(&self, text: &mut String) {
+        let counts = self.0.lock().clone();
+        let mut declared = "";
+        for (finding, count) in counts {
+            let (name, labels) = finding.series();
+            if std::mem::replace(&mut declared, name) != name {
+                declare(text, name, "counter");
+            }
+            sample(text, name, &labels, count);
+        }
+    }
+}
