@@ -74,6 +74,7 @@ impl Prober {
     }
 
     async fn probe_periodically(&self) {
+        let mut is_identified = false;
         loop {
             let began = Instant::now();
             let mut cut_off = pin!(self.is_cut_off());
@@ -92,7 +93,11 @@ impl Prober {
                 }
                 Some(Ok(Err(kube::Error::Api(status)))) if status.code == 401 => {
                     self.server.unauthorized();
-                    if let Err(error) = self.identify() {
+                    // The kubeconfig's certificate may have expired, so each way is tried in turn.
+                    is_identified = !is_identified;
+                    if !is_identified {
+                        let _always_valid = self.handle.replace(&Credentials::Anonymous);
+                    } else if let Err(error) = self.identify() {
                         tracing::debug!(error = format!("{error:#}"), "failed to load the kubeconfig");
                     }
                 }
@@ -101,6 +106,7 @@ impl Prober {
                 Some(_) => {
                     // Go back to anonymous probes, because an expired client certificate may have
                     // failed the handshake.
+                    is_identified = false;
                     let _always_valid = self.handle.replace(&Credentials::Anonymous);
                     let is_silent = tokio::select! {
                         biased;
