@@ -87,9 +87,10 @@ mod writer;
 
 pub mod store_health;
 
-pub use self::http::ClientCertificate;
+pub use self::http::{ClientCertificate, TransportSecurity, UnknownDirective};
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
+pub use apiserver_core::authorization::AbacPolicy;
 pub use apiserver_core::history::Retention;
 pub use audit::{AuditLog, AuditRotation};
 pub use authenticators::is_verified_by;

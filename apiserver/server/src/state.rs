@@ -5,6 +5,7 @@ mod aggregation;
 mod attempts;
 mod configurations;
 mod crds;
+mod impersonators;
 mod quota_queues;
 mod reachability;
 mod readings;
@@ -19,6 +20,7 @@ use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
 use crate::cache::{Accounting, Caches, Decoding, Messages, WatchCache};
 use crate::config::{ApiServerConfig, Budgets};
+use crate::metrics::{IssuanceCounts, PodSecurityCounts};
 use crate::revocation::Revocations;
 use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
@@ -57,6 +59,7 @@ pub(crate) struct State {
     pub quotas: QuotaQueues,
     pub absences: AbsenceCache,
     pub attempts: attempts::Attempts,
+    pub impersonators: impersonators::Impersonators,
     pub tokens: TokenKeys,
     pub revocations: Revocations,
     /// The configured external authenticators, and the chain of authorizers.
@@ -67,6 +70,8 @@ pub(crate) struct State {
     pub admission: AdmissionSettings,
     /// The aggregated API servers.
     pub aggregation: Aggregation,
+    pub pod_security_counts: PodSecurityCounts,
+    pub issuance_counts: IssuanceCounts,
     pub readings: NodeReadings,
     pub reachability: Reachability,
     /// The CRDs that are served.
@@ -125,6 +130,7 @@ impl State {
             quotas: QuotaQueues::default(),
             absences: AbsenceCache::default(),
             attempts: attempts::Attempts::default(),
+            impersonators: impersonators::Impersonators::default(),
             tokens,
             revocations: Revocations::default(),
             authenticators,
@@ -132,6 +138,8 @@ impl State {
             authorizer: Authorizer::new(),
             admission,
             aggregation: Aggregation::default(),
+            pod_security_counts: PodSecurityCounts::default(),
+            issuance_counts: IssuanceCounts::default(),
             readings: NodeReadings::default(),
             reachability: Reachability::default(),
             crds: ServedCrds::default(),

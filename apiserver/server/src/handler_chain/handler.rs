@@ -17,8 +17,8 @@ use crate::heartbeats::Heartbeats;
 use crate::history::{self, History};
 use crate::http::RequestBody;
 use crate::http::{
-    Compressible, Handler, Peer, Response, bytes_response, compress, is_health_check, read_body,
-    text_response,
+    Compressible, Handler, Peer, Response, TransportSecurity, bytes_response, compress, is_health_check,
+    read_body, text_response,
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Gauge, Label, Metrics, MoreMetrics, delays, write_build_info};
@@ -30,7 +30,7 @@ use apiserver_core::routes::Route;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, STRICT_TRANSPORT_SECURITY};
 use http::{HeaderValue, Method, Request, StatusCode};
 use jiff::Timestamp;
 use std::pin::pin;
@@ -55,7 +55,7 @@ struct RequestState {
     claim: Option<Claim>,
     counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
-    /// The warnings of admission for a proxied request.
+    /// The warnings of authentication, and those of admission for a proxied request.
     warnings: Vec<String>,
 }
 
@@ -74,6 +74,12 @@ impl RequestState {
     }
 }
 
+/// How the chain speaks HTTP.
+#[derive(Default)]
+pub(crate) struct HttpSettings {
+    pub transport_security: Option<TransportSecurity>,
+}
+
 /// The entry point for all requests.
 pub(crate) struct HandlerChain {
     pub state: Arc<State>,
@@ -88,6 +94,7 @@ pub(crate) struct HandlerChain {
     in_flight: InFlight,
     heartbeats: Heartbeats,
     faults: Option<Faults>,
+    http: HttpSettings,
 }
 
 impl HandlerChain {
@@ -114,9 +121,14 @@ impl HandlerChain {
             history,
             faults,
             metrics: Metrics::default(),
+            http: HttpSettings::default(),
             health,
             state,
         }
+    }
+
+    pub(crate) fn with_http(self, http: HttpSettings) -> Self {
+        Self { http, ..self }
     }
 
     /// Runs the background work of flow control and disconnects stalled clients, until dropped.
@@ -159,7 +171,12 @@ impl HandlerChain {
         let seat = request_state.seat.take().and_then(Arc::into_inner);
         let mut response = match outcome.map(|response| request_state.admit(response?)) {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => error_response(&error, &request_headers),
+            Ok(Err(error)) => {
+                if let Some(record) = &mut request_state.record {
+                    record.failed(&error);
+                }
+                error_response(&error, &request_headers)
+            }
             Err(_) => {
                 tracing::error!(%method, %path, "request handler panicked");
                 api_error_response(
@@ -420,6 +437,13 @@ impl HandlerChain {
             .await
             .inspect_err(|error| {
                 if error.code == 401 {
+                    if let Some(why) = &peer.rejection {
+                        // A client can present another certificate only on a new connection.
+                        peer.retire.cancel();
+                        request_state
+                            .warnings
+                            .push(format!("the client certificate isn't trusted: {why}"));
+                    }
                     request_state.record =
                         self.record(request_state, parts, peer, info, &UserInfo::default());
                     request_state.record_decision(Some(error));
@@ -431,8 +455,7 @@ impl HandlerChain {
             parts.extensions.insert(record.annotations());
         }
         let query = selectors(info, parts.uri.query().unwrap_or_default());
-        let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
-        let Some(other) = other.inspect_err(|error| request_state.record_decision(Some(error)))? else {
+        let Some(other) = impersonated(&self.state, &user, &parts.headers, info, query).await? else {
             return Ok(user);
         };
         if let Some(record) = &mut request_state.record {
@@ -484,6 +507,8 @@ impl HandlerChain {
                 text.push_str(&crate::leaders::metrics(&self.state).await);
                 self.flow_controller.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
+                self.state.pod_security_counts.write(&mut text);
+                self.state.issuance_counts.write(&mut text);
                 text.push_str(&self.state.caches.metrics());
                 if let Some(budget) = &self.state.budget {
                     budget.write_metrics(&mut text);
@@ -516,6 +541,11 @@ impl Handler for HandlerChain {
             response
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
+        }
+        if let Some(TransportSecurity(directives)) = &self.http.transport_security {
+            response
+                .headers_mut()
+                .insert(STRICT_TRANSPORT_SECURITY, directives.clone());
         }
         // Closing the connection lets the client reach a healthy server through its load balancer or Service.
         if self.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
