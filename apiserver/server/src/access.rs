@@ -1,4 +1,4 @@
-//! Authorizes requests. The group `system:masters` and health checks are always allowed.
+//! Authorizes requests. The group `system:masters` is always allowed, and by default so are health checks.
 //! All other requests go to the authorizers of `authz`.
 
 mod indexers;
@@ -21,16 +21,18 @@ pub(crate) async fn allowed(
     user: &UserInfo,
     access: &AccessRequest,
 ) -> Result<AccessDecision, ApiError> {
-    // Health checks must work even if the rules can't be read.
+    // Health checks must work even if the rules can't be read, or a webhook is down.
     let is_health_check =
         matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path);
-    if user.in_group("system:masters") || is_health_check {
+    if user.in_group("system:masters") || (is_health_check && !state.authorizers.are_static()) {
         return Ok(AccessDecision {
             allowed: true,
             ..AccessDecision::default()
         });
     }
-    state.authorizer.ready().await?;
+    if !is_health_check {
+        state.authorizer.ready().await?;
+    }
     Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
@@ -43,8 +45,7 @@ pub(crate) async fn may_get(state: &State, user: &UserInfo, path: &str) -> Resul
     Ok(allowed(state, user, &access).await?.allowed)
 }
 
-/// Whether the path is a health check, which is always allowed (upstream's
-/// `--authorization-always-allow-paths`).
+/// Whether the path is a health endpoint, or one of its checks.
 fn is_health(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"].iter().any(|known| {
         path.strip_prefix(known)

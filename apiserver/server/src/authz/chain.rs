@@ -41,6 +41,17 @@ impl Authorizers {
         Self { entries }
     }
 
+    /// Whether the chain needs neither the store nor a webhook, so that it can always decide.
+    pub(crate) fn are_static(&self) -> bool {
+        let is_static = |entry: &ChainEntry| {
+            matches!(
+                entry,
+                ChainEntry::Abac(_) | ChainEntry::AlwaysAllow | ChainEntry::AlwaysDeny
+            )
+        };
+        self.entries.iter().all(is_static)
+    }
+
     pub(crate) fn has_webhook(&self) -> bool {
         self.entries
             .iter()

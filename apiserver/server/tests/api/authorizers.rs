@@ -1,6 +1,7 @@
 //! The built-in authorizers, and their default policy.
 
 use crate::cluster::{Cluster, MAPS, PODS};
+use apiserver_server::AuthorizerConfig::{AlwaysDeny, Rbac};
 use apiserver_server::{AbacPolicy, AuthorizerConfig, Plugin, Plugins};
 use serde_json::json;
 
@@ -56,4 +57,17 @@ async fn abac_decides_requests_and_shows_in_a_rules_review() {
             {"verbs": ["*"], "apiGroups": ["*"], "resources": ["selfsubjectrulesreviews"]},
         ])
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_chain_that_can_always_decide_is_asked_about_health_checks() {
+    let mut cluster = Cluster::without_server().await;
+    for chain in [&[Rbac, AlwaysDeny][..], &[AlwaysDeny]] {
+        cluster
+            .add_server_with(|server| server.with_authorizers(chain).expect("a chain"))
+            .await;
+    }
+    for (server, code) in [(0, 200), (1, 403)] {
+        assert_eq!(cluster.client_to(server, None).text("/livez/ping").await.0, code);
+    }
 }
