@@ -6,6 +6,7 @@
 
 mod api;
 mod bound_pods;
+mod clients;
 mod cluster;
 mod footprint;
 mod instructions;
@@ -61,6 +62,8 @@ enum Benchmark {
     CatchUp(store::catch_up::Options),
     /// Requests to an API server without controllers.
     Api(api::Options),
+    /// The requests of client-go, kubectl and GitOps tools to such an API server.
+    Clients(clients::Options),
     /// The instructions of such an API server for single requests. Fails above their budgets. Needs valgrind.
     Instructions(instructions::Options),
     /// Pods that are created and bound.
@@ -151,6 +154,7 @@ impl Benchmark {
             Self::Store(options) => store::round(setup, options).await,
             Self::CatchUp(options) => store::catch_up::round(setup, options).await,
             Self::Api(options) => api::round(setup, options).await,
+            Self::Clients(options) => clients::round(setup, options).await,
             Self::Instructions(options) => instructions::round(setup, options).await,
             Self::Scheduler(options) => scheduler::round(setup, options).await,
             Self::Cluster(options) => cluster::round(setup, options).await,

@@ -1,7 +1,7 @@
 //! An HTTP client with one connection. Unlike a client library, it doesn't retry, back off or compress.
 
 use anyhow::Context as _;
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures::future::Either;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
@@ -24,6 +24,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 pub const JSON: &str = "application/json";
+pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+pub const APPLY: &str = "application/apply-patch+yaml";
 pub const MERGE: &str = "application/merge-patch+json";
 pub const STRATEGIC: &str = "application/strategic-merge-patch+json";
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -43,6 +45,36 @@ pub enum User<'a> {
     Token(&'a str),
     /// An API server, as the store knows it.
     StoreClient,
+}
+
+/// The encodings of a request and of its response.
+#[derive(Clone, Copy)]
+pub struct Media<'a> {
+    pub content_type: &'a str,
+    pub accept: &'a str,
+    /// The response isn't decompressed.
+    pub accepts_gzip: bool,
+}
+
+impl<'a> Media<'a> {
+    pub fn accepting(accept: &'a str) -> Self {
+        Self {
+            content_type: JSON,
+            accept,
+            accepts_gzip: false,
+        }
+    }
+
+    /// `media_type` is that of the body, or what a GET accepts.
+    fn of(method: &Method, media_type: &'a str) -> Self {
+        match *method {
+            Method::GET => Self::accepting(media_type),
+            _ => Self {
+                content_type: media_type,
+                ..Self::accepting(JSON)
+            },
+        }
+    }
 }
 
 /// A server and a user. Clones share the connection. If that has ended, the next request opens another.
@@ -200,7 +232,11 @@ impl Client {
     }
 
     pub(crate) async fn watch(&self, path: &str) -> anyhow::Result<Watch> {
-        let response = timeout(TIMEOUT, self.send(Method::GET, path, JSON, Bytes::new())).await??;
+        self.watch_as(path, JSON).await
+    }
+
+    pub(crate) async fn watch_as(&self, path: &str, accept: &str) -> anyhow::Result<Watch> {
+        let response = timeout(TIMEOUT, self.send(Method::GET, path, accept, Bytes::new())).await??;
         Ok(Watch {
             _client: self.clone(),
             body: success(response).await.with_context(|| path.to_owned())?,
@@ -216,8 +252,20 @@ impl Client {
         media_type: &str,
         body: String,
     ) -> anyhow::Result<Bytes> {
+        let media = Media::of(&method, media_type);
+        self.exchange(method, path, media, body.into()).await
+    }
+
+    /// Like [`Self::call`], with any encodings.
+    pub async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        media: Media<'_>,
+        body: Bytes,
+    ) -> anyhow::Result<Bytes> {
         let exchange = async {
-            let response = self.send(method.clone(), path, media_type, body.into()).await?;
+            let response = self.send_as(method.clone(), path, media, body).await?;
             Ok(success(response).await?.collect().await?.to_bytes())
         };
         let outcome = timeout(TIMEOUT, exchange).await.context("no response").flatten();
@@ -232,19 +280,29 @@ impl Client {
         media_type: &str,
         body: Bytes,
     ) -> anyhow::Result<Response<Incoming>> {
-        let (accept, content_type) = match method {
-            Method::GET => (media_type, JSON),
-            _ => (JSON, media_type),
-        };
+        let media = Media::of(&method, media_type);
+        self.send_as(method, path, media, body).await
+    }
+
+    async fn send_as(
+        &self,
+        method: Method,
+        path: &str,
+        media: Media<'_>,
+        body: Bytes,
+    ) -> anyhow::Result<Response<Incoming>> {
         let mut request = Request::builder()
             .method(method)
-            .header(header::ACCEPT, accept)
-            .header(header::CONTENT_TYPE, content_type)
+            .header(header::ACCEPT, media.accept)
+            .header(header::CONTENT_TYPE, media.content_type)
             .header(header::USER_AGENT, "bench");
         request = match self.protocol {
             Protocol::Http1 => request.uri(path).header(header::HOST, self.address.to_string()),
             Protocol::Http2 => request.uri(format!("https://{}{path}", self.address)),
         };
+        if media.accepts_gzip {
+            request = request.header(header::ACCEPT_ENCODING, "gzip");
+        }
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
@@ -308,6 +366,24 @@ impl Watch {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the number of further events of a protobuf watch, or `None` when the server has ended it.
+    pub async fn next_frames(&mut self) -> anyhow::Result<Option<usize>> {
+        let Some(frame) = self.body.frame().await else {
+            return Ok(None);
+        };
+        self.pending
+            .extend_from_slice(&frame?.into_data().unwrap_or_default());
+        let mut count = 0;
+        while let Some((length, rest)) = self.pending.split_first_chunk()
+            && let length = u32::from_be_bytes(*length) as usize
+            && rest.len() >= length
+        {
+            self.pending.advance(4 + length);
+            count += 1;
+        }
+        Ok(Some(count))
     }
 }
 

@@ -1,9 +1,9 @@
 //! The built-in authorizers, and their default policy.
 
 use crate::cluster::{Cluster, MAPS, PODS};
-use apiserver_server::AuthorizerConfig::{AlwaysDeny, Rbac};
-use apiserver_server::{AbacPolicy, AuthorizerConfig, Plugin, Plugins};
+use apiserver_server::{AbacPolicy, AuthorizerConfig};
 use serde_json::json;
+use trireme_tls::Usage;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_binding_for_public_information_comes_back_like_that_for_discovery() {
@@ -62,7 +62,10 @@ async fn abac_decides_requests_and_shows_in_a_rules_review() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_chain_that_can_always_decide_is_asked_about_health_checks() {
     let mut cluster = Cluster::without_server().await;
-    for chain in [&[Rbac, AlwaysDeny][..], &[AlwaysDeny]] {
+    for chain in [
+        &[AuthorizerConfig::Rbac, AuthorizerConfig::AlwaysDeny][..],
+        &[AuthorizerConfig::AlwaysDeny],
+    ] {
         cluster
             .add_server_with(|server| server.with_authorizers(chain).expect("a chain"))
             .await;

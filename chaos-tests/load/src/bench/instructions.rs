@@ -1,14 +1,16 @@
 //! Counts the instructions of an API server for single requests, with valgrind's callgrind.
 //! Unlike times, these counts hardly depend on the machine or its load, so they have budgets.
 
+use crate::bench::clients::{DEPLOYMENTS, METADATA, TABLE, deployment};
 use crate::bench::objects;
 use crate::bench::workers::Rows;
-use crate::client::{Client, MERGE, STRATEGIC};
+use crate::client::{APPLY, Client, MERGE, PROTOBUF, STRATEGIC};
 use crate::plane::{PORT, Parts, Plane};
 use crate::programs::Setup;
 use crate::statistics::figures;
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use http::Method;
 use results::Round;
 use serde::Serialize;
 use serde_json::json;
@@ -55,17 +57,30 @@ enum Request {
     Get,
     /// An empty ConfigMap shows the cost that every write has.
     CreateEmpty,
+    /// A get in protobuf, of a version that hasn't been transcoded yet.
+    GetProtobuf,
+    /// A list of the first pods in this form.
+    List(&'static str),
+    /// An apply of a Deployment in this version.
+    Apply(u32),
 }
 
 /// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for
 /// the package on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
-const REQUESTS: [(Request, &str, f64); 6] = [
+const REQUESTS: [(Request, &str, f64); 13] = [
     (Request::Create, "create", 1.30),
     (Request::Bind, "bind", 0.76),
     (Request::PatchStatus, "patch-status", 0.88),
     (Request::AddLabel, "add-label", 0.83),
     (Request::Get, "get", 0.35),
     (Request::CreateEmpty, "create-empty", 0.43),
+    (Request::GetProtobuf, "get-protobuf", 9.0),
+    (Request::List(PROTOBUF), "list-protobuf", 9.0),
+    (Request::List(METADATA), "list-metadata", 9.0),
+    (Request::List(TABLE), "list-table", 9.0),
+    (Request::Apply(1), "apply-new", 9.0),
+    (Request::Apply(1), "apply-unchanged", 9.0),
+    (Request::Apply(2), "apply-one-field", 9.0),
 ];
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
@@ -159,16 +174,31 @@ impl Request {
                     connection.patch(&path, MERGE, label.to_string()).await?;
                 }
                 Self::Get => drop(connection.get(&path).await?),
+                Self::GetProtobuf => drop(
+                    connection
+                        .call(Method::GET, &path, PROTOBUF, String::new())
+                        .await?,
+                ),
+                Self::List(accept) => {
+                    let page = format!("{PODS}?limit={WARM_UP}");
+                    connection.call(Method::GET, &page, accept, String::new()).await?;
+                }
+                Self::Apply(version) => {
+                    let path = format!("{DEPLOYMENTS}/{name}?fieldManager=git");
+                    connection
+                        .patch(&path, APPLY, deployment(&name, version).to_string())
+                        .await?;
+                }
                 Self::CreateEmpty => {
                     let empty = json!({"metadata": metadata});
                     connection.post(CONFIG_MAPS, empty.to_string()).await?;
                 }
             }
         }
-        let collection = if matches!(self, Self::CreateEmpty) {
-            CONFIG_MAPS
-        } else {
-            PODS
+        let collection = match self {
+            Self::CreateEmpty => CONFIG_MAPS,
+            Self::Apply(_) => DEPLOYMENTS,
+            _ => PODS,
         };
         let nothing = format!("{collection}?fieldSelector=metadata.name%3Dabsent");
         connection.get(&nothing).await.map(drop)
