@@ -84,6 +84,13 @@ type Change = (Option<Arc<Crd>>, Option<Arc<Crd>>);
 fn serve(state: &State, cache: &WatchCache) {
     let mut known = state.crds.known.lock();
     let (entries, _) = cache.list(&Filter::default());
+    let revisions = known.values().map(|(revision, _)| *revision);
+    // Both are sorted by name. Several CRDs can have one revision, so the names are compared too.
+    if revisions.eq(entries.iter().map(|entry| entry.revision))
+        && known.keys().eq(entries.iter().map(|entry| &entry.name))
+    {
+        return;
+    }
     let mut changes: Vec<Change> = Vec::new();
     let mut now = BTreeMap::new();
     for entry in entries {

@@ -4,10 +4,9 @@ use crate::call::{Call, document_response, value_response};
 use crate::http::{MEDIA_TYPES, Offer, Protobuf, Response, View, bytes_response, negotiate, negotiate_any};
 use crate::state::State;
 use apiserver_core::ApiError;
-use apiserver_core::discovery::{AggregatedVersion, Catalog, Document};
+use apiserver_core::discovery::{AggregatedVersion, Catalog};
 use http::StatusCode;
 use jsontree::{Value, json};
-use std::sync::Arc;
 
 pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
     if call.info.verb != "get" && call.info.verb != "head" {
@@ -19,46 +18,28 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
     if matches!(parts.first(), Some(&("apis" | "openapi"))) {
         crate::custom::try_catch_up(state).await;
     }
-    let catalog = || {
-        let remotes = Arc::clone(&state.aggregation.remotes.read());
-        let stale = remotes
-            .values()
-            .filter(|remote| remote.unavailable.is_some() && remote.described.is_none());
-        let mut catalog = Catalog::with_stale(
-            &state.registry(),
-            stale.map(|remote| (&*remote.group, &*remote.version)),
-        );
-        for remote in remotes.values() {
-            if let Some(resources) = &remote.described {
-                catalog.describe(&remote.group, &remote.version, resources.clone());
-            }
-        }
-        catalog.prioritize(|group, version| {
-            let remote = remotes.get(&(group.to_owned(), version.to_owned()))?;
-            Some(remote.priority)
-        });
-        catalog
-    };
+    let discovery = state.discovery();
+    let catalog = &discovery.catalog;
     let value = match parts.as_slice() {
-        [""] => json!({"paths": paths(&catalog())}),
+        [""] => json!({"paths": paths(catalog)}),
         ["version"] => version(),
         ["api" | "apis"] => {
             let core = parts[0] == "api";
             if let Some(version) = wants_aggregated(call) {
-                let document = Document::new(&catalog().aggregated(version, core));
+                let document = discovery.aggregated(version, core);
                 return Ok(document_response(call, document, version.content_type()));
             }
             if core {
-                catalog().api_versions(&state.advertised())
+                catalog.api_versions(&state.advertised())
             } else {
-                catalog().group_list()
+                catalog.group_list()
             }
         }
-        ["api", version] => catalog()
+        ["api", version] => catalog
             .resource_list("", version)
             .ok_or_else(ApiError::path_not_found)?,
-        ["apis", group] => catalog().group(group).ok_or_else(ApiError::path_not_found)?,
-        ["apis", group, version] => catalog()
+        ["apis", group] => catalog.group(group).ok_or_else(ApiError::path_not_found)?,
+        ["apis", group, version] => catalog
             .resource_list(group, version)
             .ok_or_else(ApiError::path_not_found)?,
         ["console", "api", "store"] => crate::console::members(state).await,

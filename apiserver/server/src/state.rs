@@ -5,6 +5,7 @@ mod aggregation;
 mod attempts;
 mod configurations;
 mod crds;
+mod discovery;
 mod impersonators;
 mod quota_queues;
 mod reachability;
@@ -31,6 +32,7 @@ use apiserver_core::openapi::OpenApi;
 use apiserver_core::{ApiError, Registry, Resource, tree};
 use configurations::Configurations;
 use crds::ServedCrds;
+use discovery::Discovery;
 use jiff::Timestamp;
 use kuberules::built_in;
 use parking_lot::{Mutex, RwLock};
@@ -79,6 +81,7 @@ pub(crate) struct State {
     /// The cached OpenAPI documents and the registry version that they are for.
     /// They are rebuilt at the first request after a change.
     openapi: Mutex<Option<(u64, Arc<OpenApi>)>>,
+    discovery: Mutex<Option<Arc<Discovery>>>,
     /// The admission webhooks and policies in effect.
     pub configurations: Configurations,
     pub webhooks: crate::webhook::Client,
@@ -144,6 +147,7 @@ impl State {
             reachability: Reachability::default(),
             crds: ServedCrds::default(),
             openapi: Mutex::default(),
+            discovery: Mutex::default(),
             configurations: Configurations::default(),
             webhooks: crate::webhook::Client::default(),
             admission_ready: AtomicBool::new(false),
@@ -168,6 +172,14 @@ impl State {
         let mut served = self.registry.write();
         served.changes += 1;
         change(Arc::make_mut(&mut served.registry));
+    }
+
+    /// Returns the discovery of the current registry and aggregated servers.
+    pub(crate) fn discovery(&self) -> Arc<Discovery> {
+        let mut known = self.discovery.lock();
+        let (registry, remotes) = (self.registry(), Arc::clone(&self.aggregation.remotes.read()));
+        known.take_if(|known| !known.is_of(&registry, &remotes));
+        Arc::clone(known.get_or_insert_with(|| Arc::new(Discovery::new(registry, remotes))))
     }
 
     /// Returns the OpenAPI documents for the current registry.

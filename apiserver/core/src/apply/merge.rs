@@ -29,12 +29,16 @@ pub(super) fn merge(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) ->
             if old_map.is_empty() && new_map.is_empty() {
                 return Some(new_value.clone());
             }
-            let keys: BTreeSet<&String> = old_map.keys().chain(new_map.keys()).collect();
-            let merged = keys.into_iter().filter_map(|key| {
-                let value = merge(old_map.get(key), new_map.get(key), node.field(key))?;
-                Some((key.clone(), value))
-            });
-            Some(Value::Object(merged.collect()))
+            // What doesn't change stays shared with the old value, so that later steps skip it.
+            let mut merged = old_map.clone();
+            for (key, wanted) in new_map {
+                let before = old_map.get(key);
+                let after = merge(before, Some(wanted), node.field(key))?;
+                if before != Some(&after) {
+                    merged.insert(key.clone(), after);
+                }
+            }
+            Some(Value::Object(merged))
         }
         (Atom::List(_), Atom::List(rule)) => {
             let old_list = old_value.as_array().map(Vec::as_slice).unwrap_or_default();

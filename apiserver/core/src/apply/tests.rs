@@ -563,3 +563,20 @@ fn the_data_of_a_revision_is_atomic_also_for_owners_of_its_parts() {
         "{conflict}"
     );
 }
+
+#[test]
+fn an_apply_shares_what_it_leaves_unchanged_with_the_stored_object() {
+    let config = |replicas: u32| {
+        let containers = json!([{"name": "c", "image": "i", "resources": {}}]);
+        deployment(json!({"replicas": replicas, "strategy": {}, "template": template(containers)}))
+    };
+    let mut live = applied("git", None, &config(1)).unwrap();
+    // A default has no owner.
+    live["spec"]["strategy"]["type"] = "RollingUpdate".into();
+    let live = jsontree::parse_lazily(live.to_string().as_bytes()).unwrap();
+    let same = applied("git", Some(&live), &config(1)).unwrap();
+    assert!(same["spec"].shares(&live["spec"]) && same == live);
+    let scaled = applied("git", Some(&live), &config(2)).unwrap();
+    assert!(scaled["spec"]["template"].shares(&live["spec"]["template"]));
+    assert_eq!(scaled["spec"]["replicas"], 2);
+}

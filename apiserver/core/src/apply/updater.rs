@@ -100,6 +100,8 @@ pub(super) fn apply(
     let merged = merge(Some(live), Some(config), node).unwrap_or_else(|| live.clone());
     let previous = managed.entries.remove(&key);
     let set = to_field_set(config, node).recursive_difference(&reset);
+    let gives_up_fields = |last: &&ManagerEntry| !last.set.clone().difference(&set).is_empty();
+    let shrunk = previous.as_ref().filter(gives_up_fields);
     managed.entries.insert(
         key.clone(),
         ManagerEntry {
@@ -108,9 +110,9 @@ pub(super) fn apply(
             time: previous.as_ref().and_then(|owned| owned.time.clone()),
         },
     );
-    let object = match &previous {
-        Some(last) if !last.set.is_empty() => prune(node, merged, &managed, &last.set),
-        _ => merged,
+    let object = match shrunk {
+        Some(last) => prune(node, merged, &managed, &last.set),
+        None => merged,
     };
     let [before, after] = filled(live, &object, schema);
     let changes = compare(&before, &after, node).without(&reset);

@@ -30,6 +30,7 @@ mod ownership;
 mod pods;
 mod policies;
 mod private_images;
+mod protobuf;
 mod rejections;
 mod replicas;
 mod reviewers;

@@ -71,14 +71,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let here = by_node(observed, &daemon_spec(&template), &claimed.owned);
     let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
-    status(
-        &mut plan,
-        observed,
-        &here,
-        &version,
-        history.collisions,
-        min_ready,
-    );
+    status(&mut plan, observed, &here, &version, &history, min_ready);
     // Any pod that becomes available may allow a step, also the second one on a node.
     for pod in &claimed.owned {
         if let Some(wait) = pod_state::available_in(pod, min_ready, observed.now) {
@@ -243,13 +236,13 @@ fn status(
     observed: &Observed,
     here: &[OnNode<'_>],
     version: &Version<'_>,
-    collisions: Option<i32>,
+    history: &History,
     min_ready: i32,
 ) {
     let set = observed.set.as_ref();
     let before = set.status.clone().unwrap_or_default();
     let mut after = DaemonSetStatus {
-        collision_count: collisions,
+        collision_count: history.collisions,
         conditions: before.conditions.clone(),
         observed_generation: set.metadata.generation,
         ..DaemonSetStatus::default()
@@ -268,6 +261,17 @@ fn status(
         after.number_ready += i32::from(pod_state::is_ready(pod));
         available += i32::from(pod_state::is_available(pod, min_ready, observed.now));
         updated += i32::from(version.matches(pod));
+    }
+    // A generation whose revision isn't stored yet hasn't begun, so the status stays that of the previous one.
+    if history.action.is_some() {
+        if before.observed_generation.is_none() && before.collision_count == history.collisions {
+            return;
+        }
+        after.observed_generation = before.observed_generation;
+        updated = before
+            .updated_number_scheduled
+            .unwrap_or(0)
+            .min(after.current_number_scheduled);
     }
     let some = |n: i32| Some(n).filter(|&n| n != 0);
     after.number_available = some(available);

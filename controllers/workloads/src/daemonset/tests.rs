@@ -211,6 +211,35 @@ fn rolling_back_makes_the_old_revision_the_newest() {
     );
 }
 
+#[test]
+fn a_generation_is_observed_only_once_its_revision_is_stored() {
+    let mut world = World::new(set(json!({})), vec![node("n1", json!([]))]);
+    let pods = [pod(
+        "a",
+        Some(owned_by("apps/v1", "DaemonSet", "agent")),
+        json!({"spec": {"nodeName": "n1"}}),
+    )];
+    world.set = set(
+        json!({"metadata": {"generation": 2}, "status": {"observedGeneration": 1, "updatedNumberScheduled": 1},
+        "spec": {"template": {"spec": {"containers": [{"name": "c", "image": "v2"}]}}}}),
+    );
+    let written = |world: &World| {
+        let plan = world.plan(&pods);
+        let Some(Action::UpdateStatus(body)) = plan.actions.first() else {
+            panic!("a status")
+        };
+        [
+            "observedGeneration",
+            "updatedNumberScheduled",
+            "currentNumberScheduled",
+        ]
+        .map(|field| body.value["status"][field].as_i64())
+    };
+    assert_eq!(written(&world), [Some(1); 3]);
+    world.record_revision();
+    assert_eq!(written(&world), [Some(2), None, Some(1)]);
+}
+
 /// A node with a taint that the pods don't tolerate must not count as unavailable.
 #[test]
 fn a_node_without_pods_does_not_hold_up_an_update() {

@@ -105,7 +105,17 @@ fn compute(
         now: observed.now,
     };
     match (outcome, &revisions.new) {
-        (Outcome::Failed(_), _) => status.observed_generation = observed_generation(deployment),
+        (Outcome::Failed(_), new) => {
+            status.observed_generation = observed_generation(deployment);
+            // Without a ReplicaSet for the new template, this count stays that of the observed generation.
+            if new.is_none() {
+                let before = deployment
+                    .status
+                    .as_ref()
+                    .and_then(|status| status.updated_replicas);
+                status.updated_replicas = Some(before.unwrap_or(0)).min(status.replicas);
+            }
+        }
         (Outcome::Created(_), Some(new)) => {
             let message = format!("Created new replica set \"{}\"", new.metadata.name());
             conditions.touch("Progressing", "True", CREATED, message);

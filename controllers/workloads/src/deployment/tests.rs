@@ -534,6 +534,27 @@ fn a_rejected_replica_set_is_told_in_the_condition() {
     assert!(message.ends_with(": exceeded quota"), "{message}");
 }
 
+#[test]
+fn without_its_replica_set_a_new_template_leaves_the_count_of_updated_pods() {
+    let mut world = World::new(deployment(2, "v1", json!({})));
+    world.step();
+    for set in world.sets.values_mut() {
+        set.status = serde_json::from_value(json!({"replicas": 2})).unwrap();
+    }
+    let rolled_out = json!({"observedGeneration": 1, "replicas": 2, "updatedReplicas": 2});
+    world.deployment = deployment(
+        2,
+        "v2",
+        json!({"metadata": {"generation": 2}, "status": rolled_out}),
+    );
+    world.failed = Some("exceeded quota".into());
+    let plan = world.plan();
+    let Some(Action::Patch { patch, .. }) = plan.actions.first() else {
+        panic!("a status")
+    };
+    assert_eq!(patch["status"].get("updatedReplicas"), None, "{patch}");
+}
+
 mod properties {
     use super::super::observed::{Desired, Revisions, spec_replicas};
     use super::super::rolling::{new_size, shrunk_sizes, staying};

@@ -78,12 +78,24 @@ fn member<'s>(holder: Option<Schema<'s>>, name: &str) -> Option<Option<Schema<'s
     (schema.is_some() || object().is_none_or(|object| object.def.preserve_unknown)).then_some(schema)
 }
 
-fn parse_unicode_json(text: &str, schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
-    let usual = jsontree::parse_guided(text, schema, |holder, name| match name {
+/// Parses a compact text without any problem in one pass.
+fn parse_usual_json(text: &str, schema: Option<Schema<'_>>) -> Option<Value> {
+    jsontree::parse_guided(text, schema, |holder, name| match name {
         Some(name) => member(holder, name),
         None => Some(holder.and_then(Schema::item)),
-    });
-    if let Some(value) = usual {
+    })
+}
+
+fn has_float(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => map.values().any(has_float),
+        Value::Array(items) => items.iter().any(has_float),
+        other => other.is_f64(),
+    }
+}
+
+fn parse_unicode_json(text: &str, schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
+    if let Some(value) = parse_usual_json(text, schema) {
         let problems = Vec::new();
         return Ok(Parsed { value, problems });
     }
@@ -102,6 +114,14 @@ fn parse_unicode_json(text: &str, schema: Option<Schema<'_>>) -> Result<Parsed, 
 
 /// Parses the first YAML document.
 pub fn parse_yaml(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
+    // Most clients send JSON as YAML. Both read it alike, except that YAML makes `1.0` an integer.
+    let json = str::from_utf8(text).ok().filter(|text| text.starts_with('{'));
+    if let Some(value) = json.and_then(|json| parse_usual_json(json, schema))
+        && !has_float(&value)
+    {
+        let problems = Vec::new();
+        return Ok(Parsed { value, problems });
+    }
     let yaml::Document {
         root,
         repeated_keys: repeated,

@@ -282,3 +282,17 @@ fn both_json_parsers_give_the_same_result() {
         }
     }
 }
+
+#[test]
+fn compact_json_is_read_as_yaml_like_indented_json() {
+    for members in [
+        r#""a":[1,-2,true,null,"no","\u00e9\n"]"#,
+        r#""a":1.0,"b":1e3"#,
+        r#""a":1,"a":2"#,
+        r#""<<":{}"#,
+    ] {
+        let [compact, indented] =
+            ["", "  "].map(|space| parse_yaml(format!("{{{space}{members}}}").as_bytes(), None));
+        assert_eq!(compact, indented, "{members}");
+    }
+}
