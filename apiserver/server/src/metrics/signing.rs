@@ -39,7 +39,7 @@ impl Issuance {
         if certificate.is_empty() || !old.status().certificate().is_empty() {
             return None;
         }
-        let wanted = i64::from(old.spec().expiration_seconds()?);
+        let wanted = old.spec().expiration_seconds()?;
         let signer = SIGNERS
             .into_iter()
             .find(|&known| known == old.spec().signer_name());

@@ -240,6 +240,12 @@ pub(super) fn to_v1(object: &mut Value) {
             status.current_cpu_utilization_percentage().set(percent);
         }
     }
+    // v2 omits a zero, but generated clients require the field in v1.
+    let status = hpa.view().status();
+    if status.get(HpaStatus::DESIRED_REPLICAS).is_some() && status.get(HpaStatus::CURRENT_REPLICAS).is_none()
+    {
+        hpa.status().current_replicas().set(0);
+    }
     let conditions = into_list(hpa.status().remove(HpaStatus::CONDITIONS));
     let condition_fields = ["type", "status", "lastTransitionTime", "reason", "message"];
     let annotations = [
@@ -375,6 +381,9 @@ pub(super) fn to_v2(object: &mut Value) {
     let current_cpu = hpa.status().cast().remove(CURRENT_CPU).map(|percent| {
         json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}])
     });
+    if hpa.view().status().current_replicas() == 0 {
+        hpa.status().remove(HpaStatus::CURRENT_REPLICAS);
+    }
     if !metrics.is_empty() {
         hpa.spec().metrics().set(metrics);
     }
@@ -394,6 +403,18 @@ mod tests {
     use jsontree::json;
 
     use super::{METRICS, to_v1, to_v2};
+
+    #[test]
+    fn only_the_older_version_writes_a_replica_count_of_zero() {
+        let mut object = json!({"metadata": {}, "spec": {}, "status": {"desiredReplicas": 0}});
+        to_v1(&mut object);
+        assert_eq!(
+            object["status"],
+            json!({"currentReplicas": 0, "desiredReplicas": 0})
+        );
+        to_v2(&mut object);
+        assert_eq!(object["status"], json!({"desiredReplicas": 0}));
+    }
 
     #[test]
     fn an_autoscaler_survives_the_older_version() {
