@@ -16,6 +16,21 @@ use apiserver_objects_core::resource::Resource;
 pub use aggregated_resources::aggregated_resources;
 pub use discovery_table::built_in_resources;
 
+/// A built-in group and version that the API server can do without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OptionalApi(&'static str);
+
+impl OptionalApi {
+    /// The version of each is `v1`.
+    const GROUPS: [&str; 4] = ["apps", "autoscaling", "batch", "policy"];
+
+    /// Returns the API with an `apiVersion` such as `batch/v1`, or `None` if it can't be disabled.
+    pub fn find(api_version: &str) -> Option<Self> {
+        let group = api_version.strip_suffix("/v1")?;
+        Self::GROUPS.into_iter().find(|known| *known == group).map(Self)
+    }
+}
+
 /// An index of all served resources.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
@@ -49,6 +64,13 @@ impl Registry {
             self.by_kind.remove(&removed.gvk());
         }
         Some(removed)
+    }
+
+    /// Removes all resources of an API.
+    pub fn disable(&mut self, OptionalApi(group): OptionalApi) {
+        let is_kept = |gvr: &GroupVersionResource| gvr.group != group || gvr.version != "v1";
+        self.resources.retain(|resource| is_kept(&resource.gvr));
+        self.by_kind.retain(|_, gvr| is_kept(gvr));
     }
 
     pub fn get(&self, gvr: &GroupVersionResource) -> Option<&Arc<Resource>> {

@@ -92,9 +92,10 @@ pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
 pub use apiserver_core::authorization::AbacPolicy;
 pub use apiserver_core::history::Retention;
+pub use apiserver_core::registry::OptionalApi;
 pub use audit::{AuditLog, AuditRotation};
 pub use authenticators::is_verified_by;
-pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
+pub use authenticators::{Anonymous, OidcConfig, RequestHeaders, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, Budgets, KubeletConfig, Presence, ServiceAccountConfig, ServingLimits, StaticUser,

@@ -3,7 +3,7 @@
 use crate::admission_settings::AdmissionSettings;
 use crate::audit::AuditLog;
 use crate::authenticators::{
-    Anonymous, Authenticators, Oidc, OidcConfig, TokenKeys, TokenWebhook, TokenWebhookConfig,
+    Anonymous, Authenticators, Oidc, OidcConfig, RequestHeaders, TokenKeys, TokenWebhook, TokenWebhookConfig,
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
@@ -21,6 +21,7 @@ use crate::state::State;
 use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
 use apiserver_core::admission::{DefaultTolerations, Plugins};
+use apiserver_core::registry::OptionalApi;
 use futures::future::BoxFuture;
 use kuberules::built_in::Disabled;
 use std::net::SocketAddr;
@@ -31,13 +32,16 @@ use support::{Env, Listener};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use trireme_tls::{ServerTls, TlsPolicy};
+use trireme_tls::{ProxyTrust, ServerTls, TlsPolicy};
 
 /// An API server. Replicas share nothing but the store.
 pub struct ApiServer {
     config: ApiServerConfig,
     env: Env,
     tls: Option<ServerTls>,
+    tls_policy: TlsPolicy,
+    proxies: Option<ProxyTrust>,
+    disabled_apis: Vec<OptionalApi>,
     tokens: TokenKeys,
     admission: AdmissionSettings,
     more_metrics: Option<MoreMetrics>,
@@ -71,13 +75,16 @@ impl ApiServer {
             !config.store.endpoints.is_empty(),
             "no store endpoint is configured"
         );
-        let tls = server_tls(&config, TlsPolicy::default())?;
+        let tls = server_tls(&config, None, TlsPolicy::default())?;
         let tokens = TokenKeys::new(&config.service_account)
             .context("failed to load the service account signing key")?;
         Ok(Self {
             config,
             env,
             tls,
+            tls_policy: TlsPolicy::default(),
+            proxies: None,
+            disabled_apis: Vec::new(),
             tokens,
             admission: AdmissionSettings::default(),
             more_metrics: None,
@@ -127,8 +134,33 @@ impl ApiServer {
     /// # Errors
     /// When a cipher suite is unknown.
     pub fn with_tls_policy(mut self, policy: TlsPolicy) -> anyhow::Result<Self> {
-        self.tls = server_tls(&self.config, policy)?;
+        self.tls = server_tls(&self.config, self.proxies.as_ref(), policy.clone())?;
+        self.tls_policy = policy;
         Ok(self)
+    }
+
+    /// Takes the user from the request's headers if the client is one of these proxies.
+    ///
+    /// # Errors
+    /// When their CA can't be read.
+    pub fn with_authenticating_proxies(
+        mut self,
+        proxies: ProxyTrust,
+        headers: RequestHeaders,
+    ) -> anyhow::Result<Self> {
+        self.tls = server_tls(&self.config, Some(&proxies), self.tls_policy.clone())?;
+        self.proxies = Some(proxies);
+        self.authenticators.proxy = Some(headers);
+        Ok(self)
+    }
+
+    /// Doesn't serve these APIs. Their stored objects stay.
+    #[must_use]
+    pub fn without_apis(self, disabled_apis: Vec<OptionalApi>) -> Self {
+        Self {
+            disabled_apis,
+            ..self
+        }
     }
 
     /// Sets further issuers of service account tokens, and the audiences of the API.
@@ -347,11 +379,15 @@ impl ApiServer {
     }
 }
 
-fn server_tls(config: &ApiServerConfig, policy: TlsPolicy) -> anyhow::Result<Option<ServerTls>> {
+fn server_tls(
+    config: &ApiServerConfig,
+    proxies: Option<&ProxyTrust>,
+    policy: TlsPolicy,
+) -> anyhow::Result<Option<ServerTls>> {
     let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
     let serving = config.serving.as_ref();
     serving
-        .map(|identity| ServerTls::tolerant(identity, client_ca, policy))
+        .map(|identity| ServerTls::tolerant(identity, client_ca, proxies, policy))
         .transpose()
         .context("failed to load the serving certificate or client CA")
 }
@@ -395,6 +431,9 @@ impl BoundApiServer {
             (server.authenticators, server.authorizers),
             work.clone(),
         ));
+        for api in server.disabled_apis {
+            state.change_registry(|registry| registry.disable(api));
+        }
         let audit = server.audit;
         let health = Arc::new(Health::new(Arc::clone(&state), audit.clone()));
         let history = server

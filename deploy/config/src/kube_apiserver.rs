@@ -12,10 +12,11 @@ mod tests;
 use crate::flags::{ApiSettings, CLUSTER_DOMAIN, Protection, Tolerations, duration};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
-    AbacPolicy, ApiServer, ApiServerConfig, KubeletConfig, Plugin, Presence, ServiceAccountConfig,
-    ServingLimits, StoreConfig, TransportSecurity,
+    AbacPolicy, ApiServer, ApiServerConfig, KubeletConfig, OptionalApi, Plugin, Presence, RequestHeaders,
+    ServiceAccountConfig, ServingLimits, StoreConfig, TransportSecurity,
 };
 use clap::{CommandFactory as _, Parser};
+use http::HeaderName;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
 use trireme_host::{files, ip};
-use trireme_tls::{CertificateAuthority, ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
+use trireme_tls::{CertificateAuthority, ClientTls, IdentityFiles, ProxyTrust, TlsFiles, TlsPolicy, Trust};
 
 /// The name under which the binary takes these flags.
 pub const PROGRAM: &str = "kube-apiserver";
@@ -71,6 +72,24 @@ pub struct KubeApiserver {
     /// Authorities of client certificates
     #[arg(long, value_name = "FILE")]
     client_ca_file: Option<PathBuf>,
+    /// Authorities of proxies that may name the user in the headers of a request
+    #[arg(long, value_name = "FILE")]
+    requestheader_client_ca_file: Option<PathBuf>,
+    /// Common names of these proxies [default: any]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    requestheader_allowed_names: Vec<String>,
+    /// Headers with the user's name, such as X-Remote-User
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    requestheader_username_headers: Vec<HeaderName>,
+    /// Headers with the user's UID
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    requestheader_uid_headers: Vec<HeaderName>,
+    /// Headers with the user's groups
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    requestheader_group_headers: Vec<HeaderName>,
+    /// Prefixes of the headers with the user's extra attributes
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    requestheader_extra_headers_prefix: Vec<HeaderName>,
     /// Static bearer tokens: a CSV file with the columns token, user, uid and groups
     #[arg(long, value_name = "FILE")]
     token_auth_file: Option<PathBuf>,
@@ -131,6 +150,8 @@ pub struct KubeApiserver {
     /// What to log about flags without effect.
     #[arg(skip)]
     pub notices: Vec<String>,
+    #[arg(skip)]
+    disabled_apis: Vec<OptionalApi>,
 }
 
 impl KubeApiserver {
@@ -142,6 +163,7 @@ impl KubeApiserver {
         let sorted = command_line::sort(&Self::command(), arguments)?;
         let mut options = Self::try_parse_from([PROGRAM.to_owned()].into_iter().chain(sorted.flags))?;
         options.notices = sorted.notices;
+        options.disabled_apis = sorted.disabled;
         if !options
             .api
             .enable_admission_plugins
@@ -196,7 +218,23 @@ impl KubeApiserver {
                 .with_account_keys(&files::read(file)?)
                 .with_context(|| file.display().to_string())?;
         }
+        if let Some(file) = &self.requestheader_client_ca_file {
+            let proxies = ProxyTrust {
+                ca_pem: files::read(file)?,
+                names: self.requestheader_allowed_names.clone(),
+            };
+            let headers = RequestHeaders {
+                username: self.requestheader_username_headers.clone(),
+                uid: self.requestheader_uid_headers.clone(),
+                groups: self.requestheader_group_headers.clone(),
+                extra_prefixes: self.requestheader_extra_headers_prefix.clone(),
+            };
+            server = server
+                .with_authenticating_proxies(proxies, headers)
+                .with_context(|| file.display().to_string())?;
+        }
         let server = server
+            .without_apis(self.disabled_apis.clone())
             .with_tolerations(self.tolerations.defaults())
             .with_transport_security(self.strict_transport_security_directives.clone())
             .with_presence(Presence {

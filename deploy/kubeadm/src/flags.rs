@@ -181,6 +181,10 @@ impl Sorted {
             let reason = "the controllers and the scheduler run in the server's process";
             return self.ignore(reason, format!("--{name}"));
         }
+        if name.starts_with("requestheader-") {
+            let reason = "the server has its own CA for aggregated servers, and accepts no user from the headers of a proxy";
+            return self.ignore(reason, format!("--{name}"));
+        }
         if name == "min-request-timeout" {
             return self.ignore(
                 "the server chooses how it handles connections",
@@ -191,6 +195,7 @@ impl Sorted {
         let reason = match group.map(|group| (group.support, group.reason)) {
             Some((Support::Only(only) | Support::Fixed(only), _)) if is_same(only, value) => return,
             Some((Support::NoEffect, reason)) => return self.ignore(reason, format!("--{name}")),
+            Some(_) if name == "runtime-config" => "the features and APIs are fixed",
             Some((_, reason)) => reason,
             None => "Trireme has no such setting",
         };

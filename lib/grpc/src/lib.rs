@@ -120,20 +120,25 @@ pub struct ConnectInfo {
     pub identity: Option<Arc<PeerIdentity>>,
     /// Why a tolerant server doesn't trust the certificate that the client presented.
     pub rejection: Option<Arc<str>>,
+    /// The subject of the certificate, if it is that of an authenticating proxy. It isn't an `identity`.
+    pub proxy: Option<Arc<PeerIdentity>>,
 }
 
 impl ConnectInfo {
     fn new(remote: SocketAddr, credential: ClientCredential) -> Self {
-        let (identity, rejection) = match credential {
-            ClientCredential::Absent => (None, None),
-            ClientCredential::Verified(identity) => (Some(Arc::new(identity)), None),
-            ClientCredential::Rejected(why) => (None, Some(why.to_string().into())),
-        };
-        Self {
+        let mut info = Self {
             remote,
-            identity,
-            rejection,
+            identity: None,
+            rejection: None,
+            proxy: None,
+        };
+        match credential {
+            ClientCredential::Absent => {}
+            ClientCredential::Verified(identity) => info.identity = Some(Arc::new(identity)),
+            ClientCredential::Proxy(identity) => info.proxy = Some(Arc::new(identity)),
+            ClientCredential::Rejected(why) => info.rejection = Some(why.to_string().into()),
         }
+        info
     }
 }
 

@@ -7,7 +7,7 @@ use super::policy::TlsPolicy;
 use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
 use super::version1::readable;
-use super::{ClientCredential, Identity, PeerIdentity, TlsError, peer_identity};
+use super::{ClientCredential, Identity, PeerIdentity, ProxyTrust, TlsError, peer_identity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -113,8 +113,15 @@ pub struct ServerTls {
     /// The verifier of the configurations that [`ServerTls::replace`] builds.
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The check that follows the handshake, because `verifier` leaves it out.
-    deferred: Option<Arc<ClientCheck>>,
+    deferred: Option<Arc<DeferredChecks>>,
     policy: TlsPolicy,
+}
+
+/// Whom a tolerant server trusts.
+struct DeferredChecks {
+    clients: Option<Arc<ClientCheck>>,
+    /// With the common names that a proxy may have.
+    proxies: Option<(Arc<ClientCheck>, Vec<String>)>,
 }
 
 impl ServerTls {
@@ -144,19 +151,26 @@ impl ServerTls {
     pub fn tolerant(
         identity: &Identity,
         client_ca: Option<&str>,
+        proxies: Option<&ProxyTrust>,
         policy: TlsPolicy,
     ) -> Result<Self, TlsError> {
-        let deferred = fixed_client_check(client_ca, false, &policy)?;
-        let verifier = deferred
-            .clone()
-            .map(|check| Arc::new(DeferredClientCheck(check)) as _);
-        Self::fixed(identity, verifier, deferred, policy)
+        let check = |ca_pem: Option<&str>| fixed_client_check(ca_pem, false, &policy);
+        let proxy_ca = proxies.map(|trust| trust.ca_pem.as_str());
+        let deferred = DeferredChecks {
+            clients: check(client_ca)?,
+            proxies: check(proxy_ca)?.zip(proxies.map(|trust| trust.names.clone())),
+        };
+        // The handshake names both CAs to the client.
+        let all = Vec::from_iter(client_ca.into_iter().chain(proxy_ca)).join("\n");
+        let verifier = check(Some(all.as_str()).filter(|all| !all.is_empty()))?;
+        let verifier = verifier.map(|check| Arc::new(DeferredClientCheck(check)) as _);
+        Self::fixed(identity, verifier, Some(Arc::new(deferred)), policy)
     }
 
     fn fixed(
         identity: &Identity,
         verifier: Option<Arc<dyn ClientCertVerifier>>,
-        deferred: Option<Arc<ClientCheck>>,
+        deferred: Option<Arc<DeferredChecks>>,
         policy: TlsPolicy,
     ) -> Result<Self, TlsError> {
         let config = server_config(identity, verifier.clone(), &policy)?;
@@ -210,7 +224,7 @@ impl ServerTls {
     pub fn accept(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, Option<PeerIdentity>)>> {
         Box::pin(async move {
             match self.handshake(stream).await? {
-                (stream, ClientCredential::Absent) => Ok((stream, None)),
+                (stream, ClientCredential::Absent | ClientCredential::Proxy(_)) => Ok((stream, None)),
                 (stream, ClientCredential::Verified(identity)) => Ok((stream, Some(identity))),
                 (_, ClientCredential::Rejected(why)) => Err(io::Error::new(io::ErrorKind::InvalidData, why)),
             }
@@ -236,14 +250,24 @@ impl ServerTls {
         let Some((end, intermediates)) = chain.split_first() else {
             return ClientCredential::Absent;
         };
-        if let Some(check) = &self.deferred
-            && let Err(why) = now
-                .ok_or(rustls::Error::FailedToGetCurrentTime)
-                .and_then(|now| check.verify_client_cert(end, intermediates, now))
-        {
-            return ClientCredential::Rejected(why);
+        let identity = peer_identity(end);
+        if let Some(checks) = &self.deferred {
+            let verify = |check: &ClientCheck| {
+                let now = now.ok_or(rustls::Error::FailedToGetCurrentTime)?;
+                check.verify_client_cert(end, intermediates, now)
+            };
+            if let (Some((check, names)), Some(identity)) = (&checks.proxies, &identity)
+                && (names.is_empty() || names.contains(&identity.common_name))
+                && verify(check).is_ok()
+            {
+                return ClientCredential::Proxy(identity.clone());
+            }
+            let unknown = || Err(rustls::CertificateError::UnknownIssuer.into());
+            if let Err(why) = checks.clients.as_deref().map_or_else(unknown, verify) {
+                return ClientCredential::Rejected(why);
+            }
         }
-        peer_identity(end).map_or(ClientCredential::Absent, ClientCredential::Verified)
+        identity.map_or(ClientCredential::Absent, ClientCredential::Verified)
     }
 }
 
@@ -402,7 +426,7 @@ mod tests {
                 max: Some(version),
                 ..TlsPolicy::default()
             };
-            let server = ServerTls::tolerant(&serving, Some(ca_pem), policy).expect("tls");
+            let server = ServerTls::tolerant(&serving, Some(ca_pem), None, policy).expect("tls");
             server.replace(&serving).expect("replaced");
             for (certificate, key, expected) in [
                 (&good, &good, "ann"),
@@ -446,6 +470,7 @@ mod tests {
             match server.handshake(Box::new(far)).await {
                 Ok((_, ClientCredential::Verified(identity))) => identity.common_name,
                 Ok((_, ClientCredential::Rejected(_))) => "rejected".to_owned(),
+                Ok((_, ClientCredential::Proxy(_))) => "proxy".to_owned(),
                 Ok((_, ClientCredential::Absent)) => "absent".to_owned(),
                 Err(_) => "failed".to_owned(),
             }

@@ -33,12 +33,22 @@ pub struct PeerIdentity {
     pub expires_at: Timestamp,
 }
 
+/// The certificates of authenticating proxies.
+#[derive(Debug, Clone)]
+pub struct ProxyTrust {
+    pub ca_pem: String,
+    /// The common names that a proxy may have. Without any, it may have every name.
+    pub names: Vec<String>,
+}
+
 /// What a completed handshake says about the client.
 #[derive(Debug)]
 pub enum ClientCredential {
     /// It has sent no certificate, or a trusted one that names nobody.
     Absent,
     Verified(PeerIdentity),
+    /// It is a proxy that a [tolerant](crate::ServerTls::tolerant) server trusts to name its users.
+    Proxy(PeerIdentity),
     /// Its certificate isn't trusted. Only a [tolerant](crate::ServerTls::tolerant) server gets this far.
     Rejected(rustls::Error),
 }

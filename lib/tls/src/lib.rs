@@ -31,7 +31,7 @@ pub use connection::{ClientTls, ServerTls};
 pub use failure::{handshake_failure, is_from_another_ca};
 pub use file_checks::FileChecks;
 pub use files::{IdentityFiles, TlsFiles, Trust};
-pub use identity::{ClientCredential, Identity, PeerIdentity, peer_identity};
+pub use identity::{ClientCredential, Identity, PeerIdentity, ProxyTrust, peer_identity};
 pub use pem_text::to_sec1;
 pub use pkcs8::{KeyKind, to_pkcs8};
 pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};

@@ -101,6 +101,7 @@ pub(super) struct UserRule {
 pub(crate) struct Authenticators {
     pub issuers: Vec<Oidc>,
     pub webhook: Option<TokenWebhook>,
+    pub proxy: Option<super::RequestHeaders>,
     pub anonymous: Anonymous,
 }
 

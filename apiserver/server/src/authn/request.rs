@@ -1,4 +1,5 @@
-//! Authenticates a request. Credentials are tried in upstream's order: client certificate, then bearer token.
+//! Authenticates a request. Credentials are tried in upstream's order: a proxy's headers, client certificate,
+//! bearer token.
 
 use super::{bootstrap_token, service_account};
 use crate::backend::FOR_AGENT;
@@ -23,6 +24,12 @@ pub(crate) async fn authenticate(
     parts: &Parts,
     info: &RequestInfo,
 ) -> Result<UserInfo, ApiError> {
+    if peer.proxy.is_some()
+        && let Some(proxy) = &state.authenticators.proxy
+        && let Some(user) = proxy.user(&parts.headers)
+    {
+        return Ok(user);
+    }
     if let Some(identity) = &peer.identity {
         if parts.headers.contains_key(FOR_AGENT) {
             return Err(ApiError::unauthorized());
@@ -50,7 +57,8 @@ pub(crate) async fn authenticate(
             None => Err(ApiError::unauthorized()),
         };
     }
-    if peer.rejection.is_none() && state.authenticators.anonymous.accepts(parts.uri.path()) {
+    let has_certificate = peer.rejection.is_some() || peer.proxy.is_some();
+    if !has_certificate && state.authenticators.anonymous.accepts(parts.uri.path()) {
         Ok(UserInfo::anonymous())
     } else {
         Err(ApiError::unauthorized())

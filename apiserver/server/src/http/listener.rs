@@ -44,6 +44,8 @@ pub(crate) struct Peer {
     pub identity: Option<Arc<PeerIdentity>>,
     /// Why the client's certificate isn't trusted. Then it has no `identity`.
     pub rejection: Option<Arc<str>>,
+    /// Set for an authenticating proxy, which has no `identity` either.
+    pub proxy: Option<Arc<PeerIdentity>>,
     /// Closes the connection at once and frees its unsent data.
     pub hang_up: CancellationToken,
     /// Closes the connection after the requests in progress have completed.
@@ -126,8 +128,10 @@ pub(crate) async fn serve<H: Handler>(
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
             rejection: connection.info().rejection.clone(),
+            proxy: connection.info().proxy.clone(),
         };
-        let ends = last_request(&*env.clock, peer.identity.as_deref(), peer.retire.clone());
+        let certificate = peer.identity.as_deref().or(peer.proxy.as_deref());
+        let ends = last_request(&*env.clock, certificate, peer.retire.clone());
         let has_request = CancellationToken::new();
         let deadline = peer.connected_at + FIRST_REQUEST_TIMEOUT;
         let first_request = has_request.clone().cancelled_owned();

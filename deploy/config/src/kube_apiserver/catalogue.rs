@@ -34,8 +34,8 @@ const fn group(support: Support, names: &'static str, reason: &'static str) -> G
 pub const GROUPS: &[Group] = &[
     group(
         NoEffect,
-        "requestheader-* proxy-client-cert-file proxy-client-key-file",
-        "the server has its own CA for aggregated servers, and accepts no user from the headers of a proxy",
+        "proxy-client-cert-file proxy-client-key-file",
+        "the server has its own CA for aggregated servers",
     ),
     group(
         NoEffect,
@@ -107,7 +107,12 @@ pub const GROUPS: &[Group] = &[
     ),
     group(
         Refused,
-        "feature-gates runtime-config runtime-config-emulation-forward-compatible emulated-version \
+        "runtime-config",
+        "no API can be added, and only apps/v1, autoscaling/v1, batch/v1 and policy/v1 can be disabled",
+    ),
+    group(
+        Refused,
+        "feature-gates runtime-config-emulation-forward-compatible emulated-version \
          emulation-forward-compatible min-compatibility-version",
         "the features and APIs are fixed",
     ),

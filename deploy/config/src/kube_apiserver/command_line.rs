@@ -3,6 +3,7 @@
 use super::catalogue::{self, Support};
 use crate::config_file::has_flag;
 use anyhow::{Context as _, bail, ensure};
+use apiserver_server::OptionalApi;
 use clap::Command;
 
 /// The flags that work, as `--name=value`, and a notice for each flag without effect.
@@ -10,6 +11,8 @@ use clap::Command;
 pub struct Sorted {
     pub flags: Vec<String>,
     pub notices: Vec<String>,
+    /// The APIs that `--runtime-config` disables.
+    pub disabled: Vec<OptionalApi>,
 }
 
 /// # Errors
@@ -17,7 +20,7 @@ pub struct Sorted {
 pub fn sort(command: &Command, arguments: &[String]) -> anyhow::Result<Sorted> {
     let mut sorted = Sorted::default();
     let is_on = |value: &str| matches!(value.trim(), "" | "1" | "t" | "T" | "true" | "True" | "TRUE");
-    let enables = |api: &str| api.split_once('=').is_none_or(|(_, value)| is_on(value));
+    let is_off = |value: &str| matches!(value.trim(), "0" | "f" | "F" | "false" | "False" | "FALSE");
     let mut words = arguments.iter().peekable();
     while let Some(word) = words.next() {
         ensure!(word.starts_with('-'), "{word:?} isn't a flag");
@@ -50,9 +53,20 @@ pub fn sort(command: &Command, arguments: &[String]) -> anyhow::Result<Sorted> {
                 Support::NoEffect | Support::Fixed(_) => {
                     sorted.notices.push(format!("--{name} has no effect: {reason}"))
                 }
-                // Test suites enable every API, and then use those that discovery lists.
-                Support::Refused if name == "runtime-config" && value.split(',').all(enables) => {
-                    sorted.notices.push(format!("--{name} has no effect: {reason}"))
+                Support::Refused if name == "runtime-config" => {
+                    for entry in value.split(',') {
+                        let (api, state) = entry.split_once('=').unwrap_or((entry, ""));
+                        let optional = OptionalApi::find(api.trim());
+                        sorted.disabled.retain(|disabled| Some(*disabled) != optional);
+                        match optional {
+                            // Test suites enable every API, and then use those that discovery lists.
+                            _ if is_on(state) => sorted
+                                .notices
+                                .push(format!("--{name}={entry} has no effect: {reason}")),
+                            Some(api) if is_off(state) => sorted.disabled.push(api),
+                            _ => bail!("--{name}={entry} isn't supported: {reason}"),
+                        }
+                    }
                 }
                 Support::Only(only) if only == value => {}
                 Support::Only(only) => bail!("--{name} is only supported with the value {only}: {reason}"),

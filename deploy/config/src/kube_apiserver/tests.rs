@@ -1,6 +1,6 @@
 use super::KubeApiserver;
 use crate::pki::Pki;
-use apiserver_server::Plugin;
+use apiserver_server::{OptionalApi, Plugin};
 use jiff::Timestamp;
 use support::{Env, Random};
 
@@ -90,8 +90,12 @@ fn a_flag_works_or_is_logged_or_is_refused_by_name() {
         ["--v has no effect: TRIREME_LOG sets the level of the log"]
     );
     assert!(with("--runtime-config=api/all=true,api/v1,apps/v1=,batch/v1=1 --token-auth-file=f").is_ok());
+    let options = with("--runtime-config=apps/v1=false,batch/v1=0 --runtime-config=apps/v1=true");
+    let batch = OptionalApi::find("batch/v1").expect("optional");
+    assert_eq!(options.expect("accepted").disabled_apis, [batch]);
     for (flag, why) in [
-        ("--runtime-config=api/all=true,batch/v1=false", "isn't supported"),
+        ("--runtime-config=api/all=true,api/v1=false", "isn't supported"),
+        ("--runtime-config=batch/v1=no", "isn't supported"),
         ("--authorization-policy-file=f", "need each other"),
         ("--insecure-port=0", "unknown flag: --insecure-port"),
         (

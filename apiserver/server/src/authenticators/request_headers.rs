@@ -1,0 +1,51 @@
+//! Reads the user from the headers of an authenticating proxy.
+//!
+//! Source: `apiserver/pkg/authentication/request/headerrequest/requestheader.go` (1.36).
+
+use crate::user::UserInfo;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::percent_decode_str;
+
+/// The headers in which a proxy describes the user.
+#[derive(Debug, Clone)]
+pub struct RequestHeaders {
+    /// The first of these that has a value counts.
+    pub username: Vec<HeaderName>,
+    /// The first of these that has a value counts.
+    pub uid: Vec<HeaderName>,
+    pub groups: Vec<HeaderName>,
+    /// The rest of such a header's name is the percent-encoded key of an extra attribute.
+    pub extra_prefixes: Vec<HeaderName>,
+}
+
+fn text(value: &HeaderValue) -> Option<String> {
+    let text = str::from_utf8(value.as_bytes()).ok()?;
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+impl RequestHeaders {
+    /// Returns `None` if the headers name no user. The caller must have verified the proxy's certificate.
+    pub(crate) fn user(&self, headers: &HeaderMap) -> Option<UserInfo> {
+        let first = |names: &[HeaderName]| names.iter().find_map(|name| text(headers.get(name)?));
+        let groups = self.groups.iter().flat_map(|name| headers.get_all(name));
+        let mut user = UserInfo {
+            username: first(&self.username)?,
+            uid: first(&self.uid).unwrap_or_default(),
+            groups: groups.filter_map(text).collect(),
+            ..UserInfo::default()
+        };
+        let is_marked = |group: &String| group == "system:authenticated" || group == "system:unauthenticated";
+        if user.username != "system:anonymous" && !user.groups.iter().any(is_marked) {
+            user.groups.push("system:authenticated".to_owned());
+        }
+        for prefix in &self.extra_prefixes {
+            for (name, value) in headers {
+                if let Some(key) = name.as_str().strip_prefix(prefix.as_str()) {
+                    let key = percent_decode_str(key).decode_utf8_lossy().into_owned();
+                    user.extra.entry(key).or_default().extend(text(value));
+                }
+            }
+        }
+        Some(user)
+    }
+}
