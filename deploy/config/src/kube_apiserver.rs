@@ -58,7 +58,7 @@ pub struct KubeApiserver {
     #[arg(long, value_name = "IP")]
     advertise_address: Option<IpAddr>,
     /// With `none`, the server doesn't maintain the endpoints of the Service `kubernetes`
-    #[arg(long, value_name = "TYPE", default_value = "lease", value_parser = ["lease", "none"])]
+    #[arg(long, value_name = "TYPE", default_value = "lease", value_parser = ["lease", "master-count", "none"])]
     endpoint_reconciler_type: String,
     /// Directory with apiserver.crt and apiserver.key, which are created if they are missing
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/run/kubernetes")]
@@ -164,6 +164,10 @@ impl KubeApiserver {
         let mut options = Self::try_parse_from([PROGRAM.to_owned()].into_iter().chain(sorted.flags))?;
         options.notices = sorted.notices;
         options.disabled_apis = sorted.disabled;
+        if options.endpoint_reconciler_type == "master-count" {
+            let notice = "--endpoint-reconciler-type=master-count has no effect: the servers are found by their leases";
+            options.notices.push(notice.to_owned());
+        }
         if !options
             .api
             .enable_admission_plugins
@@ -238,7 +242,7 @@ impl KubeApiserver {
             .with_tolerations(self.tolerations.defaults())
             .with_transport_security(self.strict_transport_security_directives.clone())
             .with_presence(Presence {
-                has_endpoint: self.endpoint_reconciler_type == "lease",
+                has_endpoint: self.endpoint_reconciler_type != "none",
                 hostname: Some(
                     files::read(Path::new("/proc/sys/kernel/hostname"))?
                         .trim()

@@ -90,6 +90,10 @@ fn a_flag_works_or_is_logged_or_is_refused_by_name() {
         ["--v has no effect: TRIREME_LOG sets the level of the log"]
     );
     assert!(with("--runtime-config=api/all=true,api/v1,apps/v1=,batch/v1=1 --token-auth-file=f").is_ok());
+    let notices = with("--endpoint-reconciler-type master-count")
+        .expect("accepted")
+        .notices;
+    assert!(matches!(&notices[..], [one] if one.contains("master-count has no effect")));
     let options = with("--runtime-config=apps/v1=false,batch/v1=0 --runtime-config=apps/v1=true");
     let batch = OptionalApi::find("batch/v1").expect("optional");
     assert_eq!(options.expect("accepted").disabled_apis, [batch]);
