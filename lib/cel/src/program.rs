@@ -324,7 +324,10 @@ impl<'a> Run<'a> {
         let result = match call.regex.as_ref().or(computed.as_ref()) {
             Some(pattern) => search(&call.function, pattern, &args, &mut self.allowance.steps),
             None => {
-                let overload = call.overloads.iter().find(|overload| overload.accepts(&args));
+                // An index works on every value, as the selection of a field does.
+                let is_index = matches!(call.function.as_str(), "_[_]" | "_[?_]");
+                let mut overloads = call.overloads.iter();
+                let overload = overloads.find(|overload| is_index || overload.accepts(&args));
                 (overload.ok_or_else(EvalError::no_such_overload)?.call)(&args)
             }
         }?;
