@@ -21,8 +21,8 @@ pub use discovery_table::built_in_resources;
 pub struct OptionalApi(&'static str);
 
 impl OptionalApi {
-    /// The version of each is `v1`.
-    const GROUPS: [&str; 4] = ["apps", "autoscaling", "batch", "policy"];
+    /// The version of each is `v1`. `policy` isn't among them, because evictions need its budgets.
+    const GROUPS: [&str; 3] = ["apps", "autoscaling", "batch"];
 
     /// Returns the API with an `apiVersion` such as `batch/v1`, or `None` if it can't be disabled.
     pub fn find(api_version: &str) -> Option<Self> {

@@ -186,10 +186,12 @@ async fn objects(state: &State, disabled: Disabled) -> Result<(), ApiError> {
         ("scheduling.k8s.io", "priorityclasses"),
         ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations"),
         ("flowcontrol.apiserver.k8s.io", "flowschemas"),
-        ("apiregistration.k8s.io", "apiservices"),
     ] {
         ensure_all(state, group, resource, objects_of(resource)).await?;
     }
+    let mut services = objects_of("apiservices");
+    services.retain(|service| !local_services::is_disabled(service, &state.registry()));
+    ensure_all(state, "apiregistration.k8s.io", "apiservices", services).await?;
     service::ensure(state).await?;
     ensure_all(state, "", "configmaps", vec![authentication_config(state)]).await
 }

@@ -48,4 +48,41 @@ impl RequestHeaders {
         }
         Some(user)
     }
+
+    /// Removes these headers, so that they never reach a backend that trusts this server as its proxy.
+    pub(crate) fn remove_from(&self, headers: &mut HeaderMap) {
+        let is_extra = |name: &&HeaderName| {
+            let mut prefixes = self.extra_prefixes.iter();
+            prefixes.any(|prefix| name.as_str().starts_with(prefix.as_str()))
+        };
+        let extras = Vec::from_iter(headers.keys().filter(is_extra).cloned());
+        for name in [&self.username, &self.uid, &self.groups, &extras]
+            .into_iter()
+            .flatten()
+        {
+            headers.remove(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HeaderMap, HeaderName, HeaderValue, RequestHeaders};
+
+    #[test]
+    fn only_the_headers_that_describe_a_user_are_removed() {
+        let one = |name| vec![HeaderName::from_static(name)];
+        let described = RequestHeaders {
+            username: one("x-user"),
+            uid: one("x-uid"),
+            groups: one("x-group"),
+            extra_prefixes: one("x-extra-"),
+        };
+        let mut headers = HeaderMap::new();
+        for name in ["x-user", "x-uid", "x-group", "x-group", "x-extra-a", "accept"] {
+            headers.append(name, HeaderValue::from_static("a"));
+        }
+        described.remove_from(&mut headers);
+        assert_eq!(Vec::from_iter(headers.keys()), ["accept"]);
+    }
 }

@@ -24,6 +24,10 @@ pub(crate) async fn authenticate(
     parts: &Parts,
     info: &RequestInfo,
 ) -> Result<UserInfo, ApiError> {
+    // A request that a server has forwarded to a node mustn't return with that server's certificate.
+    if (peer.identity.is_some() || peer.proxy.is_some()) && parts.headers.contains_key(FOR_AGENT) {
+        return Err(ApiError::unauthorized());
+    }
     if peer.proxy.is_some()
         && let Some(proxy) = &state.authenticators.proxy
         && let Some(user) = proxy.user(&parts.headers)
@@ -31,9 +35,6 @@ pub(crate) async fn authenticate(
         return Ok(user);
     }
     if let Some(identity) = &peer.identity {
-        if parts.headers.contains_key(FOR_AGENT) {
-            return Err(ApiError::unauthorized());
-        }
         let certificate = ClientCertificate::from(&**identity);
         if state
             .revocations

@@ -449,6 +449,9 @@ impl HandlerChain {
                     request_state.record_decision(Some(error));
                 }
             })?;
+        if let Some(proxy) = &self.state.authenticators.proxy {
+            proxy.remove_from(&mut parts.headers);
+        }
         request_state.record = self.record(request_state, parts, peer, info, &user);
         if let Some(record) = &mut request_state.record {
             record.written().await.map_err(Hung::refusal)?;

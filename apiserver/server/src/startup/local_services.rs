@@ -5,10 +5,18 @@
 use crate::state::State;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
-use apiserver_core::ApiError;
+use apiserver_core::registry::OptionalApi;
+use apiserver_core::{ApiError, Registry};
 use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::apiregistration_v1::APIService;
+
+/// Whether the APIService is that of a built-in API that this server has disabled.
+pub(super) fn is_disabled(service: &Value, registry: &Registry) -> bool {
+    let spec = APIService::new(service).spec();
+    let (group, version) = (spec.group(), spec.version());
+    OptionalApi::find(&format!("{group}/{version}")).is_some() && !registry.has_version(group, version)
+}
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     let services = state.built_in("apiregistration.k8s.io", "apiservices")?;

@@ -57,6 +57,15 @@ async fn only_an_allowed_proxy_names_the_user_in_headers() {
         "extra": {"example.com/team": ["blue"]}});
     assert_eq!(who(Some(&proxy), "ann").await, (201, ann));
     assert_eq!(who(Some(&proxy), "").await.0, 401, "a proxy is no user");
+    let returned = [("x-user", "ann"), ("trireme-for-agent", "true")];
+    let client = cluster.client_to(0, Some(&proxy));
+    assert_eq!(
+        client
+            .send(Method::GET, "/version", &returned, Bytes::new())
+            .await
+            .0,
+        401
+    );
     assert_eq!(who(Some(&unlisted), "ann").await.0, 401);
     assert_eq!(who(None, "ann").await.0, 403, "the user is anonymous");
     let namesake = cluster.issue("gate", "dev", Usage::Client);
@@ -65,7 +74,7 @@ async fn only_an_allowed_proxy_names_the_user_in_headers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disabled_api_is_neither_served_nor_discovered() {
-    let names = ["apps/v1", "autoscaling/v1", "batch/v1", "policy/v1"];
+    let names = ["apps/v1", "autoscaling/v1", "batch/v1"];
     let apis = names.map(|name| OptionalApi::find(name).expect("optional"));
     let mut cluster = Cluster::without_server().await;
     cluster
@@ -76,6 +85,10 @@ async fn a_disabled_api_is_neither_served_nor_discovered() {
     for name in names {
         assert_eq!(client.get(&format!("/apis/{name}")).await.0, 404, "{name}");
         assert!(!groups.contains(&format!("\"{name}\"")), "{groups}");
+    }
+    for (name, code) in [("v1.batch", 404), ("v2.autoscaling", 200)] {
+        let path = format!("/apis/apiregistration.k8s.io/v1/apiservices/{name}");
+        assert_eq!(client.get(&path).await.0, code, "{name}");
     }
     assert_eq!(client.get("/apis/batch/v1/jobs").await.0, 404);
     for path in [

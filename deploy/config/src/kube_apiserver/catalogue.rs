@@ -108,7 +108,7 @@ pub const GROUPS: &[Group] = &[
     group(
         Refused,
         "runtime-config",
-        "no API can be added, and only apps/v1, autoscaling/v1, batch/v1 and policy/v1 can be disabled",
+        "no API can be added, and only apps/v1, autoscaling/v1 and batch/v1 can be disabled",
     ),
     group(
         Refused,

@@ -99,6 +99,7 @@ fn a_flag_works_or_is_logged_or_is_refused_by_name() {
     assert_eq!(options.expect("accepted").disabled_apis, [batch]);
     for (flag, why) in [
         ("--runtime-config=api/all=true,api/v1=false", "isn't supported"),
+        ("--runtime-config=policy/v1=false", "isn't supported"),
         ("--runtime-config=batch/v1=no", "isn't supported"),
         ("--authorization-policy-file=f", "need each other"),
         ("--insecure-port=0", "unknown flag: --insecure-port"),
