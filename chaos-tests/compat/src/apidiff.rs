@@ -50,6 +50,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     let mut results = Results::begin(vec![trireme.describe()?, upstream.describe()?], parameters)?;
     let directory = options.run.create_directory("apidiff")?;
     let setup = |side| Setup {
+        stock: None,
         side,
         trireme: &options.run.binary,
         directory: &directory,

@@ -100,6 +100,7 @@ impl Options {
             let setup = Setup {
                 side: &sides[side],
                 trireme,
+                stock: self.kube_apiserver.as_deref(),
                 directory: &self.directory,
             };
             let rows = self.benchmark.round(&setup).await;

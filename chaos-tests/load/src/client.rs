@@ -244,6 +244,18 @@ impl Client {
         })
     }
 
+    /// Lists `count` objects as an informer does: with a watch that begins with all objects and a bookmark.
+    pub(crate) async fn stream_list(&self, collection: &str, count: usize) -> anyhow::Result<()> {
+        let query =
+            "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+        let mut watch = self.watch_as(&format!("{collection}?{query}"), PROTOBUF).await?;
+        let mut frames = 0;
+        while frames <= count {
+            frames += watch.next_frames().await?.context("the watch has ended")?;
+        }
+        Ok(())
+    }
+
     /// Sends a request that must succeed, and returns the whole response.
     pub async fn call(
         &self,

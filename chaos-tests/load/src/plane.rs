@@ -19,6 +19,8 @@ pub enum Parts {
     ApiAndScheduler,
     /// The controllers too. Trireme runs everything in one process then.
     All,
+    /// kube-scheduler and kube-controller-manager, also on Trireme's API server.
+    StockComponents,
 }
 
 /// Dropping it kills its processes and removes their data.
@@ -64,6 +66,12 @@ impl Plane {
                 let server = kube_apiserver.as_ref().context("kube-apiserver wasn't given")?;
                 plane.start_upstream(server, parts, flags).await?;
             }
+        }
+        if parts == Parts::StockComponents {
+            let server = setup
+                .stock
+                .context("the stock components need --kube-apiserver")?;
+            plane.start_components(server, Parts::All)?;
         }
         Ok(plane)
     }
@@ -140,8 +148,6 @@ impl Plane {
     }
 
     async fn start_upstream(&mut self, server: &Path, parts: Parts, flags: &[&str]) -> anyhow::Result<()> {
-        // With their default rate limits, the figures would only show those limits.
-        const UNLIMITED: &str = "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 5000 --kube-api-burst 5000";
         let port = self.admin.address.port();
         let line = format!(
             "--etcd-servers {} --secure-port {port} --advertise-address {ADDRESS} --authorization-mode Node,RBAC
@@ -153,7 +159,14 @@ impl Plane {
         let args = line.split_whitespace().chain(flags.iter().copied());
         self.servers.spawn("apiserver", server, args)?;
         self.wait_for_api().await?;
-        if parts != Parts::Api {
+        self.start_components(server, parts)
+    }
+
+    /// Starts the stock programs next to `server`.
+    fn start_components(&mut self, server: &Path, parts: Parts) -> anyhow::Result<()> {
+        // With their default rate limits, the figures would only show those limits.
+        const UNLIMITED: &str = "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 5000 --kube-api-burst 5000";
+        if matches!(parts, Parts::ApiAndScheduler | Parts::All) {
             let scheduler = server.with_file_name("kube-scheduler");
             self.servers.spawn("scheduler", scheduler, UNLIMITED.split(' '))?;
         }

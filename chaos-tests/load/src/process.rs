@@ -20,6 +20,40 @@ pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     Ok(sum_of_processes(pids, "stat", cpu_ticks)? / TICKS_PER_SECOND)
 }
 
+/// The CPU time of processes at one moment.
+pub struct CpuTime {
+    processes: usize,
+    coarse: f64,
+    /// The exact time of the threads that exist.
+    of_threads: f64,
+}
+
+impl CpuTime {
+    pub fn read(pids: &[u32]) -> anyhow::Result<Self> {
+        let threads = pids
+            .iter()
+            .flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten());
+        let nanoseconds = threads
+            .flat_map(|thread| fs::read_to_string(thread?.path().join("schedstat")))
+            .filter_map(|text| sum_of_fields(&text, &[0]));
+        Ok(Self {
+            processes: pids.len(),
+            of_threads: nanoseconds.sum::<f64>() / 1e9,
+            coarse: cpu_seconds(pids)?,
+        })
+    }
+
+    /// The threads' times count if they agree with the coarse ones. They don't if a busy thread has ended.
+    pub fn seconds_since(&self, earlier: &Self) -> f64 {
+        let (exact, coarse) = (self.of_threads - earlier.of_threads, self.coarse - earlier.coarse);
+        let resolution = 2.0 * self.processes as f64 / TICKS_PER_SECOND;
+        match exact > 0.0 && (exact - coarse).abs() <= resolution {
+            true => exact,
+            false => coarse,
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub enum Memory {
     Resident,
@@ -127,6 +161,17 @@ mod tests {
             Some(231.0)
         );
         assert_eq!(cpu_ticks("7 (a) S 1"), None);
+    }
+
+    #[test]
+    fn the_time_of_a_thread_that_has_ended_still_counts() {
+        let time = |coarse, of_threads| CpuTime {
+            processes: 1,
+            coarse,
+            of_threads,
+        };
+        assert_eq!(time(4.0, 4.0078125).seconds_since(&time(4.0, 4.0)), 0.0078125);
+        assert_eq!(time(5.0, 4.5).seconds_since(&time(4.0, 4.0)), 1.0);
     }
 
     #[test]

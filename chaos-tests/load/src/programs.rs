@@ -19,6 +19,8 @@ pub struct Setup<'a> {
     pub side: &'a Programs,
     /// The build that creates keys and certificates for upstream's programs.
     pub trireme: &'a Path,
+    /// kube-apiserver, if it is the peer.
+    pub stock: Option<&'a Path>,
     /// The parent of the servers' temporary directory.
     pub directory: &'a Path,
 }

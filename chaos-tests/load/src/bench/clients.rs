@@ -1,11 +1,12 @@
 //! The requests that client-go, kubectl, operators and GitOps tools send, to an API server without controllers.
 
 mod objects;
+mod streams;
 
 use crate::bench::meter::Meter;
 use crate::bench::objects::{create_namespace, node_name, pod};
 use crate::bench::workers::{Events, Length, Rows, Worker, drive};
-use crate::client::{APPLY, Client, JSON, MERGE, Media, PROTOBUF};
+use crate::client::{APPLY, Client, JSON, MERGE, Media, PROTOBUF, Protocol, User};
 use crate::plane::{PORT, Parts, Plane};
 use crate::process::cpu_seconds;
 use crate::programs::Setup;
@@ -66,6 +67,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     create_namespace(round.client(), NAMESPACE).await?;
     round.read_pods(options.pods.get()).await?;
     round.write_pods().await?;
+    round.streams().await?;
     round.apply("deployment", DEPLOYMENTS, deployment).await?;
     round.custom_resources().await?;
     round.documents(options.crds.get()).await?;
@@ -129,7 +131,6 @@ impl Worker for Sender {
     }
 }
 
-/// Lists as an informer does: with a watch that begins with all objects and a bookmark.
 struct Streamer {
     connection: Client,
     pods: usize,
@@ -137,17 +138,7 @@ struct Streamer {
 
 impl Worker for Streamer {
     async fn operate(&mut self, _: usize) -> anyhow::Result<()> {
-        let query =
-            "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
-        let mut watch = self
-            .connection
-            .watch_as(&format!("{PODS}?{query}"), PROTOBUF)
-            .await?;
-        let mut frames = 0;
-        while frames <= self.pods {
-            frames += watch.next_frames().await?.context("the watch has ended")?;
-        }
-        Ok(())
+        self.connection.stream_list(PODS, self.pods).await
     }
 }
 
@@ -233,8 +224,8 @@ impl Round {
         self.measure("create", self.senders(CLIENTS, create), Length::Operations(pods))
             .await?;
         for (view, accept) in [
-            ("protobuf", PROTOBUF),
             ("metadata", METADATA),
+            ("protobuf", PROTOBUF),
             ("table", TABLE),
             ("json", JSON),
         ] {
@@ -327,6 +318,34 @@ impl Round {
             write(Method::DELETE, path(number), [JSON, PROTOBUF], "")
         })
         .await
+    }
+
+    async fn streams(&mut self) -> anyhow::Result<()> {
+        let mut node = Events::default();
+        node.spawn(streams::start_node(&self.plane, self.client(), NAMESPACE).await?);
+        let address = self.client().address.to_string();
+        let mut client = Client::new(
+            &address,
+            Protocol::Http1,
+            &self.plane.path("pki"),
+            User::Token(""),
+        )?;
+        client.authorization.clone_from(&self.client().authorization);
+        for (name, bytes) in streams::PODS {
+            let pod = format!("{PODS}/{name}");
+            let log = format!("{pod}/log?container=web");
+            ensure!(
+                self.client().get(&log).await?.len() == bytes,
+                "the log is incomplete"
+            );
+            self.repeat(&format!("logs-{name}"), move || read(&log, JSON))
+                .await?;
+            let client = client.clone();
+            let executor = streams::Executor { client, pod, bytes };
+            self.measure(&format!("exec-{name}"), vec![executor], self.timed)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn apply(

@@ -7,14 +7,15 @@ use crate::bench::bound_pods::{self, Metadata};
 use crate::bench::meter::Meter;
 use crate::bench::objects::{self, NODES};
 use crate::bench::workers::{EventLog, Events, PATIENCE, Rows};
-use crate::client::{Client, MERGE, STRATEGIC};
+use crate::client::{Client, MERGE, PROTOBUF, STRATEGIC};
 use crate::plane::{PORT, Parts, Plane};
 use crate::process::{Memory, cpu_seconds, memory_mib};
 use crate::programs::Setup;
 use crate::statistics::{figures, percentile_ms};
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const PODS: &str = "/api/v1/pods";
 const RENEWAL: Duration = Duration::from_secs(10);
 /// How long no Node may change before the measurement. It is the period of upstream's node controller.
 const QUIET: Duration = Duration::from_secs(5);
@@ -54,6 +56,12 @@ pub struct Options {
     /// The memory of the empty cluster is measured this long after its start.
     #[arg(long, default_value = "15")]
     idle_seconds: NonZeroU64,
+    /// Run kube-scheduler and kube-controller-manager on both sides.
+    #[arg(long)]
+    stock_components: bool,
+    /// Watch all pods in protobuf, and list them again at each number of pods.
+    #[arg(long)]
+    informer: bool,
 }
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
@@ -67,7 +75,11 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         steps.iter().all(|step| step * REPLICAS <= room),
         "the nodes have room for {room} pods"
     );
-    let plane = Plane::start(setup, Parts::All, PORT, &[]).await?;
+    let parts = match options.stock_components {
+        true => Parts::StockComponents,
+        false => Parts::All,
+    };
+    let plane = Plane::start(setup, parts, PORT, &[]).await?;
     let idle = Duration::from_secs(options.idle_seconds.get());
     sleep(idle).await;
     let empty_mib = memory_mib(&plane.servers.pids(), Memory::Resident)?;
@@ -85,11 +97,20 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     let reporter = client.connect().await?;
     running.spawn(keep_open(reporter.clone()));
     running.spawn(start_pods(reporter, to_start, running.log()));
+    if options.informer {
+        running.spawn(inform(client.connect().await?));
+    }
+    let components = Vec::from_iter(
+        ["scheduler", "controllers"]
+            .iter()
+            .filter_map(|name| plane.servers.pid(name)),
+    );
 
     let mut rows = Rows::new();
     let mut deployments = 0;
     for step in steps {
         let meter = Meter::start(&plane.servers)?;
+        let before = cpu_seconds(&components)?;
         renewals.take();
         for (new, number) in (deployments..step).enumerate() {
             running
@@ -97,7 +118,23 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
                 .await?;
             create_application(&connection, number).await?;
         }
-        let mut measured = meter.stop(running.take((step - deployments) * REPLICAS).await?)?;
+        let pods = (step - deployments) * REPLICAS;
+        let mut measured = meter.stop(running.take(pods).await?)?;
+        if options.stock_components {
+            let of_components = (cpu_seconds(&components)? - before) * 1e6 / pods as f64;
+            let of_servers = measured["cpu_us"] - of_components;
+            measured.extend(figures([
+                ("components_cpu_us", of_components),
+                ("api_cpu_us", of_servers),
+            ]));
+        }
+        if options.informer {
+            relist(&client.connect().await?, step * REPLICAS).await?;
+            measured.extend(figures([(
+                "peak_mib",
+                memory_mib(&plane.servers.pids(), Memory::Peak)?,
+            )]));
+        }
         measured.extend(figures([
             ("empty_mib", empty_mib),
             ("idle_cores", idle_cores(&plane, idle).await?),
@@ -112,6 +149,29 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         deployments = step;
     }
     Ok(rows)
+}
+
+/// Reads the changes of all pods, as a stock informer does.
+async fn inform(connection: Client) -> anyhow::Result<Infallible> {
+    let mut watch = connection
+        .watch_as(&format!("{PODS}?watch=1&timeoutSeconds=86400"), PROTOBUF)
+        .await?;
+    loop {
+        watch
+            .next_frames()
+            .await?
+            .context("the informer's watch has ended")?;
+    }
+}
+
+/// Fills an informer in both of its ways: with a streaming list, and with a list of any revision.
+async fn relist(connection: &Client, pods: usize) -> anyhow::Result<()> {
+    connection.stream_list(PODS, pods).await?;
+    let path = format!("{PODS}?resourceVersion=0");
+    connection
+        .call(Method::GET, &path, PROTOBUF, String::new())
+        .await
+        .map(drop)
 }
 
 /// Sends a small request now and then, so that the server doesn't close the connection as idle.

@@ -1,6 +1,6 @@
 //! The rate, the latencies and the costs of a load.
 
-use crate::process::{Memory, cpu_seconds, machine_cpu_seconds, memory_mib, written_bytes};
+use crate::process::{CpuTime, Memory, cpu_seconds, machine_cpu_seconds, memory_mib, written_bytes};
 use crate::statistics::{figures, percentile_ms};
 use results::Figures;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ pub struct Meter<'a> {
 }
 
 struct CpuSeconds {
-    servers: f64,
+    servers: CpuTime,
     client: f64,
     machine: f64,
 }
@@ -34,7 +34,7 @@ impl<'a> Meter<'a> {
     pub fn stop(self, mut latencies: Vec<Duration>) -> anyhow::Result<Figures> {
         let seconds = self.started.elapsed().as_secs_f64();
         let cpu = CpuSeconds::read(self.servers)?;
-        let servers = cpu.servers - self.cpu.servers;
+        let servers = cpu.servers.seconds_since(&self.cpu.servers);
         let client = cpu.client - self.cpu.client;
         let others = cpu.machine - self.cpu.machine - servers - client;
         let count = latencies.len() as f64;
@@ -57,7 +57,7 @@ impl<'a> Meter<'a> {
 impl CpuSeconds {
     fn read(servers: &Daemons) -> anyhow::Result<Self> {
         Ok(Self {
-            servers: cpu_seconds(&servers.pids())?,
+            servers: CpuTime::read(&servers.pids())?,
             client: cpu_seconds(&[std::process::id()])?,
             machine: machine_cpu_seconds()?,
         })
