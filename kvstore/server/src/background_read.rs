@@ -36,13 +36,23 @@ pub fn start<T: Send + 'static>(
     state: &StateCache,
     work: impl FnOnce(&dyn Read, OnSlice<'_>) -> T + Send + 'static,
 ) -> BackgroundRead<T> {
+    let view = state.view();
+    paced(state.engine().sync_style(), move |on_slice| {
+        work(&*view, on_slice)
+    })
+}
+
+/// Starts `work` that needs no view.
+pub fn paced<T: Send + 'static>(
+    style: SyncStyle,
+    work: impl FnOnce(OnSlice<'_>) -> T + Send + 'static,
+) -> BackgroundRead<T> {
     let (sender, result) = oneshot::channel();
     let (stop, stopped) = channel();
-    let view = state.view();
-    match state.engine().sync_style() {
+    match style {
         SyncStyle::Simulated(_) => {
             // Fails only if the receiver was dropped already.
-            let _ = sender.send(work(&*view, &mut || true));
+            let _ = sender.send(work(&mut || true));
         }
         SyncStyle::Thread => {
             tokio::task::spawn_blocking(move || {
@@ -50,7 +60,7 @@ pub fn start<T: Send + 'static>(
                     stopped,
                     since: Instant::now(),
                 };
-                let _ = sender.send(work(&*view, &mut || pace.throttle()));
+                let _ = sender.send(work(&mut || pace.throttle()));
             });
         }
     }

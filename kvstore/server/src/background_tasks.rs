@@ -1,5 +1,6 @@
 //! Background tasks of a member: publishing its attributes, checking its health and transferring leadership.
 
+use crate::background_read;
 use crate::config::MemberConfig;
 use crate::consensus::{Consensus, done};
 use crate::member_error::MemberError;
@@ -76,6 +77,14 @@ pub async fn wait_until_caught_up(barrier: ReadBarrier) {
     while barrier.wait().await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// Verifies the tables that the start hasn't read, and returns an error if one is damaged.
+pub async fn scrub(store: Arc<Store>, cancel: CancellationToken) -> Result<(), MemberError> {
+    let engine = Arc::clone(store.engine());
+    let mut read = background_read::paced(engine.sync_style(), move |on_slice| engine.scrub(on_slice));
+    let outcome = cancel.run_until_cancelled(read.result()).await;
+    Ok(outcome.flatten().unwrap_or(Ok(()))?)
 }
 
 /// Returns an error when the disk fails or Raft stops by itself.

@@ -328,14 +328,18 @@ impl OpenMember {
         outcome
     }
 
-    /// Spawns the maintenance tasks: log retention, quota, automatic compaction, and the checks for stalls
-    /// and consistency.
+    /// Spawns the maintenance tasks: log retention, quota, automatic compaction, and the checks for damage,
+    /// stalls and consistency.
     fn spawn_maintenance(
         &self,
         tasks: &mut TaskSet<Result<(), MemberError>>,
         shared: &Shared,
         stop_tasks: &CancellationToken,
     ) {
+        tasks.spawn(background_tasks::scrub(
+            Arc::clone(&self.store),
+            stop_tasks.clone(),
+        ));
         let missed = Arc::clone(&self.identity_store.missed_probes);
         tasks.spawn(
             avoid_leading_if_unreachable(shared.consensus.clone(), missed, stop_tasks.clone()).map(Ok),

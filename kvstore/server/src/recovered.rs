@@ -18,7 +18,7 @@ use kvstore_core::{
     ClusterId, Command, MemberId, Meta, Overlay, ReadError, Rejection, Revision, alarms, member_attributes,
     recovered_at, remove_member, skip_to_revision, stops_member, write_recovered_at,
 };
-use kvstore_storage::{Engine, RaftLog, StorageError, holds_store};
+use kvstore_storage::{Depth, Engine, RaftLog, StorageError, holds_store};
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, PutRequest};
@@ -178,7 +178,7 @@ fn open(config: &MemberConfig) -> Result<Arc<dyn Engine>, RecoveryError> {
     Ok(match &config.data_dir {
         DataDir::Directory(path, _) if !holds_store(path) => return Err(RecoveryError::Empty),
         DataDir::Directory(path, backend) => {
-            let (store, _) = backend.verify(path, config.log_dir.as_deref())?;
+            let (store, _) = backend.verify(path, config.log_dir.as_deref(), Depth::Whole)?;
             store.open()?
         }
         #[cfg(feature = "simulation")]

@@ -17,8 +17,8 @@ use crate::store::Store;
 use futures::future::BoxFuture;
 use kvstore_core::{ClusterId, MemberId};
 use kvstore_storage::{
-    Engine, LogBug, RaftLog, StorageError, StoreContents, SyncStyle, VerifiedStore, holds_store,
-    set_store_aside,
+    Depth, Engine, Inspected, LogBug, RaftLog, StorageError, StoreContents, SyncStyle, VerifiedStore,
+    holds_store, set_store_aside,
 };
 use proto::raftpb::{Identity, Standing};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub struct Member {
 }
 
 enum Data {
-    Verified(Box<dyn VerifiedStore>),
+    Verified(Box<dyn VerifiedStore>, Option<Box<Inspected>>),
     /// A simulated disk has no read-only mode.
     #[cfg(feature = "simulation")]
     Open(Box<OpenMember>),
@@ -52,13 +52,24 @@ impl Member {
         let ready = CancellationToken::new();
         let (identity, data) = match &config.data_dir {
             DataDir::Directory(path, backend) => {
-                let (store, contents) = backend.verify(path, config.log_dir.as_deref())?;
-                let identity = contents.map(|contents| check_contents(&config, &contents));
+                // A new cluster gives up the other members' copies, so this one must be sound.
+                let depth = match config.force_new_cluster {
+                    true => Depth::Whole,
+                    false => Depth::Bounded,
+                };
+                let (store, contents) = backend.verify(path, config.log_dir.as_deref(), depth)?;
+                let identity = contents
+                    .as_ref()
+                    .map(|contents| check_contents(&config, contents));
                 let mut identity = identity.transpose()?.unwrap_or_default();
                 if identity.standing() == Standing::Fresh {
                     identity.member = initial_ids(&config)?.member.0;
                 }
-                (identity, Data::Verified(store))
+                let log = contents.and_then(|contents| contents.log);
+                (
+                    identity,
+                    Data::Verified(store, log.map(|log| Box::new(log.into_inspected()))),
+                )
             }
             #[cfg(feature = "simulation")]
             DataDir::Simulated(disk, latency) => {
@@ -66,6 +77,7 @@ impl Member {
                     config.clone(),
                     env.clone(),
                     Arc::new(disk.open(*latency)),
+                    None,
                     ready.clone(),
                 )?;
                 (member.identity_store.identity(), Data::Open(Box::new(member)))
@@ -125,9 +137,9 @@ impl Member {
         let seed = self.env.random.u64();
         Box::pin(Seeded::scope(seed, async move {
             let (listeners, member) = match self.data {
-                Data::Verified(store) => (
+                Data::Verified(store, log) => (
                     bind(&self.config, &self.env).await?,
-                    open(self.config, self.env, store.open()?, self.ready)?,
+                    open(self.config, self.env, store.open()?, log, self.ready)?,
                 ),
                 #[cfg(feature = "simulation")]
                 Data::Open(member) => (Listeners::default(), *member),
@@ -208,9 +220,13 @@ fn open(
     config: MemberConfig,
     env: Env,
     engine: Arc<dyn Engine>,
+    log: Option<Box<Inspected>>,
     ready: CancellationToken,
 ) -> Result<OpenMember, MemberError> {
-    let log = RaftLog::open_with(&engine, log_bug(env.injected_bug))?;
+    let log = match log {
+        Some(log) => log.open(&engine)?,
+        None => RaftLog::open_with(&engine, log_bug(env.injected_bug))?,
+    };
     let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
     let auth = Settings::new(&config, &env, engine.sync_style())?;
     let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.injected_bug)?);

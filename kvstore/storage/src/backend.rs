@@ -6,9 +6,17 @@ use crate::raft_log::RaftLog;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// How much of a store is read before it is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    /// The blocks of a large store are left to [`Engine::scrub`], unless the store has failed before.
+    Bounded,
+    Whole,
+}
+
 /// A database that keeps stores in directories.
 pub trait Backend: Send + Sync {
-    /// Locks `path`, and checks all files of its store without changing any. The Raft log is in `log`, if that
+    /// Locks `path`, and checks the files of its store without changing any. The Raft log is in `log`, if that
     /// is given. Also accepts a directory without a store, and makes a missing one.
     /// Returns the contents of an existing store for further checks.
     ///
@@ -18,6 +26,7 @@ pub trait Backend: Send + Sync {
         &self,
         path: &Path,
         log: Option<&Path>,
+        depth: Depth,
     ) -> Result<(Box<dyn VerifiedStore>, Option<StoreContents>), StorageError>;
 }
 

@@ -114,6 +114,16 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Reads and verifies what the start has left out, and blocks the thread meanwhile. `keep_going` is called
+    /// after each piece; `false` ends the work.
+    ///
+    /// # Errors
+    /// When something is damaged or unreadable; the engine is poisoned then.
+    fn scrub(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
+        let _ = keep_going;
+        Ok(())
+    }
+
     /// The reason why the engine is poisoned, if it is. A failed read poisons it too, because after an
     /// unreadable block or a wrong checksum, any other data may be missing too.
     fn failure(&self) -> Option<StorageError>;

@@ -14,6 +14,8 @@ pub const UNFINISHED_RESTORE: &str = ".restoring";
 pub const UNFINISHED_CREATION: &str = ".trireme-creating";
 /// The content of that file.
 pub const CREATION_MARK: &[u8] = b"Trireme is creating a store in this directory.\n";
+/// This file says that a read or write has failed, so the next start verifies everything.
+pub const FAILED: &str = ".trireme-failed";
 /// The default directory of the Raft log.
 pub const LOG_DIR: &str = "raft";
 /// The file that names RocksDB's manifest.
@@ -28,9 +30,10 @@ pub const LOG_END: &str = "RAFT-END";
 /// What is added to a name while `disk::write` writes the file, and while RocksDB deletes it.
 const TEMPORARY: [&str; 2] = [".trireme.new", ".trash"];
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     UNFINISHED_RESTORE,
     UNFINISHED_CREATION,
+    FAILED,
     LOG_DIR,
     CURRENT,
     LOCK,

@@ -10,6 +10,7 @@
 //! - After a failed write, sync or read, the engine is poisoned and accepts no more writes, because the
 //!   contents of the disk are unknown. A real disk that is only full makes the write wait instead.
 //! - A store is created only where none of its files is, and is verified before anything in it changes.
+//!   The blocks of a large store may be verified later, but always before their content is used.
 
 mod applied;
 mod backend;
@@ -27,7 +28,7 @@ mod state_stream;
 mod state_view;
 
 pub use applied::applied;
-pub use backend::{Backend, StoreContents, VerifiedStore};
+pub use backend::{Backend, Depth, StoreContents, VerifiedStore};
 pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
@@ -35,7 +36,7 @@ pub use inventory::{UNFINISHED_RESTORE, holds_store, is_store_entry, remove_stor
 pub use log_files::LogFiles;
 #[cfg(feature = "simulation")]
 pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};
-pub use raft_log::{LogBug, RaftLog, decode_entry, encode_entry};
+pub use raft_log::{Inspected, LogBug, RaftLog, decode_entry, encode_entry};
 pub use room::DiskSpace;
 pub use state_stream::{Packing, StagedState, StateDigest, check_state_format, each_state_chunk};
 pub use state_view::{StateCache, StateView};
@@ -46,8 +47,8 @@ pub mod layout {
     pub use crate::directory::DirectoryLock;
     pub use crate::error::failed_to_open;
     pub use crate::inventory::{
-        CREATION_MARK, CURRENT, LOCK, LOG_DIR, UNFINISHED_CREATION, endangered_file, is_being_created,
-        store_files,
+        CREATION_MARK, CURRENT, FAILED, LOCK, LOG_DIR, UNFINISHED_CREATION, endangered_file,
+        is_being_created, store_files,
     };
     pub use crate::log_files::{LogDir, files_in};
     pub use crate::raft_log::{FORMAT, FORMAT_KEY, inspect};

@@ -21,7 +21,7 @@ mod inspection;
 mod recovery;
 
 pub use format_v1::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
-pub use inspection::inspect;
+pub use inspection::{Inspected, inspect};
 
 use crate::applied;
 use crate::engine::Engine;
@@ -111,7 +111,8 @@ impl RaftLog {
             .map_err(failed("read the number of the newest Raft log file"))?;
         let ignored = is_v1 || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
         let recorded = recorded.filter(|_| !ignored);
-        let index = recovery::recover(&*files, recorded)?;
+        let (index, empty) = recovery::scan(&*files, recorded)?;
+        recovery::prepare(&*files, &index, empty)?;
         let log = Self::new(engine, index, recorded, bug);
         if is_v1 {
             format_v1::convert(&**engine, &log)?;

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The log may take one part in this many of the free space, whatever is to be kept.
 const DISK_PART: u64 = 4;
+/// Nobody needs the entries of a member without peers, and each start reads them.
+const LONE_BYTES: u64 = 32 << 20;
 /// A member is hopeless when it lags by this many times the state's size.
 /// If its link is faster than new writes, less than the state's size is written during a snapshot.
 const HOPELESS_STATES: u64 = 2;
@@ -131,13 +133,16 @@ impl LogPurger {
         // Even on a short disk, a follower that is a little behind must not need a snapshot,
         // which takes far more space.
         let files = if progress.has_peers { 2 } else { 1 };
-        let disk = self.store.budget.disk();
+        let room = self.store.budget.disk().map(|disk| match progress.has_peers {
+            true => disk.free_for_log / DISK_PART,
+            false => (disk.free_for_log / DISK_PART).min(LONE_BYTES),
+        });
         Marks {
             by_count: progress.snapshot.saturating_sub(self.entries),
             by_bytes: excess(bytes, 0),
             pinned: pinned.filter(|_| is_for_peers),
             hopeless: excess(state.saturating_mul(HOPELESS_STATES), HOPELESS_FILES),
-            by_disk: disk.map_or(0, |disk| excess(disk.free_for_log / DISK_PART, files)),
+            by_disk: room.map_or(0, |bytes| excess(bytes, files)),
         }
     }
 }

@@ -11,6 +11,7 @@ mod log_location;
 mod opening;
 mod options;
 mod reclaim;
+mod scrub;
 mod side;
 #[cfg(test)]
 mod stall_tests;
@@ -21,8 +22,8 @@ pub use options::RocksOptions;
 
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
-use kvstore_storage::layout::{self, DirectoryLock, LogDir, Room, endangered_file};
-use kvstore_storage::{DiskSpace, Engine, LogFiles, SharedRead, StorageError, SyncStyle};
+use kvstore_storage::layout::{self, DirectoryLock, FAILED, LogDir, Room, endangered_file};
+use kvstore_storage::{Depth, DiskSpace, Engine, LogFiles, SharedRead, StorageError, SyncStyle};
 use opening::LockedStore;
 use parking_lot::Mutex;
 use rocksdb::{
@@ -62,6 +63,9 @@ pub struct RocksEngine {
     write_buffers: u64,
     /// Whether a flush that [`Engine::start_flush`] began is running.
     flushing: AtomicBool,
+    is_writable: bool,
+    /// Whether all blocks were read before the database was opened.
+    is_scrubbed: bool,
     /// The last field, so that it is released after the database has closed.
     _lock: Arc<DirectoryLock>,
 }
@@ -96,7 +100,7 @@ impl RocksEngine {
         log: Option<&Path>,
         options: RocksOptions,
     ) -> Result<Self, StorageError> {
-        let (store, _) = LockedStore::verify(path, log, options)?;
+        let (store, _) = LockedStore::verify(path, log, Depth::Whole, options)?;
         store.into_engine()
     }
 
@@ -110,17 +114,8 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// The sum of a property over all column families.
     fn total(&self, property: &str) -> u64 {
-        let value = |name| {
-            self.db
-                .property_int_value_cf(self.db.cf_handle(name)?, property)
-                .ok()?
-        };
-        side::families()
-            .into_iter()
-            .filter_map(|(_, name)| value(name))
-            .sum()
+        total(&self.db, property)
     }
 
     /// Whether space is short and the memtables are so full that a write may start a flush, which
@@ -220,8 +215,14 @@ impl RocksEngine {
 
     fn poison(&self, operation: &'static str, reason: &str) {
         tracing::error!(operation, reason, "disk failure; stopping the store");
-        let mut poison = self.poison.lock();
-        poison.get_or_insert_with(|| reason.to_owned());
+        // The mark comes first, because the process may end as soon as the failure is known.
+        if self.is_writable && self.poison.lock().is_none() {
+            let mark = self.db.path().join(FAILED);
+            if let Err(error) = disk::write(&mark, format!("{reason}\n").as_bytes(), 0o600) {
+                tracing::warn!(path = %mark.display(), %error, "failed to mark the store for a full check");
+            }
+        }
+        self.poison.lock().get_or_insert_with(|| reason.to_owned());
     }
 
     /// Poisons the engine after a failed read, because any other data may be missing too.
@@ -376,10 +377,35 @@ impl Engine for RocksEngine {
         })
     }
 
+    fn scrub(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
+        if self.is_scrubbed {
+            return Ok(());
+        }
+        match scrub::scrub(&self.db, keep_going) {
+            Ok(true) => tracing::info!(bytes = self.total(TABLE_BYTES), "verified the store's tables"),
+            Ok(false) => {}
+            Err(error) if error.kind() == ErrorKind::IOError => return Err(self.unreadable(&error).into()),
+            Err(error) => {
+                self.poison("verify the state", error.as_ref());
+                return Err(StorageError::Damaged(error.into_string()));
+            }
+        }
+        Ok(())
+    }
+
     fn failure(&self) -> Option<StorageError> {
         let poison = self.poison.lock();
         poison.clone().map(StorageError::Poisoned)
     }
+}
+
+/// The sum of a property over all column families.
+fn total(db: &DB, property: &str) -> u64 {
+    let value = |name| db.property_int_value_cf(db.cf_handle(name)?, property).ok()?;
+    side::families()
+        .into_iter()
+        .filter_map(|(_, name)| value(name))
+        .sum()
 }
 
 /// RocksDB's C interface reports the cause of an error only as text.

@@ -1,12 +1,45 @@
 //! Checks that the log is whole and fits the state, without changing either.
 
 use super::index::{FileOffset, Index};
-use super::recovery::{lost, scan};
+use super::recovery::{lost, prepare, scan};
 use super::{LogBug, RaftLog, failed, format_v1};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::log_files::LogFiles;
 use std::sync::Arc;
+
+/// What was read from the files of a log. It holds for as long as the data directory stays locked.
+pub struct Inspected {
+    index: Index,
+    recorded: Option<u64>,
+}
+
+impl RaftLog {
+    /// Closes a log that [`inspect`] has returned.
+    pub fn into_inspected(self) -> Inspected {
+        Inspected {
+            index: std::mem::take(&mut *self.lock_index()),
+            recorded: self.disk().recorded,
+        }
+    }
+}
+
+impl Inspected {
+    /// Like [`RaftLog::open`], without reading the files again.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn open(self, engine: &Arc<dyn Engine>) -> Result<RaftLog, StorageError> {
+        let files = engine.log_files();
+        let all = files.list().map_err(failed("list the Raft log files"))?;
+        let newest = all.last().map(|(number, _)| *number);
+        let empty = newest.filter(|number| *number > self.index.end().file);
+        prepare(&*files, &self.index, empty)?;
+        let log = RaftLog::new(engine, self.index, self.recorded, LogBug::None);
+        log.align_with_state()?;
+        Ok(log)
+    }
+}
 
 /// Returns the log for reading; `None` if it still has format 1.
 ///

@@ -17,9 +17,8 @@ struct Scanned {
     end: usize,
 }
 
-/// Like [`scan`], and prepares the files for further writes.
-pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, StorageError> {
-    let (index, empty) = scan(files, expected)?;
+/// Prepares the files for further writes, after [`scan`] has returned `index` and `empty`.
+pub fn prepare(files: &dyn LogFiles, index: &Index, empty: Option<u64>) -> Result<(), StorageError> {
     if let Some(number) = empty {
         files.remove(number).map_err(failed("remove a Raft log file"))?;
     }
@@ -29,7 +28,7 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
             .sync(index.end().file)
             .map_err(failed("sync the Raft log"))?;
     }
-    Ok(index)
+    Ok(())
 }
 
 /// Builds the index from the files. The newest file may end with a write that a crash has interrupted.

@@ -1,7 +1,9 @@
 //! A member with a damaged file has all acknowledged writes, or refuses to start and changes nothing.
 
 use super::seat::{Seat, outcome, start_all};
-use crate::world::{kvstore, succeed};
+use crate::world::{Member, kvstore, succeed, wait};
+use kvstore_storage::{Backend as _, Depth};
+use kvstore_storage_rocksdb::RocksOptions;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -306,4 +308,53 @@ fn a_damaged_member_rejoins_with_a_new_id_but_only_beside_a_quorum() {
     damaged.remove(Path::new("RESERVE"));
     assert!(files(&seat.data().join("damaged-1")) == damaged);
     assert_eq!(fs::read(seat.data().join("RESERVE")).expect("kept"), b"foreign");
+}
+
+#[test]
+fn a_large_store_is_verified_after_its_start_and_then_refused_until_it_is_sound() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [seat] = Seat::cluster(dir.path());
+    let member = seat.start();
+    let noise = dir.path().join("noise");
+    let mut state = 1_u64;
+    for number in 0..24 {
+        let words = std::iter::repeat_with(|| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 32) as u32
+        });
+        let value = Vec::from_iter(words.take(1 << 18).flat_map(u32::to_be_bytes));
+        fs::write(&noise, value).expect("written");
+        let input = fs::File::open(&noise).expect("opened");
+        succeed(seat.etcdctl().args(["put", &format!("k{number}")]).stdin(input));
+    }
+    let keys = seat.ctl(&["get", "", "--prefix", "--keys-only"]);
+    assert_eq!(member.terminate(), Some(0));
+
+    // A start doesn't need the versions in the middle of a table.
+    let is_table = |name: &PathBuf| name.extension().is_some_and(|ending| ending == "sst");
+    let tables = files(&seat.data()).into_iter().filter(|(name, _)| is_table(name));
+    let (name, sound) = tables.max_by_key(|(_, content)| content.len()).expect("a table");
+    let mut damaged = sound.clone();
+    damaged[sound.len() / 2] ^= 1;
+    let table = seat.data().join(&name);
+    fs::write(&table, damaged).expect("written");
+    let is_refused = |depth| RocksOptions::default().verify(&seat.data(), None, depth).is_err();
+    assert!(is_refused(Depth::Whole) && !is_refused(Depth::Bounded));
+
+    let member = Member::start(seat.command());
+    assert!(wait(|| member.says("the member failed")));
+    assert!(member.says(&name.to_string_lossy()));
+    drop(member);
+    let before = files(&seat.data());
+    let refusal = seat.attempt().err().expect("a refusal");
+    assert!(refusal.contains(&*name.to_string_lossy()), "{refusal}");
+    assert!(refusal.contains("trireme kvstore rejoin"), "{refusal}");
+    assert!(files(&seat.data()) == before);
+
+    fs::write(&table, sound).expect("written");
+    let member = seat.start();
+    assert_eq!(seat.ctl(&["get", "", "--prefix", "--keys-only"]), keys);
+    assert_eq!(member.terminate(), Some(0));
+    let member = seat.start();
+    assert!(wait(|| member.says("verified the store's tables")));
 }

@@ -2,21 +2,23 @@
 //!
 //! Opening a database for writing replaces its manifest and deletes the files that the manifest doesn't name.
 //! So everything that can refuse a store happens before, on a database that is open only for reading.
+//! Only the blocks of a large store are [verified later](Depth::Bounded).
 
 use super::log_location::LogLocation;
 use super::options::{REWRITE_DELAY, RocksOptions, Sizes, database_options, families};
-use super::{RocksEngine, SCAN_READAHEAD, is_disk_full, side, wal};
+use super::scrub::scrub;
+use super::{RocksEngine, TABLE_BYTES, is_disk_full, side, total, wal};
 use kvstore_core::{Batch, Space};
 use kvstore_storage::layout::{
-    self, CREATION_MARK, CURRENT, DirectoryLock, FORMAT, FORMAT_KEY, LOCK, LOG_DIR, LogDir, Room,
+    self, CREATION_MARK, CURRENT, DirectoryLock, FAILED, FORMAT, FORMAT_KEY, LOCK, LOG_DIR, LogDir, Room,
     UNFINISHED_CREATION, failed_to_open, inspect, outdated,
 };
 use kvstore_storage::{
-    Backend, Engine, StorageError, StoreContents, UNFINISHED_RESTORE, VerifiedStore, holds_store,
+    Backend, Depth, Engine, StorageError, StoreContents, UNFINISHED_RESTORE, VerifiedStore, holds_store,
     store_directory,
 };
 use parking_lot::Mutex;
-use rocksdb::{DB, DBRecoveryMode, ErrorKind, ReadOptions};
+use rocksdb::{DB, DBRecoveryMode, ErrorKind};
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
@@ -26,6 +28,8 @@ use std::sync::atomic::AtomicBool;
 
 /// The key that holds the path of the Raft log, if the log is outside the data directory.
 const LOG_DIR_KEY: &[u8] = b"log_folder";
+/// Tables up to this total size are read at every start, which takes about a tenth of a second.
+const SMALL_STORE_BYTES: u64 = 32 << 20;
 
 /// A locked data directory that holds a sound store, or no file of one.
 pub struct LockedStore {
@@ -36,6 +40,7 @@ pub struct LockedStore {
     sizes: Sizes,
     room: Arc<Room>,
     lock: Arc<DirectoryLock>,
+    is_scrubbed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,7 +56,7 @@ enum Access {
 /// When the store is absent, in use, damaged, or of another format.
 pub fn verify_store(path: &Path) -> Result<(), StorageError> {
     let mut store = LockedStore::lock(path, RocksOptions::default())?;
-    let (db, manifest) = store.read_state()?;
+    let (db, manifest) = store.read_state(Depth::Whole)?;
     store.log.clone_from(&store.recorded.outside);
     store.read_log(db, manifest).map(drop)
 }
@@ -61,8 +66,9 @@ impl Backend for RocksOptions {
         &self,
         path: &Path,
         log: Option<&Path>,
+        depth: Depth,
     ) -> Result<(Box<dyn VerifiedStore>, Option<StoreContents>), StorageError> {
-        let (store, contents) = LockedStore::verify(path, log, *self)?;
+        let (store, contents) = LockedStore::verify(path, log, depth, *self)?;
         Ok((Box::new(store), contents))
     }
 }
@@ -78,6 +84,7 @@ impl LockedStore {
     pub fn verify(
         path: &Path,
         log: Option<&Path>,
+        depth: Depth,
         options: RocksOptions,
     ) -> Result<(Self, Option<StoreContents>), StorageError> {
         if !path.exists() {
@@ -94,7 +101,7 @@ impl LockedStore {
             store.recorded.choose(path, store.log.as_deref())?;
             return Ok((store, None));
         }
-        let (db, manifest) = store.read_state()?;
+        let (db, manifest) = store.read_state(depth)?;
         let contents = store.read_log(db, manifest)?;
         Ok((store, Some(contents)))
     }
@@ -122,7 +129,8 @@ impl LockedStore {
         }
         let dir = self.log.clone().unwrap_or_else(|| self.path.join(LOG_DIR));
         let log = LogDir::open(dir.clone(), &self.path, Arc::clone(&self.room));
-        let engine = self.engine(db, log.map_err(failed_to_open(&dir))?)?;
+        disk::remove_file(&self.path.join(FAILED)).map_err(&failed)?;
+        let engine = self.engine(db, log.map_err(failed_to_open(&dir))?, Access::Write)?;
         // A crash may have left part of a snapshot.
         engine.clear_stage()?;
         let mut records = Batch::default();
@@ -168,6 +176,7 @@ impl LockedStore {
             sizes: Sizes::new(options, room.total),
             room,
             lock,
+            is_scrubbed: true,
         })
     }
 
@@ -184,9 +193,9 @@ impl LockedStore {
         disk::write(&mark, CREATION_MARK, 0o600)
     }
 
-    /// Opens the database for reading, and checks its format and all blocks of its tables.
+    /// Opens the database for reading, and checks its format and its tables.
     /// Also returns its manifest.
-    fn read_state(&mut self) -> Result<(DB, PathBuf), StorageError> {
+    fn read_state(&mut self, depth: Depth) -> Result<(DB, PathBuf), StorageError> {
         let manifest = self.manifest()?;
         let db = self.database(Access::Read)?;
         let record = |key| {
@@ -213,23 +222,20 @@ impl LockedStore {
             }
         }
         self.recorded.outside = record(LOG_DIR_KEY)?.map(|path| OsString::from_vec(path).into());
-        for family in side::families().iter().filter_map(|(_, name)| db.cf_handle(name)) {
-            let mut options = ReadOptions::default();
-            options.fill_cache(false);
-            options.set_readahead_size(SCAN_READAHEAD);
-            let mut records = db.raw_iterator_cf_opt(family, options);
-            records.seek_to_first();
-            while records.valid() {
-                records.next();
-            }
-            records.status().map_err(|error| self.refusal(&error))?;
+        // Without the mark, a damaged member would serve for a while after each start, and then stop again.
+        let has_failed = !matches!(self.path.join(FAILED).try_exists(), Ok(false));
+        self.is_scrubbed =
+            depth == Depth::Whole || has_failed || total(&db, TABLE_BYTES) <= SMALL_STORE_BYTES;
+        if self.is_scrubbed {
+            scrub(&db, &mut || true).map_err(|error| self.refusal(&error))?;
         }
         Ok((db, manifest))
     }
 
     fn read_log(&self, db: DB, manifest: PathBuf) -> Result<StoreContents, StorageError> {
         let dir = self.recorded.choose(&self.path, self.log.as_deref())?;
-        let engine: Arc<dyn Engine> = Arc::new(self.engine(db, LogDir::read_only(dir, &self.path))?);
+        let log = LogDir::read_only(dir, &self.path);
+        let engine: Arc<dyn Engine> = Arc::new(self.engine(db, log, Access::Read)?);
         match inspect(&engine) {
             Ok(log) => Ok(StoreContents {
                 engine,
@@ -285,7 +291,7 @@ impl LockedStore {
         opened.map_err(|error| self.refusal(&error))
     }
 
-    fn engine(&self, db: DB, log: LogDir) -> Result<RocksEngine, StorageError> {
+    fn engine(&self, db: DB, log: LogDir, access: Access) -> Result<RocksEngine, StorageError> {
         let engine = RocksEngine {
             db,
             log_files: Arc::new(log),
@@ -294,6 +300,8 @@ impl LockedStore {
             room: Arc::clone(&self.room),
             write_buffers: self.sizes.write_buffers as u64,
             flushing: AtomicBool::new(false),
+            is_writable: access != Access::Read,
+            is_scrubbed: self.is_scrubbed,
             _lock: Arc::clone(&self.lock),
         };
         engine.find_state()?;
