@@ -135,7 +135,10 @@ impl ConnectInfo {
         match credential {
             ClientCredential::Absent => {}
             ClientCredential::Verified(identity) => info.identity = Some(Arc::new(identity)),
-            ClientCredential::Proxy(identity) => info.proxy = Some(Arc::new(identity)),
+            ClientCredential::Proxy { identity, is_client } => {
+                info.proxy = Some(Arc::new(identity));
+                info.identity = info.proxy.clone().filter(|_| is_client);
+            }
             ClientCredential::Rejected(why) => info.rejection = Some(why.to_string().into()),
         }
         info

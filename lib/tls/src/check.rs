@@ -1,11 +1,11 @@
 //! Checks on a peer's certificate beyond a trusted signature: it must have an allowed name and
 //! must not be revoked.
 
+use super::adapted::{Adapted, key_holder, readable};
 use super::peer_identity;
 use super::policy::Allowed;
 use super::revocation::Revoked;
 use super::trusted_cas::{Purpose, TrustedCas};
-use super::version1::{Version1, readable};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -79,7 +79,7 @@ impl ClientCertVerifier for ClientCheck {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = match Version1::parse(end_entity) {
+        let verified = match Adapted::client(end_entity) {
             Some(certificate) => certificate.verify_client(intermediates, &self.cas.roots, now),
             None => self
                 .inner
@@ -102,7 +102,7 @@ impl ClientCertVerifier for ClientCheck {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.inner
-            .verify_tls12_signature(message, &readable(cert), signature)
+            .verify_tls12_signature(message, &key_holder(cert), signature)
     }
 
     fn verify_tls13_signature(
@@ -112,7 +112,7 @@ impl ClientCertVerifier for ClientCheck {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.inner
-            .verify_tls13_signature(message, &readable(cert), signature)
+            .verify_tls13_signature(message, &key_holder(cert), signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,12 +1,12 @@
 //! Both ends of a TLS connection over any byte stream.
 
+use super::adapted::readable;
 use super::check::{ClientCheck, Conditions, DeferredClientCheck, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
-use super::version1::readable;
 use super::{ClientCredential, Identity, PeerIdentity, ProxyTrust, TlsError, peer_identity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -224,7 +224,7 @@ impl ServerTls {
     pub fn accept(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, Option<PeerIdentity>)>> {
         Box::pin(async move {
             match self.handshake(stream).await? {
-                (stream, ClientCredential::Absent | ClientCredential::Proxy(_)) => Ok((stream, None)),
+                (stream, ClientCredential::Absent | ClientCredential::Proxy { .. }) => Ok((stream, None)),
                 (stream, ClientCredential::Verified(identity)) => Ok((stream, Some(identity))),
                 (_, ClientCredential::Rejected(why)) => Err(io::Error::new(io::ErrorKind::InvalidData, why)),
             }
@@ -256,14 +256,18 @@ impl ServerTls {
                 let now = now.ok_or(rustls::Error::FailedToGetCurrentTime)?;
                 check.verify_client_cert(end, intermediates, now)
             };
+            let unknown = || Err(rustls::CertificateError::UnknownIssuer.into());
+            let as_client = checks.clients.as_deref().map_or_else(unknown, verify);
             if let (Some((check, names)), Some(identity)) = (&checks.proxies, &identity)
                 && (names.is_empty() || names.contains(&identity.common_name))
                 && verify(check).is_ok()
             {
-                return ClientCredential::Proxy(identity.clone());
+                return ClientCredential::Proxy {
+                    identity: identity.clone(),
+                    is_client: as_client.is_ok(),
+                };
             }
-            let unknown = || Err(rustls::CertificateError::UnknownIssuer.into());
-            if let Err(why) = checks.clients.as_deref().map_or_else(unknown, verify) {
+            if let Err(why) = as_client {
                 return ClientCredential::Rejected(why);
             }
         }
@@ -470,7 +474,7 @@ mod tests {
             match server.handshake(Box::new(far)).await {
                 Ok((_, ClientCredential::Verified(identity))) => identity.common_name,
                 Ok((_, ClientCredential::Rejected(_))) => "rejected".to_owned(),
-                Ok((_, ClientCredential::Proxy(_))) => "proxy".to_owned(),
+                Ok((_, ClientCredential::Proxy { .. })) => "proxy".to_owned(),
                 Ok((_, ClientCredential::Absent)) => "absent".to_owned(),
                 Err(_) => "failed".to_owned(),
             }

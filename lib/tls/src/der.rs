@@ -51,7 +51,7 @@ pub fn sequence(items: &[Vec<u8>]) -> Vec<u8> {
 }
 
 /// The reverse of [`sequence`]. yasna's reader isn't used, because it panics on a huge length.
-fn items(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub fn items(der: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (_, whole) = Any::from_der(der).ok()?;
     let mut rest: &[u8] = whole.data;
     let mut items: Vec<Vec<u8>> = Vec::new();

@@ -48,7 +48,11 @@ pub enum ClientCredential {
     Absent,
     Verified(PeerIdentity),
     /// It is a proxy that a [tolerant](crate::ServerTls::tolerant) server trusts to name its users.
-    Proxy(PeerIdentity),
+    Proxy {
+        identity: PeerIdentity,
+        /// Whether its certificate is also trusted as that of a user.
+        is_client: bool,
+    },
     /// Its certificate isn't trusted. Only a [tolerant](crate::ServerTls::tolerant) server gets this far.
     Rejected(rustls::Error),
 }

@@ -5,6 +5,7 @@
 //!   after a change. If a file is invalid, the error is logged and the old configuration stays in use. It
 //!   also stays while the disk hangs.
 
+mod adapted;
 mod ca;
 mod check;
 mod connection;
@@ -24,7 +25,6 @@ mod subject;
 #[cfg(test)]
 mod tests;
 mod trusted_cas;
-mod version1;
 
 pub use ca::{CertificateAuthority, CertificateRequest, Terms, Usage, is_outdated, self_signed};
 pub use connection::{ClientTls, ServerTls};

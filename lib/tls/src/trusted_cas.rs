@@ -5,8 +5,8 @@
 //! (`crypto/x509/verify.go`, `Verify`). webpki rejects a CA certificate as an end entity.
 
 use super::TlsError;
+use super::adapted::readable;
 use super::pem_text::certificates;
-use super::version1::readable;
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;

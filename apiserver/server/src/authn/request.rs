@@ -28,12 +28,7 @@ pub(crate) async fn authenticate(
     if (peer.identity.is_some() || peer.proxy.is_some()) && parts.headers.contains_key(FOR_AGENT) {
         return Err(ApiError::unauthorized());
     }
-    if peer.proxy.is_some()
-        && let Some(proxy) = &state.authenticators.proxy
-        && let Some(user) = proxy.user(&parts.headers)
-    {
-        return Ok(user);
-    }
+    // Only the certificates of the cluster's own CA can be revoked.
     if let Some(identity) = &peer.identity {
         let certificate = ClientCertificate::from(&**identity);
         if state
@@ -47,6 +42,14 @@ pub(crate) async fn authenticate(
             return Err(ApiError::new(401, Reason::Unauthorized, text.to_owned()));
         }
         state.revocations.guard(peer, certificate);
+    }
+    if peer.proxy.is_some()
+        && let Some(proxy) = &state.authenticators.proxy
+        && let Some(user) = proxy.user(&parts.headers)
+    {
+        return Ok(user);
+    }
+    if let Some(identity) = &peer.identity {
         return certificate_user(identity).ok_or_else(ApiError::unauthorized);
     }
     if let Some(token) = bearer_token(parts) {

@@ -1,7 +1,7 @@
 //! Certificates that the program `openssl` has made.
 
 use super::{TempDir, connected, files, issue, new_ca, request};
-use crate::version1::Version1;
+use crate::adapted::Adapted;
 use crate::{
     CertificateAuthority, ClientTls, Identity, ServerTls, SigningRequest, Terms, TlsPolicy, TlsVersion,
     Usage, is_outdated, peer_identity, self_signed, to_sec1,
@@ -57,7 +57,7 @@ impl TempDir {
             "{command} -in csr -CA {issuer}.crt -CAkey {issuer}.key -set_serial 1 -out {name}.crt {more}"
         ));
         let identity = self.read(name);
-        assert!(Version1::parse(&der(&identity)).is_some());
+        assert!(Adapted::version_1(&der(&identity)).is_some());
         identity
     }
 
@@ -138,7 +138,7 @@ fn a_version_1_certificate_is_valid_only_in_its_time() {
         .expires_at
         .as_second()
         .unsigned_abs();
-    let ann = Version1::parse(&ann).expect("version 1");
+    let ann = Adapted::version_1(&ann).expect("version 1");
     for (second, valid) in [(end - 90_000, false), (end, true), (end + 1, false)] {
         let now = rustls_pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(second));
         assert_eq!(ann.verify_client(&[], &roots, now).is_ok(), valid);
@@ -168,10 +168,42 @@ async fn a_version_1_certificate_is_useless_without_its_key() {
     }
 }
 
+#[tokio::test]
+async fn a_client_is_judged_by_the_extensions_that_go_reads() {
+    let directory = TempDir::new("extensions");
+    directory.ca("ca", "/CN=ca", "");
+    directory.ca("namesake", "/CN=ca", "");
+    let identity = directory.identity("server", &issue(&new_ca(), "server", "a"));
+    let trusted = directory.0.join("ca.crt");
+    let server = ServerTls::from_files(files(identity, Some(&trusted)), TlsPolicy::default()).expect("tls");
+    // `req -x509` marks each of these as a CA.
+    for (issuer, more, accepted) in [
+        ("ca", "", true),
+        ("ca", "-addext extendedKeyUsage=anyExtendedKeyUsage", true),
+        ("ca", "-addext extendedKeyUsage=serverAuth", false),
+        ("ca", "-addext 1.2.3.4=ASN1:NULL", true),
+        ("ca", "-addext 1.2.3.4=critical,ASN1:NULL", false),
+        ("namesake", "", false),
+    ] {
+        let ann = directory.ca(
+            "ann",
+            "/CN=ann",
+            &format!("-CA {issuer}.crt -CAkey {issuer}.key {more}"),
+        );
+        assert_eq!(
+            connected(&client(&ann), &server).await,
+            accepted,
+            "{issuer} {more}"
+        );
+        let holder = crate::adapted::key_holder(&der(&ann).into());
+        assert!(webpki::EndEntityCert::try_from(&holder).is_ok(), "{more}");
+    }
+}
+
 #[test]
 fn a_huge_length_is_no_certificate() {
     let der = [[0x30, 10, 0x30, 0x88].as_slice(), &[0xff; 8]].concat();
-    assert!(Version1::parse(&der).is_none());
+    assert!(Adapted::version_1(&der).is_none());
 }
 
 #[test]
