@@ -9,14 +9,16 @@ use crate::cache::watch_line;
 use crate::call::{Call, error_response};
 use crate::http::{Response, bytes_response, full, stream_body, text_response};
 use api_faults::{Action, Created, Event, Notice, ORDERS, Order, Refusal, Request, SESSION, Subscription};
-use apiserver_core::ApiError;
+use apiserver_core::field_validation::parse_yaml;
 use apiserver_core::request_info::query_value;
+use apiserver_core::{ApiError, tree};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
+use jsontree::Value;
+use kubeschema::protobuf;
 use parking_lot::Mutex;
-use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -246,19 +248,58 @@ fn list_at(call: &mut Call, revision: u64) -> Result<(), ApiError> {
 
 /// Reads the name and the UID from a response with status 201.
 async fn created(response: &mut Response) -> Result<Option<Created>, ApiError> {
-    #[derive(Deserialize)]
-    struct Object {
-        metadata: Created,
-    }
     if response.status() != StatusCode::CREATED {
         return Ok(None);
     }
     let collected = response.body_mut().collect().await;
     let body = collected.map_err(ApiError::internal)?.to_bytes();
-    let object: Option<Object> = match kubeschema::protobuf::decode(&body) {
-        Ok((_, object)) => jsontree::from_value(object).ok(),
-        Err(_) => serde_json::from_slice(&body).ok(),
+    *response.body_mut() = full(body.clone());
+    identify(&body)
+}
+
+/// Returns `None` for an object that isn't stored, such as a review.
+fn identify(body: &[u8]) -> Result<Option<Created>, ApiError> {
+    let response = match protobuf::is_protobuf(body) {
+        true => protobuf::decode(body).map_err(ApiError::internal)?.1,
+        false => parse_yaml(body, None).map_err(ApiError::internal)?.value,
     };
-    *response.body_mut() = full(body);
-    Ok(object.map(|object| object.metadata))
+    let is_table = response["kind"] == "Table" && response.get("columnDefinitions").is_some();
+    let object = match &response["rows"][0]["object"] {
+        Value::Null if is_table => {
+            return Err(ApiError::internal(
+                "a chaos test can't follow a creation with includeObject=None",
+            ));
+        }
+        object if is_table => object,
+        _ => &response,
+    };
+    let [name, uid] = [tree::name(object), tree::uid(object)].map(str::to_owned);
+    Ok((!name.is_empty() && !uid.is_empty()).then_some(Created { name, uid }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Created, identify, protobuf};
+    use jsontree::json;
+
+    #[test]
+    fn a_creation_is_recognised_in_every_encoding_and_never_guessed() {
+        let object = json!({"kind": "Pod", "apiVersion": "v1", "metadata": {"name": "a", "uid": "7"}});
+        let table = |object| json!({"kind": "Table", "columnDefinitions": [], "rows": [{"object": object}]});
+        let expected = Created {
+            name: "a".to_owned(),
+            uid: "7".to_owned(),
+        };
+        for body in [
+            object.to_string().into_bytes(),
+            protobuf::encode(&object).expect("a built-in kind"),
+            b"kind: Pod\nmetadata:\n  name: a\n  uid: '7'\n".to_vec(),
+            table(object.clone()).to_string().into_bytes(),
+        ] {
+            assert_eq!(identify(&body).expect("readable"), Some(expected.clone()));
+        }
+        assert_eq!(identify(br#"{"kind":"TokenReview"}"#).expect("readable"), None);
+        assert!(identify(table(json!(null)).to_string().as_bytes()).is_err());
+        assert!(identify(b"{").is_err());
+    }
 }
