@@ -69,6 +69,12 @@ pub(crate) fn apply(
         }
         _ => decoded.value,
     };
+    let version = resource.defined_by.as_ref();
+    if let Some(path) = version.and_then(|version| version.pruned_null(&config)) {
+        warnings.push(format!(
+            "{path} isn't nullable, so null removes it; Kubernetes refuses such an apply"
+        ));
+    }
     with_writer(resource, writer, |who| {
         apply::apply(resource.schema(), current, &config, who, force, warnings)
     })

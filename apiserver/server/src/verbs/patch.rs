@@ -36,7 +36,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
         }
         let mut next = patcher.next(current, resource, &view, &mut warnings)?;
         if current.is_none() {
-            set_name(&mut next.object, &name)?;
+            set_name(&mut next.object, &name, &mut warnings)?;
         }
         Ok(next)
     };
@@ -48,9 +48,12 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
 }
 
 /// Sets the name of an object that apply creates to the name in the URL, or checks that they match.
-fn set_name(object: &mut Value, name: &str) -> Result<(), ApiError> {
+fn set_name(object: &mut Value, name: &str, warnings: &mut Vec<String>) -> Result<(), ApiError> {
     match apiserver_core::tree::name(object) {
-        "" => Object::edit(object).metadata().name().set(name),
+        "" => {
+            warnings.push("metadata.name is missing; Kubernetes refuses such an apply".to_owned());
+            Object::edit(object).metadata().name().set(name);
+        }
         given if given != name => {
             return Err(ApiError::bad_request(format!(
                 "the name of the object ({given}) does not match the name on the URL ({name})"

@@ -420,6 +420,12 @@ impl CustomVersion {
         prune_nulls(object, Some(root));
     }
 
+    /// Returns the path of a null in the spec that the schema doesn't allow, and that a write removes.
+    pub fn pruned_null(&self, object: &Value) -> Option<String> {
+        let rest = super::pruning::pruned_null(object.get("spec")?, self.root().property("spec")?)?;
+        Some(format!("spec{rest}"))
+    }
+
     /// Adds what a read would add to a defaulted object: the default of a status that the strategy has removed.
     /// Returns whether the object changed.
     pub fn add_defaults(&self, object: &mut Value) -> bool {

@@ -65,6 +65,25 @@ pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     }
 }
 
+/// Returns the path of a null that [`prune_nulls`] would remove.
+pub(super) fn pruned_null(value: &Value, node: &Node) -> Option<String> {
+    match value {
+        Value::Null if !node.nullable && node.default.is_none() => Some(String::new()),
+        Value::Object(map) => map.iter().find_map(|(key, value)| {
+            let rest = pruned_null(value, node.field(key)?)?;
+            Some(format!(".{key}{rest}"))
+        }),
+        Value::Array(list) => {
+            let mut items = list.iter().enumerate().filter(|(_, item)| !item.is_null());
+            items.find_map(|(index, item)| {
+                let rest = pruned_null(item, node.items.as_deref()?)?;
+                Some(format!("[{index}]{rest}"))
+            })
+        }
+        _ => None,
+    }
+}
+
 /// An invalid float stays one, because an integer is compared with only the whole part of a limit.
 fn whole(value: &Value, node: Option<&Node>) -> Option<i64> {
     let float = value.as_f64().filter(|x| value.is_f64() && x.fract() == 0.0)?;
