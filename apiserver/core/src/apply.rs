@@ -40,7 +40,7 @@ use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
 pub use tracking::{check_admitted, track_request, track_update};
 pub use typed::SchemaMismatch;
-use updater::{Conflicting, Outcome};
+use updater::{Configuration, Conflicting, Outcome};
 
 /// The field manager of a write, and the request's attributes that go into `managedFields`.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ pub fn merged(
     configuration: &Value,
 ) -> Result<Value, MergeError> {
     if let Some(schema) = schema {
-        typed::check(configuration, schema, &mut String::new()).map_err(MergeError::Schema)?;
+        typed::check(configuration, schema).map_err(MergeError::Schema)?;
         let atomics = atomic::atomics(configuration, schema);
         if !atomics.is_empty() {
             return Err(MergeError::Atomic(atomics));
@@ -160,16 +160,16 @@ pub fn apply(
     warnings: &mut Vec<String>,
 ) -> Result<Value, ApiError> {
     check_configuration(schema, live, config, writer.api_version)?;
-    let mut canonical = config.clone();
-    if let Some(schema) = schema {
-        canonicalize(&mut canonical, schema);
-    }
-    let config = &canonical;
+    let rewritten = schema.and_then(|schema| canonical(config, schema));
+    let config = rewritten.as_ref().unwrap_or(config);
+    let node = typed::Node::new(schema);
+    let applied = Configuration::new(config, node, writer);
     // Earlier releases stored the invalid entries of a webhook.
     // They are dropped here, because other writes don't parse whole field sets.
     let mut managed = ManagedFields::default();
     for entry in Object::read(live).metadata().managed_fields().as_slice() {
-        match ManagedFields::from_entries(std::slice::from_ref(entry)) {
+        let read = |set: &Value| FieldSet::reconciled(set, node, &applied.owned);
+        match ManagedFields::parse(std::slice::from_ref(entry), read) {
             Ok(valid) => managed.entries.extend(valid.entries),
             Err(_) => warnings.push(format!(
                 ".metadata.managedFields has an invalid entry of the manager {}; an apply drops that entry",
@@ -179,25 +179,24 @@ pub fn apply(
     }
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
-    managed.reconcile(typed::Node::new(schema), None);
     if managed.is_empty() && live.is_some() {
         let before = Writer {
             manager: "before-first-apply",
             ..*writer
         };
         let [empty, whole] = filled(&empty_object(&live_object), &live_object, schema);
-        let changes = compare::compare(&empty, &whole, typed::Node::new(schema));
+        let changes = compare::compare(&empty, &whole, node);
         let reset = FieldSet::from_fields(writer.reset);
         updater::update(changes.without(&reset), &mut managed, &before);
     }
-    let mut outcome = updater::apply(schema, &live_object, config, &managed, writer, force);
+    let mut outcome = updater::apply(schema, &live_object, &applied, &managed, writer, force);
     if let Err(Conflicting(conflicts)) = &outcome
         && writer.manager == "kubectl"
     {
         let conflicts = conflicts.clone();
         let left = last_applied::without_allowed(schema, &live_object, conflicts, writer.api_version);
         outcome = if left.is_empty() {
-            updater::apply(schema, &live_object, config, &managed, writer, true)
+            updater::apply(schema, &live_object, &applied, &managed, writer, true)
         } else {
             Err(Conflicting(left))
         };
@@ -250,28 +249,41 @@ pub fn scale_configuration(config: &Value, workload: &Value, replicas: &[&str]) 
 /// change on every apply, and as a conflict with managers that applied the same value.
 ///
 /// For example, `0.5` becomes `500m`, and the `creationTimestamp: null` of generated manifests is removed.
-fn canonicalize(value: &mut Value, schema: Schema<'_>) {
+///
+/// Returns `None` if the value has that form.
+fn canonical(value: &Value, schema: Schema<'_>) -> Option<Value> {
     match (schema.shape(), value) {
-        (Shape::Object(object), Value::Object(map)) => map.retain(|key, value| {
-            let Some((_, schema)) = object.field(key) else {
-                return true;
-            };
-            canonicalize(value, schema);
-            let is_time = matches!(schema.shape(), Shape::Scalar(Scalar::Time));
-            !(is_time && key == "creationTimestamp" && value.is_null())
-        }),
-        (Shape::List { item, .. }, Value::Array(list)) => {
-            list.iter_mut().for_each(|entry| canonicalize(entry, item));
-        }
-        (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            map.values_mut().for_each(|entry| canonicalize(entry, inner));
-        }
-        (Shape::Scalar(Scalar::Quantity), value @ (Value::String(_) | Value::Number(_))) => {
-            if let Ok(quantity) = Quantity::from_value(value) {
-                *value = Value::String(quantity.to_stable_string());
+        (Shape::Object(_) | Shape::Map { .. }, Value::Object(map)) => {
+            let mut changed = None;
+            for (key, value) in map {
+                let Some(schema) = schema.field(key) else {
+                    continue;
+                };
+                let is_time = || matches!(schema.shape(), Shape::Scalar(Scalar::Time));
+                if value.is_null() && key == "creationTimestamp" && is_time() {
+                    changed.get_or_insert_with(|| map.clone()).remove(key);
+                } else if let Some(value) = canonical(value, schema) {
+                    changed
+                        .get_or_insert_with(|| map.clone())
+                        .insert(key.clone(), value);
+                }
             }
+            changed.map(Value::Object)
         }
-        _ => {}
+        (Shape::List { item, .. }, Value::Array(list)) => {
+            let mut changed = None;
+            for (index, entry) in list.iter().enumerate() {
+                if let Some(entry) = canonical(entry, item) {
+                    changed.get_or_insert_with(|| list.clone())[index] = entry;
+                }
+            }
+            changed.map(Value::Array)
+        }
+        (Shape::Scalar(Scalar::Quantity), Value::String(_) | Value::Number(_)) => {
+            let text = Quantity::from_value(value).ok()?.to_stable_string();
+            (value.as_str() != Some(&text)).then_some(Value::String(text))
+        }
+        _ => None,
     }
 }
 
@@ -305,7 +317,7 @@ fn check_configuration(
         return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
     if let Some(schema) = schema {
-        typed::check(config, schema, &mut String::new()).map_err(|why| {
+        typed::check(config, schema).map_err(|why| {
             ApiError::bad_request(format!(
                 "failed to create typed patch object ({}): {why}",
                 describe(config)

@@ -78,7 +78,7 @@ impl fmt::Display for PathElement {
 }
 
 /// A set of paths. The key [`ITSELF`] at its top belongs to the set above, and is ignored.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FieldSet(Map);
 
 /// What a set has of one path element.
@@ -134,6 +134,18 @@ impl FieldSet {
             Some(text) if !text.contains(r"\\u") => Some(Self(map.clone())),
             _ => Self::from_value(value),
         }
+    }
+
+    /// Like [`Self::from_value`], and adapts the set to fields that have become atomic since it was written.
+    /// A tree that needs no change is shared. That is quickest if it equals `likely`.
+    pub(super) fn reconciled(value: &Value, node: Node<'_>, likely: &Self) -> Option<Self> {
+        let map = value.as_object()?;
+        if *map == likely.0 || !map.contains_key(ITSELF) && is_reconciled(map, node, 0) {
+            return Some(Self(map.clone()));
+        }
+        let mut set = Self::from_value(value)?;
+        set.collapse_atomics(node, &set.clone());
+        Some(set)
     }
 
     /// Returns all paths below `value`, for [`Self::attach`]. Returns `None` if they are too deep to parse.
@@ -326,9 +338,7 @@ impl FieldSet {
     /// It looks only at the fields on the paths of `along`.
     pub(super) fn collapse_atomics(&mut self, node: Node<'_>, along: &Self) {
         self.change_common(along, |key, own, along| {
-            let node = key
-                .strip_prefix("f:")
-                .map_or_else(|| node.item(), |name| node.field(name));
+            let node = node_at(node, key);
             match node.is_atomic() {
                 true => (own.is_member, own.below) = (true, Self::default()),
                 false => own.below.collapse_atomics(node, &along.below),
@@ -347,6 +357,31 @@ impl FieldSet {
         }
         paths
     }
+}
+
+fn node_at<'s>(parent: Node<'s>, key: &str) -> Node<'s> {
+    key.strip_prefix("f:")
+        .map_or_else(|| parent.item(), |name| parent.field(name))
+}
+
+/// Whether a tree is in its canonical form, and has no paths below atomic fields.
+fn is_reconciled(set: &Map, node: Node<'_>, depth: usize) -> bool {
+    depth < MAX_DEPTH
+        && set.iter().all(|(key, below)| {
+            let Some(below) = below.as_object() else {
+                return false;
+            };
+            if key == ITSELF {
+                return below.is_empty() && set.len() > 1;
+            }
+            let is_canonical =
+                key.starts_with("f:") || PathElement::parse(key).is_some_and(|element| element.0 == *key);
+            is_canonical
+                && (below.is_empty() || {
+                    let node = node_at(node, key);
+                    !node.is_atomic() && is_reconciled(below, node, depth + 1)
+                })
+        })
 }
 
 /// Writes a member with all paths below it. A list item that can't be identified is left out, and

@@ -10,7 +10,7 @@ use kubeschema::Schema;
 use super::compare::compare;
 use super::typed::{Node, to_field_set};
 use super::updater::Conflicts;
-use super::{canonicalize, filled};
+use super::{canonical, filled};
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -27,8 +27,8 @@ pub(super) fn without_allowed(
     let Ok(mut applied) = jsontree::parse(text.as_bytes()) else {
         return conflicts;
     };
-    if let Some(schema) = schema {
-        canonicalize(&mut applied, schema);
+    if let Some(rewritten) = schema.and_then(|schema| canonical(&applied, schema)) {
+        applied = rewritten;
     }
     if tree::text(&applied, &["apiVersion"]) != api_version {
         return conflicts;

@@ -102,7 +102,10 @@ impl ManagedFields {
         Self::parse(entries, FieldSet::from_value)
     }
 
-    fn parse(entries: &[Value], read: fn(&Value) -> Option<FieldSet>) -> Result<Self, InvalidEntry> {
+    pub(super) fn parse(
+        entries: &[Value],
+        read: impl Fn(&Value) -> Option<FieldSet>,
+    ) -> Result<Self, InvalidEntry> {
         let mut managed = Self::default();
         for (i, entry) in entries.iter().map(ManagedFieldsEntry::new).enumerate() {
             let version_in_key = match entry.operation() {

@@ -33,6 +33,9 @@ pub(super) fn merge(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) ->
             let mut merged = old_map.clone();
             for (key, wanted) in new_map {
                 let before = old_map.get(key);
+                if before == Some(wanted) && !wanted.is_object() && !wanted.is_array() {
+                    continue;
+                }
                 let after = merge(before, Some(wanted), node.field(key))?;
                 if before != Some(&after) {
                     merged.insert(key.clone(), after);
@@ -62,6 +65,17 @@ fn indexed<'v>(list: &'v [Value], rule: ListRule<'_>) -> Vec<(PathElement, &'v V
 fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
     let left = indexed(old, rule);
     let right = indexed(new, rule);
+    // The usual case. A configuration has no duplicates.
+    if left
+        .iter()
+        .map(|(element, _)| element)
+        .eq(right.iter().map(|(element, _)| element))
+    {
+        let pairs = left.iter().zip(&right);
+        return Vec::from_iter(
+            pairs.filter_map(|((_, old), (_, new))| merge(Some(old), Some(new), rule.item)),
+        );
+    }
     let mut in_old: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &left {
         // Duplicate items can't be merged, so the configuration's item replaces all of them.

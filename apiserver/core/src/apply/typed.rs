@@ -133,6 +133,13 @@ pub(super) enum InvalidItem {
 #[error("{0}")]
 pub struct SchemaMismatch(String);
 
+impl SchemaMismatch {
+    /// Puts `element` before the path.
+    fn below(self, element: &PathElement) -> Self {
+        Self(format!("{element}{}", self.0))
+    }
+}
+
 type Items<'v> = BTreeMap<PathElement, [Vec<&'v Value>; 2]>;
 
 impl ListRule<'_> {
@@ -225,69 +232,60 @@ pub(super) fn to_field_set(value: &Value, node: Node<'_>) -> FieldSet {
 }
 
 /// Checks a configuration for unknown fields, wrong types and duplicate list items, as `ObjectToTyped` does.
-pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Result<(), SchemaMismatch> {
-    let wrong = |path: &str, expected: &str| {
-        Err(SchemaMismatch(format!(
-            "{path}: expected {expected}, got {}",
-            go_value(value)
-        )))
-    };
-    let length = path.len();
+pub(super) fn check(value: &Value, schema: Schema<'_>) -> Result<(), SchemaMismatch> {
+    let refuse = |why: String| Err(SchemaMismatch(format!(": {why}")));
+    let wrong = |expected: &str| refuse(format!("expected {expected}, got {}", go_value(value)));
     match (schema.shape(), value) {
         (_, Value::Null) | (Shape::Any(_), _) => Ok(()),
-        (Shape::Object(object), Value::Object(map)) => {
-            for (key, below) in map {
-                path.push_str(&format!(".{key}"));
-                match object.field(key) {
-                    Some((_, schema)) => check(below, schema, path)?,
-                    None if object.def.preserve_unknown => {}
-                    None => return Err(SchemaMismatch(format!("{path}: field not declared in schema"))),
-                }
-                path.truncate(length);
-            }
-            Ok(())
-        }
-        (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            for (key, below) in map {
-                path.push_str(&format!(".{key}"));
-                check(below, inner, path)?;
-                path.truncate(length);
-            }
-            Ok(())
-        }
+        (Shape::Object(object), Value::Object(map)) => map.iter().try_for_each(|(key, below)| {
+            let checked = match object.field(key) {
+                Some((_, schema)) => check(below, schema),
+                None if object.def.preserve_unknown => Ok(()),
+                None => refuse("field not declared in schema".to_owned()),
+            };
+            checked.map_err(|mismatch| mismatch.below(&PathElement::field(key)))
+        }),
+        (Shape::Map { value: inner, .. }, Value::Object(map)) => map.iter().try_for_each(|(key, below)| {
+            check(below, inner).map_err(|mismatch| mismatch.below(&PathElement::field(key)))
+        }),
+        (
+            Shape::List {
+                item,
+                kind: ListKind::Atomic,
+                ..
+            },
+            Value::Array(list),
+        ) => (0..).zip(list).try_for_each(|(index, below)| {
+            check(below, item).map_err(|mismatch| mismatch.below(&PathElement::index(index)))
+        }),
         (Shape::List { item, kind, keys }, Value::Array(list)) => {
             let rule = ListRule {
                 item: Node::Typed(item),
                 keys: if kind == ListKind::Map { keys } else { &[] },
             };
             let mut seen = std::collections::BTreeSet::new();
-            for (i, below) in list.iter().enumerate() {
-                let shown = match kind {
-                    ListKind::Atomic => PathElement::index(i as i64),
-                    _ => rule
-                        .element(below)
-                        .map_err(|why| SchemaMismatch(format!("{path}: element {i}: {why}")))?,
+            for (index, below) in list.iter().enumerate() {
+                let element = match rule.element(below) {
+                    Ok(element) if seen.contains(&element) => {
+                        return refuse(format!("duplicate entries for key {element}"));
+                    }
+                    Ok(element) => element,
+                    Err(why) => return refuse(format!("element {index}: {why}")),
                 };
-                if !seen.insert(shown.clone()) {
-                    return Err(SchemaMismatch(format!(
-                        "{path}: duplicate entries for key {shown}"
-                    )));
-                }
-                path.push_str(&shown.to_string());
-                check(below, item, path)?;
-                path.truncate(length);
+                check(below, item).map_err(|mismatch| mismatch.below(&element))?;
+                seen.insert(element);
             }
             Ok(())
         }
         (Shape::Scalar(scalar), value) if matches_scalar(scalar, value) => Ok(()),
         (Shape::Scalar(scalar), _) => match scalar {
-            Scalar::Bool => wrong(path, "boolean"),
-            Scalar::Int32 | Scalar::Int64 | Scalar::Double => wrong(path, "numeric (int or float)"),
-            Scalar::Quantity | Scalar::IntOrString => wrong(path, "string or number"),
-            _ => wrong(path, "string"),
+            Scalar::Bool => wrong("boolean"),
+            Scalar::Int32 | Scalar::Int64 | Scalar::Double => wrong("numeric (int or float)"),
+            Scalar::Quantity | Scalar::IntOrString => wrong("string or number"),
+            _ => wrong("string"),
         },
-        (Shape::List { .. }, _) => wrong(path, "list"),
-        _ => wrong(path, "map"),
+        (Shape::List { .. }, _) => wrong("list"),
+        _ => wrong("map"),
     }
 }
 

@@ -47,6 +47,28 @@ pub(super) struct Outcome {
     pub managed: ManagedFields,
 }
 
+/// An apply configuration, and the fields that it sets.
+pub(super) struct Configuration<'a> {
+    value: &'a Value,
+    reset: FieldSet,
+    set: FieldSet,
+    /// The same without the fields that have no manager.
+    pub owned: FieldSet,
+}
+
+impl<'a> Configuration<'a> {
+    pub(super) fn new(value: &'a Value, node: Node<'_>, writer: &Writer<'_>) -> Self {
+        let reset = FieldSet::from_fields(writer.reset);
+        let set = to_field_set(value, node).recursive_difference(&reset);
+        Self {
+            value,
+            reset,
+            owned: set.clone().difference(&STRIPPED_SET),
+            set,
+        }
+    }
+}
+
 /// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose
 /// them. `changes` must not include the writer's reset fields.
 pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &Writer<'_>) {
@@ -88,24 +110,26 @@ fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&
 pub(super) fn apply(
     schema: Option<Schema<'_>>,
     live: &Value,
-    config: &Value,
+    config: &Configuration<'_>,
     managed: &ManagedFields,
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Outcome, Conflicting> {
     let node = Node::new(schema);
-    let reset = FieldSet::from_fields(writer.reset);
     let key = ManagerKey::applier(writer);
     let mut managed = managed.clone();
-    let merged = merge(Some(live), Some(config), node).unwrap_or_else(|| live.clone());
+    let merged = merge(Some(live), Some(config.value), node).unwrap_or_else(|| live.clone());
     let previous = managed.entries.remove(&key);
-    let set = to_field_set(config, node).recursive_difference(&reset);
-    let gives_up_fields = |last: &&ManagerEntry| !last.set.clone().difference(&set).is_empty();
-    let shrunk = previous.as_ref().filter(gives_up_fields);
+    // Later steps skip a set that is shared with the live object.
+    let same = previous.as_ref().filter(|last| last.set == config.owned);
+    let gives_up_fields = |last: &&ManagerEntry| !last.set.clone().difference(&config.set).is_empty();
+    let shrunk = previous
+        .as_ref()
+        .filter(|last| same.is_none() && gives_up_fields(last));
     managed.entries.insert(
         key.clone(),
         ManagerEntry {
-            set,
+            set: config.set.clone(),
             api_version: writer.api_version.to_owned(),
             time: previous.as_ref().and_then(|owned| owned.time.clone()),
         },
@@ -115,7 +139,7 @@ pub(super) fn apply(
         None => merged,
     };
     let [before, after] = filled(live, &object, schema);
-    let changes = compare(&before, &after, node).without(&reset);
+    let changes = compare(&before, &after, node).without(&config.reset);
     let touched = changes.modified.clone().union(changes.added.clone());
     let conflicts: Conflicts = managed
         .entries
@@ -129,7 +153,7 @@ pub(super) fn apply(
     }
     take_over(&mut managed, &changes, Some(&key));
     if let Some(owned) = managed.entries.get_mut(&key) {
-        owned.set.subtract(&STRIPPED_SET);
+        owned.set = same.map_or(&config.owned, |last| &last.set).clone();
         if owned.set.is_empty() {
             managed.entries.remove(&key);
         }

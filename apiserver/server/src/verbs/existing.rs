@@ -106,18 +106,19 @@ impl<'a, T> Attempts<'a, T> {
         if let Some(next) = self.next.take() {
             return Ok(Step::Start(Some(next)));
         }
-        let existing = match self.state.store.get(&self.key).await?.0 {
-            Some(stored) => Some(Existing::from_stored(self.state, self.resource, &stored).await?),
-            None => None,
+        let unconfirmed = self.unconfirmed.take();
+        let Some(stored) = self.state.store.get(&self.key).await?.0 else {
+            return Ok(Step::Start(None));
         };
-        if let Some((revision, outcome)) = self.unconfirmed.take()
-            && existing
-                .as_ref()
-                .is_some_and(|existing| existing.revision == revision && !existing.is_stale)
+        // A custom resource, which may also have a former version, never starts from the cache.
+        if let Some((revision, outcome)) = unconfirmed
+            && stored.mod_revision == revision
+            && !stored.is_stale
         {
             return Ok(Step::Done(outcome));
         }
-        Ok(Step::Start(existing))
+        let existing = Existing::from_stored(self.state, self.resource, &stored).await?;
+        Ok(Step::Start(Some(existing)))
     }
 
     /// Records an attempt, and returns its result if that is final.
