@@ -21,7 +21,7 @@ mod v3;
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -92,6 +92,8 @@ pub struct OpenApi {
     parts: Vec<Arc<Value>>,
     /// The v3 documents, by their path below `/openapi/v3/`.
     entries: BTreeMap<String, Entry>,
+    /// The last index, with which of its entries were proxied.
+    v3_index: Mutex<Option<(Vec<bool>, Document)>>,
     v2: OnceLock<Arc<Compressed>>,
     v2_protobuf: OnceLock<Arc<Compressed>>,
 }
@@ -124,6 +126,7 @@ impl OpenApi {
             catalog,
             parts: Vec::new(),
             entries,
+            v3_index: Mutex::default(),
             v2: OnceLock::new(),
             v2_protobuf: OnceLock::new(),
         }
@@ -152,18 +155,27 @@ impl OpenApi {
     /// Returns the index document for `GET /openapi/v3`.
     /// A URL that `is_proxied` gets no hash, because the aggregated server would redirect to its own.
     pub fn v3_index(&self, is_proxied: &dyn Fn(&str) -> bool) -> Document {
+        let url = |path: &str| ["/openapi/v3/", path].concat();
+        let proxied = Vec::from_iter(self.entries.keys().map(|path| is_proxied(&url(path))));
+        let mut last = self.v3_index.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, index)) = last.as_ref().filter(|(known, _)| *known == proxied) {
+            return index.clone();
+        }
         let paths: Map = self
             .entries
             .iter()
-            .map(|(path, entry)| {
-                let mut url = format!("/openapi/v3/{path}");
-                if !is_proxied(&url) {
+            .zip(&proxied)
+            .map(|((path, entry), is_proxied)| {
+                let mut url = url(path);
+                if !is_proxied {
                     url.extend(["?hash=", &entry.hash]);
                 }
                 (path.clone(), json!({"serverRelativeURL": url}))
             })
             .collect();
-        Document::new(&json!({"paths": paths}))
+        let index = Document::new(&json!({"paths": paths}));
+        *last = Some((proxied, index.clone()));
+        index
     }
 
     /// Returns the current hash of a v3 document. A request with a stale hash is redirected (301), and a

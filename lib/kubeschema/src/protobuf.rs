@@ -16,7 +16,7 @@ mod text;
 mod writer;
 
 pub use envelope::{
-    CLOSING, Encoder, Unknown, decode, decode_as, encode, encode_as, is_protobuf, item_opening, open, seal,
+    CLOSING, Encoder, Unknown, decode, decode_as, encode, encode_as, is_protobuf, open, open_item, seal,
     watch_frame,
 };
 

@@ -12,6 +12,7 @@ use apiserver_core::field_selector::FieldRule;
 use apiserver_core::{defaults, tree};
 use bytes::Bytes;
 use jsontree::Value;
+use kubeschema::protobuf::{Encoder, ProtobufError};
 use kubeview::{Object, View};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -241,6 +242,16 @@ impl Entry {
     /// Returns the JSON in `form`, with `revision` as its resourceVersion.
     pub(crate) fn json_as(&self, form: Form, revision: i64) -> Bytes {
         self.source(form).joined(form, revision)
+    }
+
+    /// Returns [`Self::json_as`] as a protobuf message.
+    pub(super) fn transcode(
+        &self,
+        form: Form,
+        revision: i64,
+        encoder: &Encoder,
+    ) -> Result<Vec<u8>, ProtobufError> {
+        encoder.message_knowing(&self.json_as(form, revision), &self.source(form).field_sets())
     }
 
     /// Passes the pieces of [`Self::json_as`] to `push`, without copying them.

@@ -111,6 +111,16 @@ impl Json {
         !own.is_empty() && own == theirs
     }
 
+    /// The `fieldsV1` of `managedFields` that are pieces of their own.
+    pub(super) fn field_sets(&self) -> Vec<&[u8]> {
+        let mut offset = 0;
+        let in_metadata = self.parts.iter().take_while(|part| {
+            offset += part.len();
+            offset < self.metadata.end
+        });
+        in_metadata.skip(1).step_by(2).map(|part| &**part).collect()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.parts.iter().map(Bytes::len).sum()
     }

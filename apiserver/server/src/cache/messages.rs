@@ -55,30 +55,43 @@ impl Messages {
         revision: i64,
         encoder: &Encoder,
     ) -> Result<Bytes, ProtobufError> {
-        let transcode = || encoder.message(&entry.json_as(form, revision));
+        self.read(entry, form, revision, encoder, Bytes::clone)
+    }
+
+    /// Like [`Self::of`], but only lends the message, which saves counting references in a long list.
+    pub(crate) fn read<T>(
+        &self,
+        entry: &Arc<Entry>,
+        form: Form,
+        revision: i64,
+        encoder: &Encoder,
+        read: impl FnOnce(&Bytes) -> T,
+    ) -> Result<T, ProtobufError> {
+        let transcode = || entry.transcode(form, revision, encoder);
         // Only Trireme's own clients ask for less, and they read JSON. An entry without another holder isn't cached.
         if form.omits_managed_fields
             || form.is_reduced
             || revision != entry.revision
             || Arc::strong_count(entry) == 1
         {
-            return Ok(transcode()?.into());
+            return Ok(read(&transcode()?.into()));
         }
         let slot = usize::from(form.metadata_version.is_some());
-        let message = {
+        let (outcome, bytes) = {
             let mut slots = entry.messages.0.lock();
             let place = &mut slots.get_or_insert_default()[slot];
             if let Some(message) = place {
-                return Ok(message.clone());
+                return Ok(read(message));
             }
-            place.insert(transcode()?.into_boxed_slice().into()).clone()
+            let message = place.insert(transcode()?.into_boxed_slice().into());
+            (read(message), message.len() + OVERHEAD_BYTES)
         };
         self.note(Kept {
             entry: Arc::downgrade(entry),
             slot,
-            bytes: message.len() + OVERHEAD_BYTES,
+            bytes,
         });
-        Ok(message)
+        Ok(outcome)
     }
 
     fn note(&self, new: Kept) {

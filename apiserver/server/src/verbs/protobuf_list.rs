@@ -1,11 +1,13 @@
 //! A list as protobuf. Its length comes first, so the items are measured before any is sent. They aren't held
 //! meanwhile: the cache of messages has them, or they are transcoded again.
 
-use super::chunk::Chunks;
+use super::chunk::CHUNK_BYTES;
 use crate::cache::{Entry, Form, Messages};
 use bytes::Bytes;
-use kubeschema::protobuf::{CLOSING, Encoder, ProtobufError, item_opening};
+use kubeschema::protobuf::{CLOSING, Encoder, ProtobufError, open_item};
 use std::sync::Arc;
+
+const COPIED_BYTES: usize = 32 << 10;
 
 pub(super) enum Part {
     /// An entry whose stored kind is that of the list's items.
@@ -19,6 +21,8 @@ pub(super) struct ProtobufList {
     form: Form,
     parts: Vec<Part>,
     length: usize,
+    /// Room to measure what precedes an item.
+    opening: Vec<u8>,
 }
 
 impl ProtobufList {
@@ -30,21 +34,26 @@ impl ProtobufList {
             form,
             parts: Vec::new(),
             length: 0,
+            opening: Vec::new(),
         }
     }
 
     /// Adds an item, and returns its size.
     pub(super) fn push(&mut self, part: Part) -> Result<usize, ProtobufError> {
-        let size = self.message(&part)?.len();
-        self.length += item_opening(size).len() + size;
+        let size = self.read(&part, Bytes::len)?;
+        self.opening.clear();
+        open_item(&mut self.opening, size);
+        self.length += self.opening.len() + size;
         self.parts.push(part);
         Ok(size)
     }
 
-    fn message(&self, part: &Part) -> Result<Bytes, ProtobufError> {
+    fn read<T>(&self, part: &Part, read: impl FnOnce(&Bytes) -> T) -> Result<T, ProtobufError> {
         match part {
-            Part::Stored(entry) => self.messages.of(entry, self.form, entry.revision, &self.encoder),
-            Part::Message(message) => Ok(message.clone()),
+            Part::Stored(entry) => self
+                .messages
+                .read(entry, self.form, entry.revision, &self.encoder, read),
+            Part::Message(message) => Ok(read(message)),
         }
     }
 
@@ -54,22 +63,34 @@ impl ProtobufList {
         list: &Encoder,
         head: Vec<u8>,
     ) -> impl Iterator<Item = Bytes> + use<> {
-        let mut chunks = Chunks::default();
-        chunks.push(list.opening(head.len() + self.length));
-        chunks.push(head);
+        let mut start = [list.opening(head.len() + self.length), head].concat();
+        let mut left = start.len() + self.length + CLOSING.len();
         let mut parts = std::mem::take(&mut self.parts).into_iter();
-        let mut closing = CLOSING;
-        std::iter::from_fn(move || {
-            while !chunks.is_full() {
+        let chunks = std::iter::from_fn(move || {
+            let mut chunk = std::mem::take(&mut start);
+            chunk.reserve_exact(left.min(CHUNK_BYTES + COPIED_BYTES));
+            // A large message is shared with the cache, and follows the chunk without a copy.
+            let mut large = None;
+            while left > 0 && large.is_none() && chunk.len() < CHUNK_BYTES {
                 let Some(part) = parts.next() else {
-                    chunks.push(std::mem::take(&mut closing));
+                    chunk.extend_from_slice(CLOSING);
                     break;
                 };
-                let message = self.message(&part).expect("the item was transcoded before");
-                chunks.push(item_opening(message.len()));
-                chunks.push(message);
+                let copied = self.read(&part, |message| {
+                    open_item(&mut chunk, message.len());
+                    match message.len() < COPIED_BYTES {
+                        true => chunk.extend_from_slice(message),
+                        false => large = Some(message.clone()),
+                    }
+                });
+                copied.expect("the item was transcoded before");
             }
-            chunks.pop()
-        })
+            left -= chunk.len() + large.as_ref().map_or(0, Bytes::len);
+            if large.is_some() {
+                chunk.shrink_to_fit();
+            }
+            (!chunk.is_empty()).then(|| [Some(chunk.into()), large])
+        });
+        chunks.flatten().flatten()
     }
 }

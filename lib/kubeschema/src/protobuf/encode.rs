@@ -25,9 +25,10 @@ const WRONG: Failure = Failure::Value(None);
 pub(super) fn transcode(
     def: &'static TypeDef,
     json: &[u8],
+    field_sets: &[&[u8]],
     out: &mut Vec<u8>,
 ) -> std::result::Result<(), ProtobufError> {
-    message(def, &mut Text::new(json), 0, out).map_err(|failure| match failure {
+    message(def, &mut Text::new(json).knowing(field_sets), 0, out).map_err(|failure| match failure {
         Failure::TooDeep => ProtobufError::TooDeep,
         Failure::Value(None) => ProtobufError::Value {
             field: def.name.to_string(),
@@ -194,7 +195,7 @@ fn any(kind: AnyKind, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> R
     };
     match (kind, text.peek()) {
         // Nobody compares the bytes of field sets.
-        (AnyKind::FieldsV1, _) => writer::bytes_field(out, 1, text.raw().ok_or(WRONG)?),
+        (AnyKind::FieldsV1, _) => writer::bytes_field(out, 1, text.known_or_raw().ok_or(WRONG)?),
         (AnyKind::RawExtension | AnyKind::Json, _) => {
             let json = str::from_utf8(text.raw().ok_or(WRONG)?).map_err(|_| WRONG)?;
             writer::bytes_field(out, 1, crate::json::to_go_string(&json).as_bytes());

@@ -146,8 +146,16 @@ impl Encoder {
     /// # Errors
     /// When a value doesn't have the type of its field.
     pub fn message(&self, json: &[u8]) -> Result<Vec<u8>, ProtobufError> {
+        self.message_knowing(json, &[])
+    }
+
+    /// Like [`Self::message`], but faster if `field_sets` has the texts of the object's `fieldsV1`, in their order.
+    ///
+    /// # Errors
+    /// When a value doesn't have the type of its field.
+    pub fn message_knowing(&self, json: &[u8], field_sets: &[&[u8]]) -> Result<Vec<u8>, ProtobufError> {
         let mut message = Vec::with_capacity(json.len());
-        encoding::transcode(self.def, json, &mut message)?;
+        encoding::transcode(self.def, json, field_sets, &mut message)?;
         Ok(message)
     }
 
@@ -181,11 +189,9 @@ pub fn seal(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Returns what precedes an item's message of `length` bytes in the message of a list.
-pub fn item_opening(length: usize) -> Vec<u8> {
-    let mut out = Vec::with_capacity(8);
-    writer::opening(&mut out, 2, length);
-    out
+/// Appends what precedes an item's message of `length` bytes in the message of a list.
+pub fn open_item(out: &mut Vec<u8>, length: usize) {
+    writer::opening(out, 2, length);
 }
 
 /// Encodes one frame of an `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian
