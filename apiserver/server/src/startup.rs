@@ -28,11 +28,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use support::Backoff;
+use support::{Backoff, ticks};
 use tokio::time::Instant;
 
 /// Upstream's intervals: endpoint reconciler and identity lease 10 s, system namespaces 1 min, repair 3 min.
 const INTERVAL: Duration = Duration::from_secs(10);
+const MAINTENANCE_INTERVAL: Duration = ticks::TICK.saturating_mul(13);
 const OBJECTS_INTERVAL: Duration = Duration::from_secs(60);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
@@ -96,7 +97,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
                     repair(&state, &mut suspects).await,
                 );
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(ticks::align(state.now(), MAINTENANCE_INTERVAL)).await;
         }
     };
     let listing = async {

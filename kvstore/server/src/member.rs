@@ -406,7 +406,13 @@ impl OpenMember {
         let engine = Arc::clone(self.store.engine());
         let metrics = &self.store.metrics;
         let style = move || engine.sync_style();
-        let syncs = SyncQueue::start(self.log.clone(), style, &metrics.state, Arc::clone(contact));
+        let syncs = SyncQueue::start(
+            self.log.clone(),
+            style,
+            &metrics.state,
+            Arc::clone(contact),
+            Arc::clone(&self.env.clock),
+        );
         let syncs = syncs.map_err(|source| MemberError::Start {
             what: "the Raft log's sync thread",
             source,

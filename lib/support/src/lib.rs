@@ -24,6 +24,7 @@ pub mod shortcut;
 pub mod sim;
 mod stopping;
 mod tasks;
+pub mod ticks;
 mod write_coalescing;
 
 pub use backoff::Backoff;

@@ -1,11 +1,14 @@
 //! Keeps the protobuf messages of cached objects, so that a version is transcoded once for all lists, gets and
 //! watchers. Their total size is bounded, and the oldest are dropped first.
+//!
+//! Metadata is transcoded sooner than new memory is mapped for it, so it is kept only from its second list on.
 
 use super::{Entry, Form};
 use bytes::Bytes;
 use kubeschema::protobuf::{Encoder, ProtobufError};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Weak};
 
 /// The messages get this part of the server's memory, within the next two bounds.
@@ -18,7 +21,17 @@ const OVERHEAD_BYTES: usize = size_of::<Entry>() + 192;
 
 /// An entry's messages: that of the object, and that of its metadata.
 #[derive(Debug, Default)]
-pub(super) struct Slots(Mutex<Option<Box<[Option<Bytes>; 2]>>>);
+pub(super) struct Slots(Mutex<Option<Box<[Option<Bytes>; 2]>>>, AtomicU8);
+
+impl Slots {
+    /// Counts a read of the metadata. A list reads each item twice.
+    fn is_first_list(&self) -> bool {
+        let count = |reads| (reads < 2).then_some(reads + 1);
+        self.1
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count)
+            .is_ok()
+    }
+}
 
 struct Kept {
     entry: Weak<Entry>,
@@ -73,6 +86,7 @@ impl Messages {
             || form.is_reduced
             || revision != entry.revision
             || Arc::strong_count(entry) == 1
+            || form.metadata_version.is_some() && entry.messages.is_first_list()
         {
             return Ok(read(&transcode()?.into()));
         }
@@ -155,6 +169,24 @@ mod tests {
         of(2);
         assert!(first.is_unique() && !second.is_unique());
         assert_eq!(of(0), first);
+    }
+
+    #[test]
+    fn metadata_is_kept_from_its_second_list_on() {
+        let (messages, entry) = (Messages::new(0), entry(1));
+        let _cache = Arc::clone(&entry);
+        let form = Form {
+            metadata_version: Some("v1"),
+            ..Form::default()
+        };
+        let kind = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
+        let encoder = Encoder::new(&kind).expect("built in");
+        let reads = [0; 4].map(|_| messages.of(&entry, form, 7, &encoder).expect("a message"));
+        assert!(reads.iter().all(|message| *message == reads[0]));
+        assert_eq!(
+            reads.each_ref().map(|message| message.is_unique()),
+            [true, true, false, false]
+        );
     }
 
     #[test]

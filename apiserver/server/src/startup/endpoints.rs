@@ -33,10 +33,22 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
 /// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
-    let lease = state.store.grant_lease(LEASE_TTL).await?;
     let (found, _) = state.store.get(&own).await?;
-    let expected = found.map_or(0, |stored| stored.mod_revision);
-    state.store.put(&own, VALUE, expected, lease).await?;
+    // Renewing a lease writes nothing to the disk.
+    let is_renewed = match found
+        .as_ref()
+        .filter(|stored| stored.value == VALUE && stored.lease != 0)
+    {
+        Some(stored) => state.store.renew_lease(stored.lease).await?,
+        None => false,
+    };
+    if !is_renewed {
+        let lease = state.store.grant_lease(LEASE_TTL).await?;
+        // The key may have gone with its lease meanwhile.
+        let (found, _) = state.store.get(&own).await?;
+        let expected = found.map_or(0, |stored| stored.mod_revision);
+        state.store.put(&own, VALUE, expected, lease).await?;
+    }
     reconcile(state).await
 }
 

@@ -11,8 +11,8 @@ use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{
-    CompactionRequest, Compare, LeaseGrantRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
-    StatusRequest, TxnRequest,
+    CompactionRequest, Compare, LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest, RangeResponse,
+    RequestOp, ResponseHeader, StatusRequest, TxnRequest,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -256,6 +256,18 @@ impl StoreClient {
             .attempt(|channel, _| async move { LeaseClient::new(channel).lease_grant(request).await })
             .await?;
         Ok(response.id)
+    }
+
+    /// Returns `false` if the lease has expired.
+    pub(crate) async fn renew_lease(&self, id: i64) -> Result<bool, StoreError> {
+        let renew = |channel, _| async move {
+            let requests = futures::stream::iter([LeaseKeepAliveRequest { id }]);
+            let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?;
+            let response = responses.get_mut().message().await?;
+            let response = response.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
+            Ok(responses.map(|_| response))
+        };
+        Ok(self.endpoints.attempt(renew).await?.ttl > 0)
     }
 
     /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their

@@ -1,4 +1,5 @@
 //! Group commit: everyone who waits while the log is being synced shares the next sync.
+//! So do the periodic writes of one [tick](support::ticks).
 
 use super::types::TypeConfig;
 use crate::election::Contact;
@@ -9,6 +10,8 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use support::WallClock;
+use support::ticks::Gathering;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -60,6 +63,7 @@ impl SyncQueue {
         style: impl Fn() -> SyncStyle + Send + 'static,
         metrics: &StateMetrics,
         contact: Arc<Contact>,
+        clock: Arc<dyn WallClock>,
     ) -> io::Result<Self> {
         let writes = metrics.wal_write.clone();
         let durations = metrics.wal_fsync.clone();
@@ -70,11 +74,18 @@ impl SyncQueue {
             writes.observe(begun.elapsed().as_secs_f64());
             written
         };
+        let mut gathering = Gathering::default();
+        let mut delay = move || Some(gathering.delay(clock.now())).filter(|delay| !delay.is_zero());
         let thread = match style() {
             SyncStyle::Thread => Some(std::thread::Builder::new().name("raft-log".to_owned()).spawn(
                 move || {
                     let mut waiting = Vec::new();
                     while receiver.blocking_recv_many(&mut waiting, QUEUE) > 0 {
+                        if let Some(delay) = delay() {
+                            #[expect(clippy::disallowed_methods, reason = "this thread has no runtime")]
+                            std::thread::sleep(delay);
+                            waiting.extend(std::iter::from_fn(|| receiver.try_recv().ok()));
+                        }
                         contact.begin_sync();
                         let written = write(&log);
                         let begun = Instant::now();
@@ -88,6 +99,10 @@ impl SyncQueue {
                 tokio::spawn(async move {
                     let mut waiting = Vec::new();
                     while receiver.recv_many(&mut waiting, QUEUE).await > 0 {
+                        if let Some(delay) = delay() {
+                            tokio::time::sleep(delay).await;
+                            waiting.extend(std::iter::from_fn(|| receiver.try_recv().ok()));
+                        }
                         contact.begin_sync();
                         let written = write(&log);
                         let begun = Instant::now();

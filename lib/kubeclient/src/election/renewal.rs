@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Env;
+use support::{Env, ticks};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// A leader steps down when its renewals have failed for this long or for its lease duration,
@@ -69,11 +69,11 @@ impl Renewal {
                 () = self.term.renewal_wanted.notified() => {}
                 () = sleep_until(due) => {}
             }
-            let sent_at = Instant::now();
+            let (sent_at, clock) = (Instant::now(), self.env.clock.now());
             match self.renew().await {
                 Ok(Some(protection)) => {
                     self.requests.times().note(due.min(sent_at).elapsed());
-                    (due, failing_since) = (sent_at + protection.renew_interval(), None);
+                    (due, failing_since) = (sent_at + ticks::align(clock, protection.renew_interval()), None);
                 }
                 Ok(None) => return LeadershipLost,
                 Err(error) => {

@@ -5,9 +5,8 @@ use crate::term::{Protection, UNFENCED_MARGIN};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The interval between renewals. At this rate, the scheduler and the controller manager together make fewer
-/// than three writes per second.
-const RENEW_INTERVAL: Duration = Duration::from_millis(750);
+/// The interval between renewals. Those of the scheduler and the controller manager share a sync of the disk.
+const RENEW_INTERVAL: Duration = support::ticks::TICK;
 /// The duration of a lease while writes are fast.
 const DURATION: Duration = Duration::from_millis(1700);
 /// Upstream's renewal interval and lease duration, which apply without fencing.

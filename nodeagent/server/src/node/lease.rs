@@ -16,6 +16,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use support::ticks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -49,7 +50,7 @@ async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
     let mut every = shortest;
     let mut limit = first_limit(shortest, context.own_node.started.elapsed());
     loop {
-        let began = Instant::now();
+        let (began, clock) = (Instant::now(), context.env.clock.now());
         let was_held = held.is_some();
         let wanted = *wanted.borrow();
         let before = every;
@@ -69,6 +70,8 @@ async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
             (true, false) => shortest,
             // Nodes start, recover and slow down together, so each of them then picks a random phase.
             (_, true) if !was_held || every > before => random.jitter(every / 100, 99.0),
+            // The few nodes of a small cluster share the store's syncs.
+            (_, true) if every == shortest => ticks::align(clock, every),
             _ => random.jitter(every.mul_f64(0.98), 0.04),
         };
         sleep_until(began + wait).await;

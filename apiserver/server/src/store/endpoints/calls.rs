@@ -10,8 +10,8 @@ use crate::store::identity::Undecided;
 use crate::store::{StoreError, client};
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    CompactionResponse, LeaseGrantResponse, MemberListResponse, RangeRequest, RangeResponse, ResponseHeader,
-    StatusRequest, StatusResponse, TxnResponse,
+    CompactionResponse, LeaseGrantResponse, LeaseKeepAliveResponse, MemberListResponse, RangeRequest,
+    RangeResponse, ResponseHeader, StatusRequest, StatusResponse, TxnResponse,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -81,6 +81,7 @@ macro_rules! store_responses {
 store_responses!(
     CompactionResponse,
     LeaseGrantResponse,
+    LeaseKeepAliveResponse,
     MemberListResponse,
     RangeResponse,
     StatusResponse
