@@ -220,7 +220,7 @@ fn format(root: &Path) -> anyhow::Result<()> {
 }
 
 fn lint(root: &Path) -> anyhow::Result<()> {
-    shell::run(through_clippy(root, "check").arg("--all-targets"))
+    shell::run(through_clippy(root, "check").args(["--all-targets", "--keep-going"]))
 }
 
 fn docs(root: &Path) -> anyhow::Result<()> {

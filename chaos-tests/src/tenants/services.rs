@@ -44,6 +44,7 @@ fn watch_slices(tenant: &Tenant) -> Informer<EndpointSlice> {
         view: None,
         is_paced: true,
         has_deltas: true,
+        unread: &[],
     };
     let api = Api::all(tenant.user.client.clone());
     let seen = Arc::clone(&tenant.seen_slices);

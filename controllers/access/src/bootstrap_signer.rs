@@ -149,7 +149,7 @@ mod tests {
         );
         assert_eq!(first.requeue_after.map(|wait| wait.as_secs()), Some(5));
         assert!(
-            plan(&object::<ConfigMap>(body.value.clone()), &tokens, now())
+            plan(&object::<ConfigMap>((*body.value).clone()), &tokens, now())
                 .actions
                 .is_empty()
         );

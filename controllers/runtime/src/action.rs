@@ -18,6 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The result of one reconciliation: the actions for a key, and when to requeue it if nothing changes.
@@ -104,7 +105,8 @@ impl Target {
 pub struct Body {
     pub resource: ResourceType,
     pub key: Key,
-    pub value: Value,
+    /// The creations of a batch share it.
+    pub value: Arc<Value>,
 }
 
 impl Body {
@@ -123,7 +125,7 @@ impl Body {
         Self {
             resource,
             key: Key::of(object.meta()),
-            value,
+            value: Arc::new(value),
         }
     }
 
@@ -132,8 +134,8 @@ impl Body {
     /// encodes it to the same bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self.resource.kind.as_str() {
-            "ControllerRevision" => kubeschema::json::to_go_string(&self.value).into_bytes(),
-            _ => self.value.to_string().into_bytes(),
+            "ControllerRevision" => kubeschema::json::to_go_string(&*self.value).into_bytes(),
+            _ => serde_json::to_vec(&*self.value).expect("a JSON value has string keys only"),
         }
     }
 }

@@ -102,7 +102,7 @@ impl<K: Send + Sync + 'static> Informer<K> {
         Self::with_delivery(api, config, Delivery::default(), env, convert)
     }
 
-    /// Like [`Informer::converting`], for a collection that every node watches.
+    /// Like [`Informer::converting`], with a cheaper delivery.
     pub fn with_delivery<R>(
         api: Api<R>,
         config: watcher::Config,

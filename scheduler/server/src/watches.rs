@@ -10,7 +10,7 @@ use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kube::runtime::watcher::Config;
 use kube::{Api, Client};
-use kubeclient::{Degraded, Index, Informer, is_unreadable};
+use kubeclient::{Degraded, Delivery, Index, Informer, is_unreadable};
 use parking_lot::Mutex;
 use scheduler_core::{Attachment, NodeInfo, PodInfo, PodTemplates, Selector};
 use std::convert::identity;
@@ -18,7 +18,7 @@ use support::{Env, panics};
 
 /// Defines [`Watches`] from one list, so that no method can miss an informer.
 macro_rules! watches {
-    ($($name:ident: $kept:ty = $convert:expr,)*) => {
+    ($($name:ident: $kept:ty = $convert:expr $(=> $delivery:expr)?,)*) => {
         /// The scheduler's informers. They also run while this instance isn't the leader.
         #[derive(Clone)]
         pub(crate) struct Watches {
@@ -28,7 +28,13 @@ macro_rules! watches {
         impl Watches {
             pub(crate) fn start(client: &Client, env: &Env) -> Self {
                 Self {
-                    $($name: Informer::converting(Api::all(client.clone()), Config::default(), env, $convert),)*
+                    $($name: Informer::with_delivery(
+                        Api::all(client.clone()),
+                        Config::default(),
+                        [$($delivery,)? Delivery::default()][0],
+                        env,
+                        $convert,
+                    ),)*
                 }
             }
 
@@ -55,7 +61,7 @@ macro_rules! watches {
 }
 
 watches! {
-    pods: PodInfo = pod_reader(),
+    pods: PodInfo = pod_reader() => Delivery::PLACEMENT_OF_PODS,
     nodes: Option<NodeInfo> = read_node,
     namespaces: Namespace = identity,
     claims: PersistentVolumeClaim = identity,

@@ -39,6 +39,8 @@ pub struct Flow {
 pub struct FlowSchemas {
     /// The FlowSchemas, sorted by matching precedence.
     schemas: Vec<Value>,
+    /// The subjects of all their rules in that order, each with the positions of its schema and its rule.
+    subjects: Vec<(Who, usize, usize)>,
     /// The UID of each priority level, by name.
     level_uids: BTreeMap<String, String>,
 }
@@ -62,15 +64,29 @@ impl FlowSchemas {
             (precedence.unwrap_or(1000), tree::name(schema).to_owned())
         });
         let uid = |level| (tree::name(level).to_owned(), tree::uid(level).to_owned());
+        let mut subjects = Vec::new();
+        for (at, schema) in schemas.iter().map(FlowSchema::new).enumerate() {
+            for (number, rule) in schema.spec().rules().iter().enumerate() {
+                subjects.extend(
+                    rule.subjects()
+                        .iter()
+                        .filter_map(|subject| Some((Who::read(subject)?, at, number))),
+                );
+            }
+        }
         Self {
             schemas,
+            subjects,
             level_uids: levels.iter().map(uid).collect(),
         }
     }
 
     pub fn classify(&self, request: &FlowRequest<'_>) -> Flow {
-        let mut schemas = self.schemas.iter().map(FlowSchema::new);
-        let found = schemas.find(|schema| schema.spec().rules().iter().any(|rule| matches(rule, request)));
+        let mut candidates = self.subjects.iter().filter(|(who, ..)| who.is(request.user));
+        let found = candidates.find_map(|(_, at, number)| {
+            let schema = FlowSchema::new(&self.schemas[*at]);
+            matches(schema.spec().rules().get(*number)?, request.info).then_some(schema)
+        });
         let (name, level) = found.map_or((CATCH_ALL, CATCH_ALL), |schema| {
             (
                 schema.metadata().name(),
@@ -95,14 +111,7 @@ impl FlowSchemas {
     }
 }
 
-fn matches(rule: PolicyRulesWithSubjects<'_>, &FlowRequest { user, info }: &FlowRequest<'_>) -> bool {
-    if !rule
-        .subjects()
-        .iter()
-        .any(|subject| matches_subject(subject, user))
-    {
-        return false;
-    }
+fn matches(rule: PolicyRulesWithSubjects<'_>, info: &RequestInfo) -> bool {
     if info.is_resource_request {
         return rule
             .resource_rules()
@@ -118,21 +127,39 @@ fn matches(rule: PolicyRulesWithSubjects<'_>, &FlowRequest { user, info }: &Flow
     })
 }
 
-fn matches_subject(subject: flowcontrol_v1::Subject<'_>, user: Subject<'_>) -> bool {
-    let is = |wanted: &str, name: &str| wanted == "*" || wanted == name;
-    match subject.kind() {
-        "User" => is(subject.user().name(), user.name),
-        "Group" => subject.group().name() == "*" || user.in_group(subject.group().name()),
-        "ServiceAccount" => {
-            let wanted = subject.service_account();
-            let account = user
-                .name
-                .strip_prefix(ACCOUNT)
-                .and_then(|rest| rest.split_once(':'));
-            account
-                .is_some_and(|(namespace, name)| namespace == wanted.namespace() && is(wanted.name(), name))
+/// A subject of a rule. A name may be `*`.
+#[derive(Debug, Clone)]
+enum Who {
+    User(String),
+    Group(String),
+    ServiceAccount { namespace: String, name: String },
+}
+
+impl Who {
+    fn read(subject: flowcontrol_v1::Subject<'_>) -> Option<Self> {
+        Some(match subject.kind() {
+            "User" => Self::User(subject.user().name().to_owned()),
+            "Group" => Self::Group(subject.group().name().to_owned()),
+            "ServiceAccount" => Self::ServiceAccount {
+                namespace: subject.service_account().namespace().to_owned(),
+                name: subject.service_account().name().to_owned(),
+            },
+            _ => return None,
+        })
+    }
+
+    fn is(&self, user: Subject<'_>) -> bool {
+        match self {
+            Self::User(name) => name == "*" || name == user.name,
+            Self::Group(name) => name == "*" || user.in_group(name),
+            Self::ServiceAccount { namespace, name } => {
+                let account = user
+                    .name
+                    .strip_prefix(ACCOUNT)
+                    .and_then(|rest| rest.split_once(':'));
+                account.is_some_and(|account| account.0 == namespace && (name == "*" || account.1 == name))
+            }
         }
-        _ => false,
     }
 }
 

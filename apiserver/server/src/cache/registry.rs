@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +21,8 @@ const GET_TIMEOUT: Duration = Duration::from_millis(100);
 /// With fewer other gets in progress, a get reads the store. That takes one round trip, and a cache that is
 /// behind takes two. They only pay off if several gets share them.
 const SHARING_GETS: usize = 3;
+/// Gets go on sharing for this long, because those that have shared a read end together.
+const SHARING_TIME: Duration = Duration::from_millis(20);
 /// How long a reader waits for a cache to complete its initial list.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,6 +38,8 @@ pub(crate) struct Caches {
     stale: watch::Sender<usize>,
     /// Each get in progress holds a clone.
     gets: Arc<()>,
+    /// When enough gets were last in progress to share a read.
+    crowded_at: Mutex<Option<Instant>>,
 }
 
 /// A get in progress.
@@ -44,12 +49,21 @@ pub(crate) struct Get<'a> {
 }
 
 impl Get<'_> {
+    fn is_in_crowd(&self) -> bool {
+        let now = Instant::now();
+        let mut crowded_at = self.caches.crowded_at.lock();
+        // One reference is that of `Caches`, and one is this get's.
+        if Arc::strong_count(&self.counted) - 2 >= SHARING_GETS {
+            *crowded_at = Some(now);
+        }
+        crowded_at.is_some_and(|at| now < at + SHARING_TIME)
+    }
+
     /// Returns the cache for the keys below `prefix` once it is as fresh as after [`Caches::fresh`].
     /// Returns `None` if reading the store is faster.
     pub(crate) async fn fresh_cache(&self, prefix: &str) -> Result<Option<Arc<WatchCache>>, ApiError> {
         let Caches { store, rewinds, .. } = self.caches;
-        // One reference is that of `Caches`, and one is this get's.
-        let is_shared = Arc::strong_count(&self.counted) - 2 >= SHARING_GETS && store.knows_progress();
+        let is_shared = self.is_in_crowd() && store.knows_progress();
         let cache = is_shared.then(|| self.caches.running(prefix)).flatten();
         let Some(cache) = cache.filter(|cache| cache.revision() > 0 && !cache.is_stale()) else {
             return Ok(None);
@@ -87,6 +101,7 @@ impl Caches {
             by_name: Mutex::default(),
             stale: watch::Sender::new(0),
             gets: Arc::default(),
+            crowded_at: Mutex::default(),
         }
     }
 

@@ -100,6 +100,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
         view: None,
         is_paced: true,
         has_deltas: true,
+        unread: &[],
     };
     let all = watcher::Config::default();
     let env = Env::production();

@@ -54,7 +54,7 @@ fn made(action: &Action, name: &str) -> Arc<EndpointSlice> {
         panic!("a creation: {action:?}")
     };
     object(merged(
-        body.value.clone(),
+        (*body.value).clone(),
         json!({"metadata": {"name": name, "uid": name, "resourceVersion": "1"}}),
     ))
 }
@@ -168,7 +168,7 @@ fn endpoints_group_addresses_by_their_ports_and_readiness() {
     };
     assert_eq!(addresses("addresses"), ["10.0.0.1", "10.0.0.2"]);
     assert_eq!(addresses("notReadyAddresses"), ["10.0.0.3"]);
-    let current: Arc<Endpoints> = object(body.value.clone());
+    let current: Arc<Endpoints> = object((*body.value).clone());
     assert!(
         legacy::plan(&observed(Some(Arc::clone(&current))))
             .actions
@@ -314,7 +314,7 @@ fn check_trigger_times(plan: impl Fn(&Arc<Service>, &[Arc<Pod>], Option<Value>) 
         let time = &body.value["metadata"]["annotations"]["endpoints.kubernetes.io/last-change-trigger-time"];
         assert_eq!(*time, json!(seconds.map(ago)));
         stored = Some(merged(
-            body.value.clone(),
+            (*body.value).clone(),
             json!({"metadata": {"name": "shop", "uid": "u", "resourceVersion": "1"}}),
         ));
         assert!(plan(&service, &pods, stored.clone()).is_empty());
@@ -395,7 +395,7 @@ fn written(actions: &[Action]) -> Value {
     let [Action::Create(body) | Action::Update(body)] = actions else {
         panic!("one write: {actions:?}")
     };
-    body.value.clone()
+    (*body.value).clone()
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn observed(service: &Arc<Service>) -> Observed {
 /// The Service as the plan leaves it.
 fn after(plan: &Plan) -> Arc<Service> {
     let body = plan.actions.iter().find_map(|action| match action {
-        Action::UpdateStatus(body) => Some(body.value.clone()),
+        Action::UpdateStatus(body) => Some((*body.value).clone()),
         _ => None,
     });
     object(body.expect("a write of the status"))

@@ -33,7 +33,7 @@ fn status(spec: Value, disrupted: Value) -> [i64; 4] {
     let Some(Action::UpdateStatus(body)) = plan(&observed).actions.first().cloned() else {
         panic!("a status")
     };
-    let _: Arc<PodDisruptionBudget> = object(body.value.clone());
+    let _: Arc<PodDisruptionBudget> = object((*body.value).clone());
     [
         "currentHealthy",
         "desiredHealthy",

@@ -8,9 +8,9 @@ use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::runtime::watcher;
-use kubeclient::{Degraded, Informer, Store};
+use kubeclient::{Degraded, Delivery, Informer, Store};
 use parking_lot::Mutex;
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,20 @@ impl Informers {
         let entry = caches.entry(id).or_insert_with(|| {
             let api = Api::<K>::all(self.client.clone());
             let informer = if fields.is_empty() {
-                Informer::all_with(api, &self.env, trim::<K>)
+                let delivery = match TypeId::of::<K>() == TypeId::of::<Pod>() {
+                    true => Delivery::PLACEMENT_OF_PODS,
+                    false => Delivery::default(),
+                };
+                Informer::with_delivery(
+                    api,
+                    watcher::Config::default(),
+                    delivery,
+                    &self.env,
+                    |mut object| {
+                        trim(&mut object);
+                        object
+                    },
+                )
             } else {
                 Informer::new(api, watcher::Config::default().fields(fields), &self.env)
             };

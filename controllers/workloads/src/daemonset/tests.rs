@@ -59,7 +59,7 @@ impl World {
         else {
             panic!("a revision")
         };
-        self.revisions.push(object(body.value.clone()));
+        self.revisions.push(object((*body.value).clone()));
     }
 
     fn hash(&self) -> String {
@@ -88,7 +88,7 @@ impl World {
             .flat_map(|sweep| flat(std::slice::from_ref(sweep)))
             .map(|action| match action {
                 Action::Create(body) => {
-                    let pod: Pod = serde_json::from_value(body.value.clone()).unwrap();
+                    let pod: Pod = serde_json::from_value((*body.value).clone()).unwrap();
                     format!(
                         "create on {}",
                         kuberules::node_affinity::target_node(&pod.spec.unwrap()).unwrap()
@@ -342,7 +342,7 @@ fn an_unbound_pod_goes_with_its_node() {
         panic!("a pod")
     };
     world.nodes.clear();
-    let unbound = object(merged(body.value.clone(), json!({"metadata": {"name": "a"}})));
+    let unbound = object(merged((*body.value).clone(), json!({"metadata": {"name": "a"}})));
     assert_eq!(world.moves(&[unbound]), ["delete a"]);
 }
 

@@ -68,10 +68,10 @@ impl World {
     fn apply(&mut self, action: &Action) {
         match action {
             Action::UpdateStatus(Body { value, .. }) => {
-                self.deployment = serde_json::from_value(value.clone()).unwrap()
+                self.deployment = serde_json::from_value((**value).clone()).unwrap()
             }
             Action::Create(Body { value, .. }) | Action::Update(Body { value, .. }) => {
-                let mut set: ReplicaSet = serde_json::from_value(value.clone()).unwrap();
+                let mut set: ReplicaSet = serde_json::from_value((**value).clone()).unwrap();
                 let name = set.metadata.name().to_owned();
                 if set.metadata.uid.is_none() {
                     self.created += 1;

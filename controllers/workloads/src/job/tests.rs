@@ -53,7 +53,7 @@ fn steps(plan: &Plan) -> Vec<String> {
 
 fn created(plan: &Plan) -> Vec<Value> {
     let created = flat(&plan.actions).into_iter().filter_map(|action| match action {
-        Action::Create(body) => Some(body.value.clone()),
+        Action::Create(body) => Some((*body.value).clone()),
         _ => None,
     });
     created.collect()

@@ -77,7 +77,7 @@ impl World {
             return;
         };
         let name = body.key.name.clone();
-        let value = body.value.clone();
+        let value = (*body.value).clone();
         match body.resource.kind.as_str() {
             "Pod" => {
                 let is_broken = value["spec"]["containers"][0]["image"] == "broken";

@@ -8,7 +8,7 @@ use super::route::Route;
 use super::slot::Slot;
 use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 
@@ -19,6 +19,7 @@ pub(crate) struct Decoder {
     route: Option<Route>,
     /// Whether managed fields are the only schemaless values of the objects.
     is_plain: bool,
+    unread: &'static [&'static str],
 }
 
 impl Decoder {
@@ -33,11 +34,21 @@ impl Decoder {
             _ => route,
         });
         let is_plain = is_metadata || route.as_ref().is_none_or(|route| is_plain(route.response));
-        Self { route, is_plain }
+        Self {
+            route,
+            is_plain,
+            unread: &[],
+        }
+    }
+
+    /// Lists and objects with these names become `null` at any depth, which is faster than decoding them.
+    pub(crate) fn skipping(self, unread: &'static [&'static str]) -> Self {
+        Self { unread, ..self }
     }
 
     pub(crate) fn decode<R: DeserializeOwned>(&self, json: &str) -> serde_json::Result<R> {
-        let (json, has_managed_fields) = without_managed_fields(json);
+        let json = without_members(json, self.unread);
+        let (json, has_managed_fields) = without_managed_fields(&json);
         if self.is_plain
             && !has_managed_fields
             && let Ok(object) = serde_json::from_str(&json)
@@ -62,6 +73,34 @@ fn is_plain(slot: Slot) -> bool {
             .all(|(field, _)| &*field.json == "managedFields" || is_plain(slot.member(&field.json))),
         _ => false,
     }
+}
+
+/// Inside a string, quotes are escaped. So only a member's name can match, and only in compact JSON.
+fn without_members<'a>(json: &'a str, names: &[&str]) -> Cow<'a, str> {
+    if names.is_empty() {
+        return json.into();
+    }
+    let mut kept = String::with_capacity(json.len());
+    let (mut copied, mut searched) = (0, 0);
+    while let Some(found) = json[searched..].find(':') {
+        searched += found + 1;
+        let (before, value) = json.split_at(searched);
+        let is_unread = |name: &&str| {
+            let rest = before
+                .strip_suffix("\":")
+                .and_then(|rest| rest.strip_suffix(*name));
+            rest.is_some_and(|rest| rest.ends_with(",\"") || rest.ends_with("{\""))
+        };
+        if value.starts_with(['{', '[']) && names.iter().any(is_unread) {
+            let mut values = serde_json::Deserializer::from_str(value).into_iter::<IgnoredAny>();
+            if let Some(Ok(_)) = values.next() {
+                kept.extend([&json[copied..searched], "null"]);
+                searched += values.byte_offset();
+                copied = searched;
+            }
+        }
+    }
+    (kept + &json[copied..]).into()
 }
 
 /// Replaces the object's own managed fields with `null`.
@@ -128,6 +167,17 @@ mod tests {
         assert!(pod.metadata.managed_fields.is_none() && !is_unreadable(&pod.metadata));
         assert_eq!(pod.metadata.labels.unwrap()["managedFields"], "kept");
         assert!(pod.status.unwrap().start_time.is_some());
+    }
+
+    #[test]
+    fn unread_members_are_skipped_but_no_text_that_looks_like_them() {
+        let labels = json!({"env": "kept", "text": r#"{"env":[1],"env":{}}"#});
+        let containers = json!([{"env": [{"name": "]}"}], "envFrom": [{}], "name": "a"}]);
+        let pod = json!({"metadata": {"annotations": labels}, "spec": {"containers": containers}});
+        let decoder = decoder("/api/v1/pods").skipping(&["env"]);
+        let pod = json!(decoder.decode::<Pod>(&pod.to_string()).unwrap());
+        assert_eq!(pod["metadata"]["annotations"], labels);
+        assert_eq!(pod["spec"]["containers"], json!([{"envFrom": [{}], "name": "a"}]));
     }
 
     #[test]

@@ -41,6 +41,29 @@ pub struct Delivery {
     pub is_paced: bool,
     /// Whether a change may arrive as a difference. The informer then also keeps each object's JSON.
     pub has_deltas: bool,
+    /// The names of optional lists and objects that needn't be decoded, at any depth.
+    pub unread: &'static [&'static str],
+}
+
+impl Delivery {
+    /// For the control plane's caches of pods, which don't read how containers run.
+    pub const PLACEMENT_OF_PODS: Self = Self {
+        view: None,
+        is_paced: false,
+        has_deltas: false,
+        unread: &[
+            "args",
+            "command",
+            "env",
+            "envFrom",
+            "lifecycle",
+            "livenessProbe",
+            "readinessProbe",
+            "securityContext",
+            "sources",
+            "startupProbe",
+        ],
+    };
 }
 
 /// The objects of one namespace at one revision, as JSON.
@@ -103,7 +126,7 @@ impl Source {
     pub(super) fn decoder(&self) -> Decoder {
         // A request that can't be built fails every list, so its decoder is never used.
         let request = self.list_request(None).unwrap_or_default();
-        Decoder::new(&request.into_parts().0, self.is_metadata)
+        Decoder::new(&request.into_parts().0, self.is_metadata).skipping(self.delivery.unread)
     }
 
     /// Returns a revision that includes every write made before this call.

@@ -53,6 +53,7 @@ pub fn watch_slices(client: &Client, env: &Env) -> Informer<EndpointSlice> {
         view: None,
         is_paced: true,
         has_deltas: true,
+        unread: &[],
     };
     let api = Api::all(client.clone());
     let all = watcher::Config::default();

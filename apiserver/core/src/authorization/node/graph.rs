@@ -52,8 +52,8 @@ impl NodeGraph {
     pub fn upsert_pod(&mut self, pod: &Value) {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
         self.remove_pod(&key.0, &key.1);
-        let refs = PodRefs::read(pod);
-        if !refs.node.is_empty() {
+        if !Pod::new(pod).spec().node_name().is_empty() {
+            let refs = PodRefs::read(pod);
             self.by_node
                 .entry(refs.node.clone())
                 .or_default()

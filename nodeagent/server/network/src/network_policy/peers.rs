@@ -21,6 +21,7 @@ const DELIVERY: Delivery = Delivery {
     view: Some("pod-peers"),
     is_paced: true,
     has_deltas: false,
+    unread: &[],
 };
 
 /// Selects the pods that can be peers. A pod that has ended still reports the address that it has given up.

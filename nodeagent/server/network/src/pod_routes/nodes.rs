@@ -12,6 +12,7 @@ const DELIVERY: Delivery = Delivery {
     view: Some("node-routes"),
     is_paced: true,
     has_deltas: false,
+    unread: &[],
 };
 
 /// The label of simulated nodes. Their pods don't exist, so real machines have no routes to them.
