@@ -70,7 +70,7 @@ enum Benchmark {
     Scheduler(scheduler::Options),
     /// A whole control plane as it grows. The client plays the nodes.
     Cluster(cluster::Options),
-    /// The start and the idle cost of a local cluster with one node.
+    /// The start and the idle cost of a local cluster.
     Footprint(footprint::Options),
 }
 

@@ -1,8 +1,8 @@
-//! A local cluster with one node as a user sees it: through `trireme` and `kubectl`.
+//! A local cluster as a user sees it: through `trireme` and `kubectl`.
 
 use crate::bench::workers::Rows;
 use crate::client::Client;
-use crate::process::{Memory, children, cpu_seconds, memory_mib};
+use crate::process::{Memory, children, cpu_seconds, memory_mib, written_bytes};
 use crate::programs::{Programs, Setup};
 use crate::statistics::{figures, percentile_ms};
 use crate::status::Status;
@@ -24,6 +24,9 @@ pub struct Options {
     /// How long the cluster is idle after its pods were deleted. Memory is measured at the end.
     #[arg(long, default_value = "30")]
     idle_seconds: NonZeroU64,
+    /// Start three servers instead of one node.
+    #[arg(long)]
+    ha: bool,
 }
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
@@ -32,7 +35,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     };
     let profile = format!("bench-{:08x}", rand::random::<u32>());
     let cluster = World::reserve(binary, &profile).await?;
-    let mut rows = vec![("start".to_owned(), start(&cluster).await?)];
+    let mut rows = vec![("start".to_owned(), start(&cluster, options.ha).await?)];
     cluster.try_kubectl("delete pods,deployments --all").await?;
     until("the pods to end", async || {
         ensure!(
@@ -42,7 +45,17 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         Ok(())
     })
     .await?;
-    rows.extend(idle(&cluster, Duration::from_secs(options.idle_seconds.get())).await?);
+    let interval = Duration::from_secs(options.idle_seconds.get());
+    let (before, began) = (written_bytes(&cluster.state()), Instant::now());
+    rows.extend(idle(&cluster, interval).await?);
+    if let Some((before, after)) = before.zip(written_bytes(&cluster.state())) {
+        let members = if options.ha { 3.0 } else { 1.0 };
+        let daily = (after - before) / members * 86_400.0 / began.elapsed().as_secs_f64();
+        rows.push((
+            "a member".to_owned(),
+            figures([("written_gb_per_day", daily / 1e9)]),
+        ));
+    }
     Ok(rows)
 }
 
@@ -53,9 +66,9 @@ struct Usage {
     anonymous_mib: f64,
 }
 
-async fn start(cluster: &World) -> anyhow::Result<Figures> {
+async fn start(cluster: &World, is_ha: bool) -> anyhow::Result<Figures> {
     let started = Instant::now();
-    cluster.try_trireme("up").await?;
+    cluster.try_trireme(if is_ha { "up --ha" } else { "up" }).await?;
     let node_ready = started.elapsed();
     cluster
         .try_kubectl("create deployment hw --image=trireme/hello:1 --port=80")

@@ -53,7 +53,7 @@ fn missing_pods_are_created_in_one_batch_from_the_template() {
         panic!("a creation")
     };
     assert_eq!(
-        body.value,
+        *body.value,
         json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"generateName": "web-", "namespace": "default", "labels": {"app": "web"},
                 "ownerReferences": [owned_by("apps/v1", "ReplicaSet", "web")]},
