@@ -20,6 +20,9 @@ pub use envelope::{
     watch_frame,
 };
 
+/// Stands for a field set in [`Encoder::message_with_gaps`]. No JSON value begins like it.
+pub const GAP: &str = "#";
+
 /// Nesting limit of messages; the same as serde_json's limit for values.
 pub const MAX_DEPTH: usize = 128;
 

@@ -30,6 +30,11 @@ impl<T: Clone> SharedCall<T> {
     /// first polled. An earlier call could miss a change that the caller knows of. If a call is
     /// cancelled, a waiting caller runs its own.
     pub async fn run(&self, call: impl Future<Output = T>) -> T {
+        self.run_after(std::future::ready(()), call).await
+    }
+
+    /// Like [`Self::run`], but further callers can join until `gathered` is ready.
+    pub async fn run_after(&self, gathered: impl Future<Output = ()>, call: impl Future<Output = T>) -> T {
         let earlier = self.begun.load(Ordering::SeqCst);
         let mut results = self.last.subscribe();
         let mut locking = std::pin::pin!(self.turn.lock());
@@ -49,6 +54,7 @@ impl<T: Clone> SharedCall<T> {
                 Ok(()) = results.changed() => {}
             }
         }
+        gathered.await;
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let result = call.await;
         self.last.send_replace(Some((number, result.clone())));

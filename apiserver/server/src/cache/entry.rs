@@ -1,6 +1,7 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
 use super::json::{Form, Json, LARGE_BYTES};
+use super::message::Message;
 use super::messages::Slots;
 use super::pool::{Labels, Pool};
 use super::stored_bytes;
@@ -250,8 +251,9 @@ impl Entry {
         form: Form,
         revision: i64,
         encoder: &Encoder,
-    ) -> Result<Vec<u8>, ProtobufError> {
-        encoder.message_knowing(&self.json_as(form, revision), &self.source(form).field_sets())
+    ) -> Result<Message, ProtobufError> {
+        let (json, sets) = self.source(form).with_gaps(form, revision);
+        Message::transcode(encoder, &json, sets)
     }
 
     /// Passes the pieces of [`Self::json_as`] to `push`, without copying them.

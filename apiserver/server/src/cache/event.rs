@@ -168,12 +168,11 @@ impl Event {
         if let Some(frame) = shared.and_then(OnceLock::get) {
             return Ok(frame.clone());
         }
-        let message = messages.of(entry, form, self.revision, encoder)?;
-        let frame = watch_frame(
-            change.name(),
-            &[&encoder.opening(message.len()), &message, CLOSING],
-        )
-        .into();
+        let frame = messages.read(entry, form, self.revision, encoder, |message| {
+            let opening = encoder.opening(message.len());
+            let pieces = [&*opening].into_iter().chain(message.pieces()).chain([CLOSING]);
+            Bytes::from(watch_frame(change.name(), &Vec::from_iter(pieces)))
+        })?;
         Ok(match shared {
             Some(shared) => shared.get_or_init(|| frame).clone(),
             None => frame,

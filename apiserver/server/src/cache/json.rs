@@ -4,6 +4,7 @@ use super::pool::Pool;
 use apiserver_core::admission::TOKEN_VOLUME_PREFIX;
 use bytes::Bytes;
 use jsontree::{Map, Outline, Value};
+use kubeschema::protobuf::GAP;
 use kubeview::{Object, View};
 use std::ops::Range;
 
@@ -111,14 +112,30 @@ impl Json {
         !own.is_empty() && own == theirs
     }
 
-    /// The `fieldsV1` of `managedFields` that are pieces of their own.
-    pub(super) fn field_sets(&self) -> Vec<&[u8]> {
+    /// Like [`Self::joined`], with a [`GAP`] in place of each shared field set. Also returns those.
+    pub(super) fn with_gaps(&self, form: Form, revision: i64) -> (Vec<u8>, Vec<Bytes>) {
         let mut offset = 0;
         let in_metadata = self.parts.iter().take_while(|part| {
             offset += part.len();
             offset < self.metadata.end
         });
-        in_metadata.skip(1).step_by(2).map(|part| &**part).collect()
+        let mut shared = in_metadata.skip(1).step_by(2).peekable();
+        let size = form
+            .metadata_version
+            .map_or_else(|| self.len(), |_| self.metadata.len());
+        let (mut text, mut sets) = (Vec::with_capacity(size + 128), Vec::new());
+        self.write(form, revision, &mut |piece| {
+            if shared
+                .next_if(|set| set.as_ptr_range() == piece.as_ptr_range())
+                .is_some()
+            {
+                text.extend_from_slice(GAP.as_bytes());
+                sets.push(piece);
+            } else {
+                text.extend_from_slice(&piece);
+            }
+        });
+        (text, sets)
     }
 
     pub(super) fn len(&self) -> usize {

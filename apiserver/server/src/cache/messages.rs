@@ -3,8 +3,7 @@
 //!
 //! Metadata is transcoded sooner than new memory is mapped for it, so it is kept only from its second list on.
 
-use super::{Entry, Form};
-use bytes::Bytes;
+use super::{Entry, Form, Message};
 use kubeschema::protobuf::{Encoder, ProtobufError};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -21,7 +20,7 @@ const OVERHEAD_BYTES: usize = size_of::<Entry>() + 192;
 
 /// An entry's messages: that of the object, and that of its metadata.
 #[derive(Debug, Default)]
-pub(super) struct Slots(Mutex<Option<Box<[Option<Bytes>; 2]>>>, AtomicU8);
+pub(super) struct Slots(Mutex<Option<Box<[Option<Message>; 2]>>>, AtomicU8);
 
 impl Slots {
     /// Counts a read of the metadata. A list reads each item twice.
@@ -59,26 +58,15 @@ impl Messages {
         }
     }
 
-    /// Returns the message of `entry` in `form`, with `revision` as its resourceVersion. `encoder` is that of the
-    /// stored kind, or of `PartialObjectMetadata` if the form has only the metadata.
-    pub(crate) fn of(
-        &self,
-        entry: &Arc<Entry>,
-        form: Form,
-        revision: i64,
-        encoder: &Encoder,
-    ) -> Result<Bytes, ProtobufError> {
-        self.read(entry, form, revision, encoder, Bytes::clone)
-    }
-
-    /// Like [`Self::of`], but only lends the message, which saves counting references in a long list.
+    /// Calls `read` with the message of `entry` in `form`, with `revision` as its resourceVersion. `encoder` is
+    /// that of the stored kind, or of `PartialObjectMetadata` if the form has only the metadata.
     pub(crate) fn read<T>(
         &self,
         entry: &Arc<Entry>,
         form: Form,
         revision: i64,
         encoder: &Encoder,
-        read: impl FnOnce(&Bytes) -> T,
+        read: impl FnOnce(&Message) -> T,
     ) -> Result<T, ProtobufError> {
         let transcode = || entry.transcode(form, revision, encoder);
         // Only Trireme's own clients ask for less, and they read JSON. An entry without another holder isn't cached.
@@ -88,7 +76,7 @@ impl Messages {
             || Arc::strong_count(entry) == 1
             || form.metadata_version.is_some() && entry.messages.is_first_list()
         {
-            return Ok(read(&transcode()?.into()));
+            return Ok(read(&transcode()?));
         }
         let slot = usize::from(form.metadata_version.is_some());
         let (outcome, bytes) = {
@@ -97,8 +85,8 @@ impl Messages {
             if let Some(message) = place {
                 return Ok(read(message));
             }
-            let message = place.insert(transcode()?.into_boxed_slice().into());
-            (read(message), message.len() + OVERHEAD_BYTES)
+            let message = place.insert(transcode()?);
+            (read(message), message.own_bytes() + OVERHEAD_BYTES)
         };
         self.note(Kept {
             entry: Arc::downgrade(entry),
@@ -150,6 +138,19 @@ mod tests {
         Arc::new(Entry::decode("a".to_owned(), json.as_bytes(), 7, &decoding, None).expect("readable"))
     }
 
+    impl Messages {
+        fn of(
+            &self,
+            entry: &Arc<Entry>,
+            form: Form,
+            revision: i64,
+            encoder: &Encoder,
+        ) -> Option<bytes::Bytes> {
+            self.read(entry, form, revision, encoder, |message| message.whole().cloned())
+                .ok()?
+        }
+    }
+
     fn encoder() -> Encoder {
         Encoder::new(&GroupVersionKind::new("", "v1", "ConfigMap")).expect("built in")
     }
@@ -187,6 +188,46 @@ mod tests {
             reads.each_ref().map(|message| message.is_unique()),
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn shared_field_sets_give_the_same_bytes_as_the_whole_text() {
+        let decoding = Decoding::new(FieldRule::built_in("", "configmaps", true), None);
+        let metadata = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
+        // Lengths of one, two and three bytes precede these.
+        for lengths in [[1, 300, 1], [300, 300, 17_000], [1, 1, 1]] {
+            let managers = lengths.map(|length| {
+                format!(
+                    r#"{{"fieldsV1":{{"f:{}":{{}}}},"manager":"m"}}"#,
+                    "x".repeat(length)
+                )
+            });
+            let json = format!(
+                r#"{{"kind":"ConfigMap","apiVersion":"v1","metadata":{{"managedFields":[{}],"name":"a"}},"data":{{}}}}"#,
+                managers.join(",")
+            );
+            let entry = Entry::decode("a".to_owned(), json.as_bytes(), 7, &decoding, None).expect("readable");
+            for (metadata_version, omits_managed_fields, revision) in
+                [(None, false, 7), (None, true, 7), (Some("v1"), false, 12)]
+            {
+                let form = Form {
+                    metadata_version,
+                    omits_managed_fields,
+                    is_reduced: false,
+                };
+                let encoder =
+                    metadata_version.map_or_else(encoder, |_| Encoder::new(&metadata).expect("built in"));
+                let whole = encoder
+                    .message(&entry.json_as(form, revision))
+                    .expect("a message");
+                let message = entry.transcode(form, revision, &encoder).expect("a message");
+                assert_eq!(message.seal(&encoder), encoder.seal(&whole));
+                assert_eq!(
+                    message.whole().is_some(),
+                    omits_managed_fields || lengths == [1, 1, 1]
+                );
+            }
+        }
     }
 
     #[test]

@@ -185,7 +185,11 @@ impl StoreClient {
     /// Like [`Self::current_revision`], but concurrent calls share a request.
     /// So a call may take two round trips.
     pub(crate) async fn shared_revision(&self) -> Result<i64, StoreError> {
-        self.shared_revision.run(self.current_revision()).await
+        // Requests that have arrived meanwhile are read first, and join.
+        let gathered = tokio::task::yield_now();
+        self.shared_revision
+            .run_after(gathered, self.current_revision())
+            .await
     }
 
     /// Reads up to `limit` keys (0: all) in `[start, end)` at `revision` (0: the current one).

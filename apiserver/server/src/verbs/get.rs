@@ -26,7 +26,13 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     let missing = || ApiError::not_found(&resource.group_resource(), name);
     let key = resource.key(namespace, name);
     let plain = |entry: &Arc<Entry>| {
-        let message = |encoder: &Encoder| state.messages.of(entry, Form::default(), entry.revision, encoder);
+        let message = |encoder: &Encoder| {
+            state
+                .messages
+                .read(entry, Form::default(), entry.revision, encoder, |message| {
+                    message.seal(encoder)
+                })
+        };
         Ok(plain_response(
             call,
             resource,
@@ -100,19 +106,19 @@ pub(super) fn plain_response(
     resource: &Resource,
     code: StatusCode,
     json: impl FnOnce() -> Bytes,
-    message: impl FnOnce(&Encoder) -> Result<Bytes, ProtobufError>,
+    sealed: impl FnOnce(&Encoder) -> Result<Vec<u8>, ProtobufError>,
 ) -> Response {
     if call.accepted.encoding == Encoding::Protobuf
         && let Some(encoder) = encoder_of(resource, View::Object)
-        && let Ok(message) = message(&encoder)
+        && let Ok(sealed) = sealed(&encoder)
     {
-        return bytes_response(code, Encoding::Protobuf.media_type(), encoder.seal(&message));
+        return bytes_response(code, Encoding::Protobuf.media_type(), sealed);
     }
     bytes_response(code, Encoding::Json.media_type(), json())
 }
 
 /// Like [`plain_response`], for an object that isn't cached.
 pub(super) fn json_response(call: &Call, resource: &Resource, code: StatusCode, json: &Bytes) -> Response {
-    let message = |encoder: &Encoder| Ok(encoder.message(json)?.into());
+    let message = |encoder: &Encoder| Ok(encoder.seal(&encoder.message(json)?));
     plain_response(call, resource, code, || json.clone(), message)
 }

@@ -2,7 +2,7 @@
 //! meanwhile: the cache of messages has them, or they are transcoded again.
 
 use super::chunk::CHUNK_BYTES;
-use crate::cache::{Entry, Form, Messages};
+use crate::cache::{Entry, Form, Message, Messages};
 use bytes::Bytes;
 use kubeschema::protobuf::{CLOSING, Encoder, ProtobufError, open_item};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const COPIED_BYTES: usize = 32 << 10;
 pub(super) enum Part {
     /// An entry whose stored kind is that of the list's items.
     Stored(Arc<Entry>),
-    Message(Bytes),
+    Message(Message),
 }
 
 pub(super) struct ProtobufList {
@@ -40,7 +40,7 @@ impl ProtobufList {
 
     /// Adds an item, and returns its size.
     pub(super) fn push(&mut self, part: Part) -> Result<usize, ProtobufError> {
-        let size = self.read(&part, Bytes::len)?;
+        let size = self.read(&part, Message::len)?;
         self.opening.clear();
         open_item(&mut self.opening, size);
         self.length += self.opening.len() + size;
@@ -48,7 +48,7 @@ impl ProtobufList {
         Ok(size)
     }
 
-    fn read<T>(&self, part: &Part, read: impl FnOnce(&Bytes) -> T) -> Result<T, ProtobufError> {
+    fn read<T>(&self, part: &Part, read: impl FnOnce(&Message) -> T) -> Result<T, ProtobufError> {
         match part {
             Part::Stored(entry) => self
                 .messages
@@ -78,9 +78,12 @@ impl ProtobufList {
                 };
                 let copied = self.read(&part, |message| {
                     open_item(&mut chunk, message.len());
-                    match message.len() < COPIED_BYTES {
-                        true => chunk.extend_from_slice(message),
-                        false => large = Some(message.clone()),
+                    large = message
+                        .whole()
+                        .filter(|whole| whole.len() >= COPIED_BYTES)
+                        .cloned();
+                    if large.is_none() {
+                        message.pieces().for_each(|piece| chunk.extend_from_slice(piece));
                     }
                 });
                 copied.expect("the item was transcoded before");

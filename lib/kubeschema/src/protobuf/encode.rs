@@ -4,7 +4,8 @@
 //! and `null` in a list or a map is the zero value.
 
 use super::text::Text;
-use super::{MAX_DEPTH, ProtobufError, scalars, writer};
+use super::writer::Output;
+use super::{GAP, MAX_DEPTH, ProtobufError, scalars, writer};
 use crate::schema::{AnyKind, Scalar, Type, TypeDef, WireTarget};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,24 +26,26 @@ const WRONG: Failure = Failure::Value(None);
 pub(super) fn transcode(
     def: &'static TypeDef,
     json: &[u8],
-    field_sets: &[&[u8]],
-    out: &mut Vec<u8>,
+    out: &mut Output<'_>,
 ) -> std::result::Result<(), ProtobufError> {
-    message(def, &mut Text::new(json).knowing(field_sets), 0, out).map_err(|failure| match failure {
-        Failure::TooDeep => ProtobufError::TooDeep,
-        Failure::Value(None) => ProtobufError::Value {
-            field: def.name.to_string(),
-            expected: "an object".to_owned(),
-        },
-        Failure::Value(Some(field)) => ProtobufError::Value {
-            field: field.json.to_string(),
-            expected: crate::Schema {
-                table: crate::builtin(),
-                ty: &field.ty,
-            }
-            .go_type(),
-        },
-    })
+    let written = message(def, &mut Text::new(json), 0, out);
+    written
+        .and_then(|()| out.has_all_gaps().then_some(()).ok_or(WRONG))
+        .map_err(|failure| match failure {
+            Failure::TooDeep => ProtobufError::TooDeep,
+            Failure::Value(None) => ProtobufError::Value {
+                field: def.name.to_string(),
+                expected: "an object".to_owned(),
+            },
+            Failure::Value(Some(field)) => ProtobufError::Value {
+                field: field.json.to_string(),
+                expected: crate::Schema {
+                    table: crate::builtin(),
+                    ty: &field.ty,
+                }
+                .go_type(),
+            },
+        })
 }
 
 /// Calls `each` at every member or item between the brackets `open` and `close`.
@@ -66,7 +69,7 @@ fn sequence<'a>(
     }
 }
 
-fn message(def: &'static TypeDef, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
+fn message(def: &'static TypeDef, text: &mut Text<'_>, depth: usize, out: &mut Output<'_>) -> Result {
     if depth > MAX_DEPTH {
         return Err(Failure::TooDeep);
     }
@@ -96,7 +99,7 @@ fn message(def: &'static TypeDef, text: &mut Text<'_>, depth: usize, out: &mut V
     })
 }
 
-fn field(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
+fn field(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Output<'_>) -> Result {
     match ty {
         Type::List {
             item, wrapped: false, ..
@@ -111,7 +114,7 @@ fn field(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out:
     }
 }
 
-fn value(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
+fn value(ty: &'static Type, number: u32, text: &mut Text<'_>, depth: usize, out: &mut Output<'_>) -> Result {
     match ty {
         Type::Any(kind) => writer::message_field(out, number, |out| any(*kind, text, depth + 1, out)),
         _ if text.take_word("null") => {
@@ -140,7 +143,7 @@ fn nested(
     number: u32,
     text: &mut Text<'_>,
     depth: usize,
-    out: &mut Vec<u8>,
+    out: &mut Output<'_>,
 ) -> Result {
     writer::message_field(out, number, |out| match text.take_word("null") {
         true => Ok(()),
@@ -148,7 +151,7 @@ fn nested(
     })
 }
 
-fn scalar(kind: Scalar, number: u32, text: &mut Text<'_>, out: &mut Vec<u8>) -> Option<()> {
+fn scalar(kind: Scalar, number: u32, text: &mut Text<'_>, out: &mut Output<'_>) -> Option<()> {
     let is_string = text.peek() == Some(b'"');
     let token = if is_string {
         text.string()?
@@ -183,19 +186,20 @@ fn scalar(kind: Scalar, number: u32, text: &mut Text<'_>, out: &mut Vec<u8>) -> 
     Some(())
 }
 
-fn sub(out: &mut Vec<u8>, number: u32, body: impl FnOnce(&mut Vec<u8>) -> Option<()>) -> Option<()> {
+fn sub(out: &mut Output<'_>, number: u32, body: impl FnOnce(&mut Output<'_>) -> Option<()>) -> Option<()> {
     writer::message_field(out, number, |out| body(out).ok_or(())).ok()
 }
 
-fn any(kind: AnyKind, text: &mut Text<'_>, depth: usize, out: &mut Vec<u8>) -> Result {
-    let schema = |number: u32, text: &mut Text<'_>, out: &mut Vec<u8>| {
+fn any(kind: AnyKind, text: &mut Text<'_>, depth: usize, out: &mut Output<'_>) -> Result {
+    let schema = |number: u32, text: &mut Text<'_>, out: &mut Output<'_>| {
         let table = crate::builtin();
         let id = table.names.get("apiextensions.v1.JSONSchemaProps").ok_or(WRONG)?;
         nested(table.def(*id), number, text, depth, out)
     };
     match (kind, text.peek()) {
+        (AnyKind::FieldsV1, _) if text.take_word(GAP) => out.gap_field(1).ok_or(WRONG)?,
         // Nobody compares the bytes of field sets.
-        (AnyKind::FieldsV1, _) => writer::bytes_field(out, 1, text.known_or_raw().ok_or(WRONG)?),
+        (AnyKind::FieldsV1, _) => writer::bytes_field(out, 1, text.raw().ok_or(WRONG)?),
         (AnyKind::RawExtension | AnyKind::Json, _) => {
             let json = str::from_utf8(text.raw().ok_or(WRONG)?).map_err(|_| WRONG)?;
             writer::bytes_field(out, 1, crate::json::to_go_string(&json).as_bytes());

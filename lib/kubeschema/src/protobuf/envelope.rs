@@ -146,17 +146,22 @@ impl Encoder {
     /// # Errors
     /// When a value doesn't have the type of its field.
     pub fn message(&self, json: &[u8]) -> Result<Vec<u8>, ProtobufError> {
-        self.message_knowing(json, &[])
+        Ok(self.message_with_gaps(json, &[])?.0)
     }
 
-    /// Like [`Self::message`], but faster if `field_sets` has the texts of the object's `fieldsV1`, in their order.
+    /// Like [`Self::message`], for a text with a [`GAP`](super::GAP) in place of each of some `fieldsV1`, which have
+    /// these `lengths`. The message lacks them too. Also returns where each belongs in it.
     ///
     /// # Errors
-    /// When a value doesn't have the type of its field.
-    pub fn message_knowing(&self, json: &[u8], field_sets: &[&[u8]]) -> Result<Vec<u8>, ProtobufError> {
-        let mut message = Vec::with_capacity(json.len());
-        encoding::transcode(self.def, json, field_sets, &mut message)?;
-        Ok(message)
+    /// When a value doesn't have the type of its field, or the text has another number of gaps.
+    pub fn message_with_gaps(
+        &self,
+        json: &[u8],
+        lengths: &[usize],
+    ) -> Result<(Vec<u8>, Vec<usize>), ProtobufError> {
+        let mut message = writer::Output::new(json.len(), lengths);
+        encoding::transcode(self.def, json, &mut message)?;
+        Ok((message.bytes, message.gaps))
     }
 
     /// Returns what precedes a message of `length` bytes in its envelope. [`CLOSING`] follows it.

@@ -6,31 +6,11 @@ use std::borrow::Cow;
 #[derive(Clone, Copy)]
 pub(super) struct Text<'a> {
     rest: &'a [u8],
-    /// Whole objects that are expected in the text, in this order.
-    known: &'a [&'a [u8]],
 }
 
 impl<'a> Text<'a> {
     pub(super) fn new(json: &'a [u8]) -> Self {
-        Self {
-            rest: json,
-            known: &[],
-        }
-    }
-
-    pub(super) fn knowing(self, known: &'a [&'a [u8]]) -> Self {
-        Self { known, ..self }
-    }
-
-    /// Like [`Self::raw`], but doesn't scan the next known object.
-    pub(super) fn known_or_raw(&mut self) -> Option<&'a [u8]> {
-        if let [next, later @ ..] = self.known
-            && let Some(rest) = self.rest.strip_prefix(*next)
-        {
-            (self.rest, self.known) = (rest, later);
-            return Some(next);
-        }
-        self.raw()
+        Self { rest: json }
     }
 
     #[inline]
@@ -142,16 +122,6 @@ mod tests {
         for broken in ["", ",", r#"{"a":1"#, r#""a\"#, r#"["a]"#] {
             assert_eq!(Text::new(broken.as_bytes()).raw(), None, "{broken}");
         }
-    }
-
-    #[test]
-    fn a_known_object_is_taken_only_where_it_stands() {
-        let mut text = Text::new(br#"{"a":{}},{"b":{}},{"c":{}}"#).knowing(&[br#"{"b":{}}"#]);
-        for expected in [r#"{"a":{}}"#, r#"{"b":{}}"#, r#"{"c":{}}"#] {
-            assert_eq!(text.known_or_raw(), Some(expected.as_bytes()));
-            text.take(b',');
-        }
-        assert!(text.known.is_empty());
     }
 
     #[test]

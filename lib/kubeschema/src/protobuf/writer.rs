@@ -1,8 +1,54 @@
 //! Writes protobuf tags and values.
 
+use std::ops::{Deref, DerefMut};
+
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
 const DELIMITED: u64 = 2;
+
+/// A message's bytes, without some values that the caller inserts later.
+pub(super) struct Output<'a> {
+    pub bytes: Vec<u8>,
+    /// Where those values belong in `bytes`.
+    pub gaps: Vec<usize>,
+    /// Their lengths.
+    lengths: &'a [usize],
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(capacity: usize, lengths: &'a [usize]) -> Self {
+        Self {
+            bytes: Vec::with_capacity(capacity),
+            gaps: Vec::new(),
+            lengths,
+        }
+    }
+
+    /// Writes what precedes the next of those values. Returns `None` if there is none.
+    pub(super) fn gap_field(&mut self, number: u32) -> Option<()> {
+        opening(&mut self.bytes, number, *self.lengths.get(self.gaps.len())?);
+        self.gaps.push(self.bytes.len());
+        Some(())
+    }
+
+    pub(super) fn has_all_gaps(&self) -> bool {
+        self.gaps.len() == self.lengths.len()
+    }
+}
+
+impl Deref for Output<'_> {
+    type Target = Vec<u8>;
+
+    fn deref(&self) -> &Vec<u8> {
+        &self.bytes
+    }
+}
+
+impl DerefMut for Output<'_> {
+    fn deref_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+}
 
 #[inline]
 fn varint(out: &mut Vec<u8>, mut value: u64) {
@@ -44,22 +90,27 @@ pub(super) fn bytes_field(out: &mut Vec<u8>, number: u32, value: &[u8]) {
 
 /// Writes a nested message in place, after one byte for its length. A longer length moves the message.
 #[inline]
-pub(super) fn message_field<E>(
-    out: &mut Vec<u8>,
+pub(super) fn message_field<'a, E>(
+    out: &mut Output<'a>,
     number: u32,
-    body: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    body: impl FnOnce(&mut Output<'a>) -> Result<(), E>,
 ) -> Result<(), E> {
     opening(out, number, 0);
-    let start = out.len();
+    let (start, first_gap) = (out.len(), out.gaps.len());
     body(out)?;
-    match out.len() - start {
+    let omitted: usize = out.lengths[first_gap..out.gaps.len()].iter().sum();
+    match out.len() - start + omitted {
         length @ ..0x80 => out[start - 1] = length as u8,
-        length => insert_length(out, start, length),
+        length => {
+            let shift = insert_length(out, start, length);
+            out.gaps[first_gap..].iter_mut().for_each(|gap| *gap += shift);
+        }
     }
     Ok(())
 }
 
-fn insert_length(out: &mut Vec<u8>, start: usize, length: usize) {
+/// Returns how far the message has moved.
+fn insert_length(out: &mut Vec<u8>, start: usize, length: usize) -> usize {
     let end = out.len();
     varint(out, length as u64);
     let size = out.len() - end;
@@ -68,4 +119,5 @@ fn insert_length(out: &mut Vec<u8>, start: usize, length: usize) {
     out.copy_within(start..end, start - 1 + size);
     out[start - 1..][..size].copy_from_slice(&prefix[..size]);
     out.pop();
+    size - 1
 }
