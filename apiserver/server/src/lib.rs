@@ -43,6 +43,7 @@ mod custom;
 mod dangling_schemas;
 mod diagnosis;
 mod discovery;
+mod drafts;
 mod escalation;
 mod faults;
 mod flow_control;

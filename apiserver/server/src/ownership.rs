@@ -20,6 +20,8 @@ pub(crate) enum Ownership {
     Request(Blanks),
     /// `managedFields` are left as they are, for example because server-side apply has computed them.
     Done,
+    /// The object is a [draft](crate::drafts), which has its defaults and its owner.
+    Drafted,
 }
 
 impl Ownership {

@@ -21,6 +21,7 @@ use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
 use crate::cache::{Accounting, Caches, Decoding, Messages, WatchCache};
 use crate::config::{ApiServerConfig, Budgets};
+use crate::drafts::Drafts;
 use crate::metrics::{IssuanceCounts, PodSecurityCounts};
 use crate::revocation::Revocations;
 use crate::store::{EventLeases, StoreClient};
@@ -55,6 +56,7 @@ pub(crate) struct State {
     pub store: Arc<StoreClient>,
     pub caches: Arc<Caches>,
     pub messages: Arc<Messages>,
+    pub drafts: Drafts,
     pub budget: Option<Arc<Budget>>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
@@ -120,6 +122,7 @@ impl State {
             .map_or(u64::MAX, |budget| budget.settings().memory_bytes);
         Self {
             messages: Arc::new(Messages::new(memory_bytes)),
+            drafts: Drafts::default(),
             budget,
             caches: Arc::new(Caches::new(
                 Arc::clone(&store),

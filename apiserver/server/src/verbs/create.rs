@@ -1,11 +1,12 @@
 //! Creates an object (POST).
 
-use super::write::{check, mutate};
+use super::write::{check, draft, mutate};
 use super::written::{Pending, Written, add_defaults};
 use crate::call::Call;
+use crate::drafts;
 use crate::http::Response;
 use crate::objects::{parse, to_served_version, to_storage};
-use crate::ownership::Ownership;
+use crate::ownership::{Next, Ownership};
 use crate::services;
 use crate::state::State;
 use crate::store::{Put, StoreError, Stored};
@@ -26,20 +27,49 @@ pub(crate) async fn create(
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
-    let (object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
     let mut writer = Writer::from_call(call, &options);
+    let Next { object, ownership } = decode(state, resource, call, &mut writer, &options)?;
     let namespace = call.info.namespace.clone();
-    let created = create_object(
-        state,
-        resource,
-        &mut writer,
-        &namespace,
-        object,
-        Ownership::Request(blanks),
-    )
-    .await;
+    let created = create_object(state, resource, &mut writer, &namespace, object, ownership).await;
     call.warnings.append(&mut writer.warnings);
     created?.respond(call, resource, StatusCode::CREATED)
+}
+
+/// Returns the object of a request. A pod with a generated name becomes a [draft](drafts).
+fn decode(
+    state: &State,
+    resource: &Resource,
+    call: &mut Call,
+    writer: &mut Writer,
+    options: &WriteOptions,
+) -> Result<Next, ApiError> {
+    let drafted = |object| Next {
+        object,
+        ownership: Ownership::Drafted,
+    };
+    let request = (resource.kind == "Pod" && !resource.custom).then(|| drafts::Request {
+        second: writer.now.as_second(),
+        body: call.body.clone(),
+        namespace: call.info.namespace.clone(),
+        query: call.query().to_owned(),
+        content_type: call.content_type(),
+        manager: writer.manager.clone(),
+    });
+    if let Some(object) = request.as_ref().and_then(|request| state.drafts.get(request)) {
+        return Ok(drafted(object));
+    }
+    let (mut object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
+    let ownership = Ownership::Request(blanks);
+    let Some(request) = request.filter(|_| tree::name(&object).is_empty()) else {
+        return Ok(Next { object, ownership });
+    };
+    metadata::clear_system_fields(&mut object, resource, &request.namespace)?;
+    draft(resource, writer, &mut object, None, &ownership);
+    // A draft has no warnings to repeat.
+    if call.warnings.is_empty() && writer.warnings.is_empty() {
+        state.drafts.insert(request, &object);
+    }
+    Ok(drafted(object))
 }
 
 /// Defaults, admits, validates and stores a new object.

@@ -244,17 +244,17 @@ async fn prepare(
     Ok((new, reserved))
 }
 
-/// Defaults an object, records its writer as the owner of the changed fields, and runs mutating
-/// admission. As upstream, the strategy comes afterwards, so that it sees what admission has
-/// changed. Nobody owns what these two add.
-pub(super) async fn mutate(
-    state: &State,
+/// Defaults an object, and records its writer as the owner of the changed fields.
+pub(super) fn draft(
     resource: &Resource,
     writer: &mut Writer,
     new: &mut Value,
     old: Option<&Value>,
     ownership: &Ownership,
-) -> Result<(), ApiError> {
+) {
+    if matches!(ownership, Ownership::Drafted) {
+        return;
+    }
     if resource.custom {
         writer.whole_floats = WholeFloats::find(new);
     }
@@ -270,8 +270,21 @@ pub(super) async fn mutate(
     match ownership {
         Ownership::Update => crate::ownership::request(new, old, &Default::default(), resource, writer),
         Ownership::Request(blanks) => crate::ownership::request(new, old, blanks, resource, writer),
-        Ownership::Done => {}
+        Ownership::Done | Ownership::Drafted => {}
     }
+}
+
+/// Makes a [`draft`], and runs mutating admission. As upstream, the strategy comes afterwards, so that it sees
+/// what admission has changed. Nobody owns what these two add.
+pub(super) async fn mutate(
+    state: &State,
+    resource: &Resource,
+    writer: &mut Writer,
+    new: &mut Value,
+    old: Option<&Value>,
+    ownership: &Ownership,
+) -> Result<(), ApiError> {
+    draft(resource, writer, new, old, ownership);
     let operation = if old.is_some() {
         Operation::Update
     } else {

@@ -358,3 +358,39 @@ async fn websockets_are_translated_only_for_nodes_that_lack_them() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn equal_requests_create_pods_with_their_own_names_owners_and_admission() {
+    let cluster = Cluster::start().await;
+    with_accounts(&cluster).await;
+    let client = cluster.client();
+    let mut replica = pod("");
+    replica["metadata"]["generateName"] = json!("web-");
+    let mut seen = std::collections::BTreeSet::new();
+    for manager in ["a", "a", "b", "a"] {
+        let created = client
+            .create(&format!("{PODS}?fieldManager={manager}"), replica.clone())
+            .await;
+        let (metadata, spec) = (&created["metadata"], &created["spec"]);
+        assert_eq!(metadata["managedFields"][0]["manager"], manager);
+        assert_eq!(
+            metadata["managedFields"][0]["time"],
+            metadata["creationTimestamp"]
+        );
+        assert_eq!(spec["restartPolicy"], "Always");
+        assert_eq!(spec["volumes"].as_array().map(Vec::len), Some(1));
+        for own in [&metadata["name"], &metadata["uid"], &spec["volumes"][0]["name"]] {
+            assert!(seen.insert(own.to_string()), "{own}");
+        }
+    }
+    let elsewhere = "/api/v1/namespaces/absent/pods?fieldManager=a";
+    assert_eq!(client.post(elsewhere, replica.clone()).await.0, 404);
+    replica["spec"]["unknown"] = json!(1);
+    for _ in 0..2 {
+        let json = [("content-type", "application/json")];
+        let (status, headers, _) = client
+            .send(Method::POST, PODS, &json, replica.to_string().into())
+            .await;
+        assert!(status == StatusCode::CREATED && headers.contains_key("warning"));
+    }
+}
