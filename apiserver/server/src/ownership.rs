@@ -71,15 +71,17 @@ pub(crate) fn apply(
         }
         _ => decoded.value,
     };
+    let merged = with_writer(resource, writer, |who| {
+        apply::apply(resource.schema(), current, &config, who, force, warnings)
+    })?;
+    // A null is merged into a map or a list that has content, so only one that remains is refused upstream.
     let version = resource.defined_by.as_ref();
-    if let Some(path) = version.and_then(|version| version.pruned_null(&config)) {
+    if let Some(path) = version.and_then(|version| version.pruned_null(&merged)) {
         warnings.push(format!(
             "{path} isn't nullable, so null removes it; Kubernetes refuses such an apply"
         ));
     }
-    with_writer(resource, writer, |who| {
-        apply::apply(resource.schema(), current, &config, who, force, warnings)
-    })
+    Ok(merged)
 }
 
 /// Applies a configuration of the server's own, and takes over conflicting fields.

@@ -461,3 +461,26 @@ async fn a_crd_replaces_no_built_in_definition_of_openapi() {
         .await;
     assert!(String::from_utf8_lossy(&encoded).contains("- group: core.api.k8s.io\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_apply_warns_of_a_null_only_where_upstream_refuses_it() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, crd("toys", "Toy")).await;
+    let path = format!("{TOYS}/a?fieldManager=me");
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    for (spec, warns) in [
+        (json!({"size": 1}), false),
+        (json!({"size": null}), true),
+        (json!({"size": 2}), false),
+    ] {
+        let body = toy("a", spec.clone()).to_string().into();
+        let (_, headers, _) = client.send(Method::PATCH, &path, &apply, body).await;
+        let warning = headers.get("warning").and_then(|text| text.to_str().ok());
+        assert_eq!(
+            warning.is_some_and(|text| text.contains("spec.size")),
+            warns,
+            "{spec}"
+        );
+    }
+}

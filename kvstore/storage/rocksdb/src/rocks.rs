@@ -33,8 +33,8 @@ use rocksdb::{
 use self_cell::self_cell;
 use side::Side;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 
 /// The key of the record that says which of the two sets of column families holds the state.
 /// A missing record means the first set. The record isn't part of a snapshot.
@@ -64,6 +64,7 @@ pub struct RocksEngine {
     /// Whether a flush that [`Engine::start_flush`] began is running.
     flushing: AtomicBool,
     is_writable: bool,
+    marked: Once,
     /// Whether all blocks were read before the database was opened.
     is_scrubbed: bool,
     /// The last field, so that it is released after the database has closed.
@@ -216,12 +217,14 @@ impl RocksEngine {
     fn poison(&self, operation: &'static str, reason: &str) {
         tracing::error!(operation, reason, "disk failure; stopping the store");
         // The mark comes first, because the process may end as soon as the failure is known.
-        if self.is_writable && self.poison.lock().is_none() {
+        self.marked.call_once(|| {
             let mark = self.db.path().join(FAILED);
-            if let Err(error) = disk::write(&mark, format!("{reason}\n").as_bytes(), 0o600) {
+            if self.is_writable
+                && let Err(error) = disk::write(&mark, format!("{reason}\n").as_bytes(), 0o600)
+            {
                 tracing::warn!(path = %mark.display(), %error, "failed to mark the store for a full check");
             }
-        }
+        });
         self.poison.lock().get_or_insert_with(|| reason.to_owned());
     }
 

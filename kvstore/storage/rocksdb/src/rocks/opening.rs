@@ -23,8 +23,8 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Once};
 
 /// The key that holds the path of the Raft log, if the log is outside the data directory.
 const LOG_DIR_KEY: &[u8] = b"log_folder";
@@ -301,6 +301,7 @@ impl LockedStore {
             write_buffers: self.sizes.write_buffers as u64,
             flushing: AtomicBool::new(false),
             is_writable: access != Access::Read,
+            marked: Once::new(),
             is_scrubbed: self.is_scrubbed,
             _lock: Arc::clone(&self.lock),
         };
