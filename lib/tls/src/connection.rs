@@ -1,6 +1,6 @@
 //! Both ends of a TLS connection over any byte stream.
 
-use super::adapted::readable;
+use super::adapted::key_holder;
 use super::check::{ClientCheck, Conditions, DeferredClientCheck, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
@@ -278,7 +278,7 @@ impl ServerTls {
 /// Parses the certificate chain and the key, and checks that they match.
 fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let (chain, key) = parse(identity)?;
-    let mut certified = CertifiedKey::from_der(chain.iter().map(readable).collect(), key, provider)?;
+    let mut certified = CertifiedKey::from_der(chain.iter().map(key_holder).collect(), key, provider)?;
     certified.cert = chain;
     Ok(Arc::new(SingleCertAndKey::from(certified)))
 }
