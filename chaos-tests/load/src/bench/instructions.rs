@@ -74,13 +74,13 @@ const REQUESTS: [(Request, &str, f64); 13] = [
     (Request::AddLabel, "add-label", 0.83),
     (Request::Get, "get", 0.35),
     (Request::CreateEmpty, "create-empty", 0.43),
-    (Request::GetProtobuf, "get-protobuf", 0.55),
+    (Request::GetProtobuf, "get-protobuf", 0.5),
     (Request::List(PROTOBUF), "list-protobuf", 0.96),
     (Request::List(METADATA), "list-metadata", 0.8),
     (Request::List(TABLE), "list-table", 2.42),
-    (Request::Apply(1), "apply-new", 1.8),
-    (Request::Apply(1), "apply-unchanged", 2.22),
-    (Request::Apply(2), "apply-one-field", 2.49),
+    (Request::Apply(1), "apply-new", 1.57),
+    (Request::Apply(1), "apply-unchanged", 1.26),
+    (Request::Apply(2), "apply-one-field", 1.61),
 ];
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
