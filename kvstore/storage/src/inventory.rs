@@ -69,7 +69,7 @@ pub fn is_store_entry(name: &OsStr) -> bool {
 }
 
 /// Whether `dir` has any file of a store, which may be damaged. A directory that can't be read may have one.
-/// An interrupted creation doesn't count.
+/// An interrupted creation doesn't count. Nor does [`FAILED`], which stays when an earlier release removes a store.
 pub fn holds_store(dir: &Path) -> bool {
     let Ok(files) = store_files(dir) else {
         return true;
@@ -84,7 +84,8 @@ pub fn holds_store(dir: &Path) -> bool {
         };
         return count("sst") > 1 || count("raft") > 0 || dir.join(LOG_NEWEST).exists();
     }
-    !files.is_empty() || dir.join(UNFINISHED_RESTORE).exists()
+    let is_mark = |file: &PathBuf| file.file_name().map(final_name) == Some(FAILED);
+    !files.iter().all(is_mark) || dir.join(UNFINISHED_RESTORE).exists()
 }
 
 /// Whether `dir` has the mark of a creation. It is written only where no file has one of a store's names.

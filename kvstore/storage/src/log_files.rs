@@ -4,6 +4,10 @@
 //! time if it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer
 //! needed is reused as the next one instead of being removed.
 //!
+//! The first write to an allocated block still changes the file's metadata, so its sync also commits the file
+//! system's journal. That costs more than a small write itself. So small writes to a new file fill the next
+//! blocks with zeros, which those blocks read as anyway.
+//!
 //! A file with a second name, as in a copy made with `cp -l`, is replaced and not overwritten.
 //! Links aren't followed.
 
@@ -14,6 +18,7 @@ use rustix::fs::{FallocateFlags, OFlags};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,6 +84,10 @@ pub trait LogFiles: Send + Sync + 'static {
 /// The size of a log file. It is large enough that new files are rare, and small enough for a
 /// cluster on a laptop.
 const FILE_SIZE: u64 = 8 << 20;
+/// A small write fills a new file up to a multiple of this size.
+const FILL_BYTES: u64 = 64 << 10;
+/// Beside a larger write, the journal's commit is small.
+const SMALL_WRITE_BYTES: usize = 8 << 10;
 
 /// The files of the Raft log in a directory of the file system.
 pub struct LogDir {
@@ -89,6 +98,13 @@ pub struct LogDir {
     room: Option<Arc<Room>>,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
     end_note: Mutex<Option<File>>,
+    unwritten: Mutex<Option<Unwritten>>,
+}
+
+/// The end of the newest file that has never been written.
+struct Unwritten {
+    number: u64,
+    range: Range<u64>,
 }
 
 impl LogDir {
@@ -100,6 +116,7 @@ impl LogDir {
             room: None,
             open: Mutex::default(),
             end_note: Mutex::default(),
+            unwritten: Mutex::default(),
         }
     }
 
@@ -161,6 +178,21 @@ impl LogDir {
         )
     }
 
+    /// Records a write, and returns what to fill with zeros after it.
+    fn to_fill(&self, number: u64, offset: u64, length: usize) -> Option<Range<u64>> {
+        let mut unwritten = self.unwritten.lock();
+        let range = &mut unwritten.as_mut().filter(|file| file.number == number)?.range;
+        let end = offset + length as u64;
+        if end <= range.start {
+            return None;
+        }
+        range.start = match length <= SMALL_WRITE_BYTES {
+            true => end.next_multiple_of(FILL_BYTES).min(range.end).max(end),
+            false => end,
+        };
+        Some(end..range.start).filter(|zeros| !zeros.is_empty())
+    }
+
     fn write_end_note(&self, note: &[u8]) -> io::Result<()> {
         let mut slot = self.end_note.lock();
         let file = match &mut *slot {
@@ -199,7 +231,12 @@ impl LogFiles for LogDir {
             None => {}
         }
         let file = self.allocating(|| self.options().create(true).truncate(false).open(&path))?;
-        if file.metadata()?.len() < size {
+        let length = file.metadata()?.len();
+        *self.unwritten.lock() = (length < size).then_some(Unwritten {
+            number,
+            range: length..size,
+        });
+        if length < size {
             self.allocating(
                 || match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
                     // Some file systems can't preallocate space. The log works without it.
@@ -229,7 +266,12 @@ impl LogFiles for LogDir {
 
     fn write(&self, number: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let file = self.file(number)?;
-        self.allocating(|| file.write_all_at(bytes, offset))
+        self.allocating(|| file.write_all_at(bytes, offset))?;
+        if let Some(zeros) = self.to_fill(number, offset, bytes.len()) {
+            let bytes = vec![0; (zeros.end - zeros.start) as usize];
+            self.allocating(|| file.write_all_at(&bytes, zeros.start))?;
+        }
+        Ok(())
     }
 
     fn sync(&self, number: u64) -> io::Result<()> {
@@ -319,4 +361,46 @@ pub fn files_in(dir: &Path) -> io::Result<Vec<(u64, u64)>> {
     }
     files.sort_unstable();
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, FILL_BYTES, LogDir, LogFiles as _, Room, SMALL_WRITE_BYTES};
+    use proptest::prelude::*;
+
+    fn open(dir: &tempfile::TempDir) -> LogDir {
+        LogDir::open(dir.path().join("raft"), dir.path(), Arc::new(Room::new(dir.path()))).unwrap()
+    }
+
+    #[test]
+    fn only_small_writes_to_new_blocks_fill_ahead() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(&dir);
+        let size = 2 * FILL_BYTES - 5;
+        log.create(1, size, None).unwrap();
+        assert_eq!(log.to_fill(1, 0, 10), Some(10..FILL_BYTES));
+        assert_eq!(log.to_fill(1, 10, 10), None);
+        assert_eq!(log.to_fill(1, FILL_BYTES, SMALL_WRITE_BYTES + 1), None);
+        assert_eq!(log.to_fill(1, size - 20, 10), Some(size - 10..size));
+        log.create(2, size, Some(1)).unwrap();
+        assert_eq!(log.to_fill(2, 0, 10), None, "a reused file");
+        assert_eq!(open(&dir).to_fill(2, 0, 10), None, "a file of an earlier run");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn zeros_overwrite_nothing(writes in prop::collection::vec((0..190_000_usize, 1..10_000_usize), 1..40)) {
+            let dir = tempfile::tempdir().unwrap();
+            let log = open(&dir);
+            let mut expected = vec![0; 200_000];
+            log.create(1, 200_000, None).unwrap();
+            for (byte, (offset, length)) in (1..).zip(writes) {
+                expected[offset..offset + length].fill(byte);
+                log.write(1, offset as u64, &vec![byte; length]).unwrap();
+            }
+            prop_assert!(std::fs::read(log.path_of(1)).unwrap() == expected);
+        }
+    }
 }

@@ -231,7 +231,12 @@ impl RocksEngine {
     /// Poisons the engine after a failed read, because any other data may be missing too.
     fn unreadable(&self, error: &rocksdb::Error) -> ReadError {
         let reason = error.to_string();
-        self.poison("read the state", &reason);
+        match error.kind() {
+            ErrorKind::Corruption => {
+                self.poison("read the state", &StorageError::Damaged(reason.clone()).to_string());
+            }
+            _ => self.poison("read the state", &reason),
+        }
         ReadError::Io(reason)
     }
 }

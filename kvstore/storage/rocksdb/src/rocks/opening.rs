@@ -129,7 +129,11 @@ impl LockedStore {
         }
         let dir = self.log.clone().unwrap_or_else(|| self.path.join(LOG_DIR));
         let log = LogDir::open(dir.clone(), &self.path, Arc::clone(&self.room));
-        disk::remove_file(&self.path.join(FAILED)).map_err(&failed)?;
+        // A mark that stays only makes each start verify everything.
+        let mark = self.path.join(FAILED);
+        if let Err(error) = disk::remove_file(&mark) {
+            tracing::warn!(path = %mark.display(), %error, "failed to remove the mark of an earlier failure");
+        }
         let engine = self.engine(db, log.map_err(failed_to_open(&dir))?, Access::Write)?;
         // A crash may have left part of a snapshot.
         engine.clear_stage()?;
@@ -223,7 +227,8 @@ impl LockedStore {
         }
         self.recorded.outside = record(LOG_DIR_KEY)?.map(|path| OsString::from_vec(path).into());
         // Without the mark, a damaged member would serve for a while after each start, and then stop again.
-        let has_failed = !matches!(self.path.join(FAILED).try_exists(), Ok(false));
+        let mark = self.path.join(FAILED).symlink_metadata();
+        let has_failed = !mark.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         self.is_scrubbed =
             depth == Depth::Whole || has_failed || total(&db, TABLE_BYTES) <= SMALL_STORE_BYTES;
         if self.is_scrubbed {

@@ -139,7 +139,8 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
         }
     }
     assert!(failures > 0);
-    assert!(matches!(engine.failure(), Some(StorageError::Poisoned(_))));
+    let failure = engine.failure().expect("a failure").to_string();
+    assert!(failure.contains("restore a backup"), "{failure}");
     assert!(matches!(
         engine.write(&Batch::default()),
         Err(StorageError::Poisoned(_))
