@@ -1,4 +1,4 @@
-//! Finds the commit that is built, and passes it to the binary's crate.
+//! Finds the commit that is built, and passes it to the binary's crate. Also links `lib/memcmp` in.
 //!
 //! `git archive` writes the commit into the file `COMMIT`, so a tarball knows it too.
 //! Uncommitted changes aren't noticed.
@@ -11,6 +11,7 @@ const DIGITS: usize = 8;
 const DAY: u64 = 24 * 3600;
 
 fn main() {
+    println!("cargo::rustc-link-arg-bins=-Wl,--wrap=memcmp,--wrap=bcmp");
     println!("cargo::rerun-if-changed=COMMIT");
     let archived = std::fs::read_to_string("COMMIT")
         .ok()

@@ -12,6 +12,7 @@ mod version;
 use clap::FromArgMatches as _;
 use cli::{Cli, Command};
 use connection::ChosenCluster;
+use memcmp as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_client::advice;

@@ -385,6 +385,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("ioctls", &[]),
+    ("memcmp", &[]),
 ];
 /// A crate that may use `support` may use these too.
 const WITH_SUPPORT: &[&str] = &["trireme-tls", "trireme-grpc", "trireme-telemetry"];

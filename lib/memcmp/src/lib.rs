@@ -1,0 +1,35 @@
+//! Keeps comparisons of empty strings out of the C library.
+//!
+//! An empty `String` points to an unmapped address. With AVX-512, glibc's `memcmp` reads from there with an
+//! empty mask, and the processor needs about a hundred times as long as usual to suppress the fault.
+//! Kubernetes is full of empty strings, such as the core group and the namespace of a ClusterRole, and
+//! many are keys of maps.
+//!
+//! `deploy/build.rs` has the linker send all calls of `memcmp` and `bcmp` here, also those of libraries.
+
+#![no_std]
+
+use core::ffi::{c_int, c_void};
+
+unsafe extern "C" {
+    fn __real_memcmp(left: *const c_void, right: *const c_void, length: usize) -> c_int;
+}
+
+/// # Safety
+/// Both pointers must be valid for reading `length` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn __wrap_memcmp(left: *const c_void, right: *const c_void, length: usize) -> c_int {
+    if length == 0 {
+        return 0;
+    }
+    // SAFETY: the caller has promised what `memcmp` requires.
+    unsafe { __real_memcmp(left, right, length) }
+}
+
+/// # Safety
+/// Both pointers must be valid for reading `length` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn __wrap_bcmp(left: *const c_void, right: *const c_void, length: usize) -> c_int {
+    // SAFETY: the requirements are the same.
+    unsafe { __wrap_memcmp(left, right, length) }
+}
