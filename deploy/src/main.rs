@@ -12,7 +12,6 @@ mod version;
 use clap::FromArgMatches as _;
 use cli::{Cli, Command};
 use connection::ChosenCluster;
-use memcmp as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_client::advice;
@@ -25,13 +24,11 @@ use trireme_local::{choice, commands, minikube, sandbox};
 use trireme_machines::cli::Target;
 use trireme_machines::commands::doctor;
 use trireme_machines::{bootstrap, daemon, foreground};
+use trireme_memory as _;
 use trireme_roles::{member, simulated_nodes};
 
 /// Under this name, for example through a link, the binary runs a store member as a replacement for etcd.
 const ETCD: &str = "etcd";
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     trireme_host::version::set(version::VERSION);

@@ -385,7 +385,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("ioctls", &[]),
-    ("memcmp", &[]),
+    ("trireme-memory", &[]),
 ];
 /// A crate that may use `support` may use these too.
 const WITH_SUPPORT: &[&str] = &["trireme-tls", "trireme-grpc", "trireme-telemetry"];

@@ -18,6 +18,7 @@ type Package = (&'static str, &'static str);
 const FOR_BUILDS: &[Package] = &[
     ("g++", "compiles RocksDB"),
     ("libclang-dev", "generates RocksDB's bindings"),
+    ("make", "builds jemalloc"),
 ];
 const FOR_CLUSTERS: &[Package] = &[
     ("containerd", "runs containers"),

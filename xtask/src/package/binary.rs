@@ -6,6 +6,10 @@ use crate::{rocksdb, shell};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// With full RELRO, rustc calls other crates' functions through the GOT. Without it, the calls are direct,
+/// and the linker's flag still makes the GOT read-only.
+const DIRECT_CALLS: &str = r#"build.rustflags=["-Crelro-level=partial", "-Clink-arg=-Wl,-z,now"]"#;
+
 /// Builds the binary that packages contain, and returns its path.
 ///
 /// # Errors
@@ -32,13 +36,14 @@ pub fn build_program(
     build.env("CARGO_TARGET_DIR", &built);
     build.env("CARGO_BUILD_BUILD_DIR", &built);
     build.env("ROCKSDB_LIB_DIR", library);
-    // mimalloc embeds its build time. Use a constant instead of the commit time, because cargo doesn't
-    // rebuild mimalloc for each commit.
+    // C libraries may embed their build time. Use a constant instead of the commit time, because cargo
+    // doesn't rebuild them for each commit.
     build.env("SOURCE_DATE_EPOCH", "0");
     platform.select(&mut build);
     if is_release {
         build.arg("--release");
     }
+    build.args(["--config", DIRECT_CALLS]);
     Paths::of(root, &built)?.remove_from(&mut build);
     shell::run(&mut build)?;
     // With `--target`, cargo puts its output into a subdirectory named after the target.

@@ -82,25 +82,29 @@ fn without_members<'a>(json: &'a str, names: &[&str]) -> Cow<'a, str> {
     }
     let mut kept = String::with_capacity(json.len());
     let (mut copied, mut searched) = (0, 0);
-    while let Some(found) = json[searched..].find(':') {
-        searched += found + 1;
-        let (before, value) = json.split_at(searched);
-        let is_unread = |name: &&str| {
-            let rest = before
-                .strip_suffix("\":")
-                .and_then(|rest| rest.strip_suffix(*name));
-            rest.is_some_and(|rest| rest.ends_with(",\"") || rest.ends_with("{\""))
-        };
-        if value.starts_with(['{', '[']) && names.iter().any(is_unread) {
-            let mut values = serde_json::Deserializer::from_str(value).into_iter::<IgnoredAny>();
+    while let Some(found) = memchr::memchr2(b'{', b'[', &json.as_bytes()[searched..]) {
+        let start = searched + found;
+        searched = start + 1;
+        let name = last_name(&json.as_bytes()[..start]);
+        if name.is_some_and(|name| names.iter().any(|unread| unread.as_bytes() == name)) {
+            let mut values = serde_json::Deserializer::from_str(&json[start..]).into_iter::<IgnoredAny>();
             if let Some(Ok(_)) = values.next() {
-                kept.extend([&json[copied..searched], "null"]);
-                searched += values.byte_offset();
+                kept.extend([&json[copied..start], "null"]);
+                searched = start + values.byte_offset();
                 copied = searched;
             }
         }
     }
     (kept + &json[copied..]).into()
+}
+
+/// Returns the name of the member whose value follows `json`.
+fn last_name(json: &[u8]) -> Option<&[u8]> {
+    let [rest @ .., b'"', b':'] = json else {
+        return None;
+    };
+    let (before, name) = rest.split_at(memchr::memrchr(b'"', rest)? + 1);
+    matches!(before, [.., b',' | b'{', _]).then_some(name)
 }
 
 /// Replaces the object's own managed fields with `null`.

@@ -7,9 +7,7 @@
 //!
 //! `deploy/build.rs` has the linker send all calls of `memcmp` and `bcmp` here, also those of libraries.
 
-#![no_std]
-
-use core::ffi::{c_int, c_void};
+use std::ffi::{c_int, c_void};
 
 unsafe extern "C" {
     fn __real_memcmp(left: *const c_void, right: *const c_void, length: usize) -> c_int;
