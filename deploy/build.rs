@@ -1,4 +1,4 @@
-//! Finds the commit that is built, and passes it to the binary's crate. Also sends `memcmp` to `lib/memory`.
+//! Finds the commit that is built, and passes it to the binary's crate. Also sends `memcmp` to `memory/`.
 //!
 //! `git archive` writes the commit into the file `COMMIT`, so a tarball knows it too.
 //! Uncommitted changes aren't noticed.

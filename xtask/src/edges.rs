@@ -384,8 +384,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "support",
         ],
     ),
-    ("ioctls", &[]),
-    ("trireme-memory", &[]),
+    ("syscalls", &[]),
 ];
 /// A crate that may use `support` may use these too.
 const WITH_SUPPORT: &[&str] = &["trireme-tls", "trireme-grpc", "trireme-telemetry"];
@@ -571,7 +570,7 @@ mod tests {
             ("scheduler/scheduler-core", "lib/quantity"),
             ("deploy/trireme-roles", "kvstore/kvstore-server"),
             ("deploy/trireme-machines", "deploy/trireme-roles"),
-            ("deploy/trireme-local", "lib/ioctls"),
+            ("deploy/trireme-local", "lib/syscalls"),
             ("deploy/trireme-local", "chaos/chaos-engine"),
             ("chaos-tests/test-harness", "deploy/trireme"),
         ] {

@@ -144,6 +144,7 @@ fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
 impl Release {
     fn of(binary: PathBuf, platform: Platform, directory: &Path) -> anyhow::Result<Self> {
         linkage::check(&binary, platform, &[])?;
+        linkage::check_relro(&binary)?;
         let about = shell::output(platform.run(&binary).args(["version", "-o", "json"]))?;
         let about: serde_json::Value = serde_json::from_str(&about)?;
         let version = about["version"].as_str().context("the program has a version")?;

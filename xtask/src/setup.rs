@@ -95,6 +95,7 @@ const PROVIDED_BY: &[(&str, &str)] = &[
         "libclang-dev",
         "/usr/lib*/libclang.so /usr/lib/llvm*/lib/libclang.so",
     ),
+    ("make", "make"),
     ("containerd", "containerd"),
     ("runc", "runc"),
     (

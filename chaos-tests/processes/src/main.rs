@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use test_harness::isolation::Isolation;
 
-/// The same allocator as in the `trireme` binary.
+// The C library's allocator is slower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

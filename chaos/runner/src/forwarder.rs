@@ -59,7 +59,7 @@ fn open(namespace: &Path) -> anyhow::Result<File> {
     // Only this short-lived thread enters the namespace.
     let opening = std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        ioctls::tap::open(PORT)
+        syscalls::tap::open(PORT)
     });
     let opened = opening
         .join()

@@ -15,11 +15,21 @@ use tokio_util::sync::CancellationToken;
 
 /// Builds a runtime for the scheduler or the controllers.
 ///
+/// On a busy machine, its threads wait for the end of another's time slice, and then find several events.
+/// If they preempted the API server for each one, both would keep losing the processor's caches.
+///
 /// # Errors
 /// When the threads can't be started.
 pub fn runtime(name: &str) -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-    with_threads(name, (processors / 2).max(1))
+    let prefer_batch = || {
+        if let Err(error) = syscalls::scheduling::prefer_batch() {
+            tracing::debug!(%error, "failed to set the scheduling policy of a thread");
+        }
+    };
+    builder(name, (processors / 2).max(1))
+        .on_thread_start(prefer_batch)
+        .build()
 }
 
 /// Builds a runtime with this many threads.
@@ -27,11 +37,13 @@ pub fn runtime(name: &str) -> std::io::Result<Runtime> {
 /// # Errors
 /// When the threads can't be started.
 pub fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
-    Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name(name)
-        .enable_all()
-        .build()
+    builder(name, threads).build()
+}
+
+fn builder(name: &str, threads: usize) -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(name).enable_all();
+    builder
 }
 
 /// Returns a separate connection and a thread for the renewals of a leader's Lease.
@@ -99,9 +111,24 @@ impl Drop for Running {
 
 #[cfg(test)]
 mod tests {
-    use super::{apart, runtime};
+    use super::{Runtime, apart, runtime, with_threads};
     use std::sync::mpsc;
     use tokio::sync::oneshot;
+
+    /// The number of a thread's policy, which is the 41st field in proc_pid_stat(5).
+    fn policy_in(runtime: &Runtime) -> String {
+        let stat = runtime.spawn(async { std::fs::read_to_string("/proc/thread-self/stat") });
+        let stat = runtime.block_on(stat).expect("no panic").expect("a status");
+        stat.split(' ').nth(40).expect("a policy").to_owned()
+    }
+
+    #[test]
+    fn only_the_scheduler_and_the_controllers_give_way() {
+        let inherited = policy_in(&with_threads("store", 1).expect("threads"));
+        let expected = if inherited == "0" { "3" } else { &inherited };
+        assert_eq!(policy_in(&runtime("scheduler").expect("threads")), expected);
+        assert_eq!(policy_in(&with_threads("store", 1).expect("threads")), inherited);
+    }
 
     /// The test's runtime has one thread. If the role blocked it, nothing would send the message.
     #[tokio::test]

@@ -369,7 +369,12 @@ mod tests {
     use proptest::prelude::*;
 
     fn open(dir: &tempfile::TempDir) -> LogDir {
-        LogDir::open(dir.path().join("raft"), dir.path(), Arc::new(Room::new(dir.path()))).unwrap()
+        LogDir::open(
+            dir.path().join("raft"),
+            dir.path(),
+            Arc::new(Room::new(dir.path())),
+        )
+        .unwrap()
     }
 
     #[test]

@@ -39,6 +39,14 @@ pub fn build_program(
     // C libraries may embed their build time. Use a constant instead of the commit time, because cargo
     // doesn't rebuild them for each commit.
     build.env("SOURCE_DATE_EPOCH", "0");
+    // jemalloc would take these from the machine that builds it, and doesn't start with larger pages.
+    for (name, bits) in [
+        ("PAGE", platform.max_page_bytes.ilog2()),
+        ("HUGEPAGE", 21),
+        ("VADDR", 48),
+    ] {
+        build.env(format!("JEMALLOC_SYS_WITH_LG_{name}"), bits.to_string());
+    }
     platform.select(&mut build);
     if is_release {
         build.arg("--release");

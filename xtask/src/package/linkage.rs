@@ -45,6 +45,19 @@ pub fn check(path: &Path, platform: Platform, others: &[&str]) -> anyhow::Result
     Ok(())
 }
 
+/// Checks that a program's GOT is read-only once it runs.
+pub fn check_relro(program: &Path) -> anyhow::Result<()> {
+    let mut read = Command::new("readelf");
+    read.args(["--wide", "--program-headers", "--dynamic"]);
+    let text = shell::output(read.arg(program).env("LC_ALL", "C"))?;
+    ensure!(
+        text.contains("GNU_RELRO") && text.contains("BIND_NOW"),
+        "{} lacks full RELRO",
+        program.display()
+    );
+    Ok(())
+}
+
 /// Returns the programs and libraries at or below `path`.
 pub fn elf_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();

@@ -463,6 +463,23 @@ async fn a_crd_replaces_no_built_in_definition_of_openapi() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_apply_without_a_name_takes_that_of_its_path_and_warns() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, crd("toys", "Toy")).await;
+    let path = format!("{TOYS}/a?fieldManager=me");
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    let mut nameless = toy("a", json!({"size": 1}));
+    nameless["metadata"] = json!({});
+    let body = nameless.to_string().into();
+    let (status, headers, _) = client.send(Method::PATCH, &path, &apply, body).await;
+    assert_eq!(status, 201);
+    let warning = headers["warning"].to_str().expect("text");
+    assert!(warning.contains("metadata.name is missing"), "{warning}");
+    assert_eq!(client.get(&format!("{TOYS}/a")).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_apply_warns_of_a_null_only_where_upstream_refuses_it() {
     let cluster = Cluster::start().await;
     let client = cluster.client();

@@ -53,6 +53,6 @@ mod webhooks;
 mod writing;
 mod yaml_bodies;
 
-// As in the binary. The C library's allocator is slower.
+// The C library's allocator is slower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,12 +1,23 @@
 //! Revoked client certificates.
 
 use crate::cluster::{Client, Cluster, until};
-use apiserver_server::{Revocation, RevocationList, Revoked};
+use apiserver_server::{RequestHeaders, Revocation, RevocationList, Revoked};
 use bytes::Bytes;
-use http::Method;
-use trireme_tls::Usage;
+use http::{HeaderName, Method};
+use trireme_tls::{ProxyTrust, Usage};
 
 const NODES: &str = "/api/v1/nodes";
+
+/// The stored list that revokes the present certificates of a user.
+fn revoking(user: &str) -> String {
+    let mut list = RevocationList::default();
+    let revocation = Revocation {
+        time: jiff::Timestamp::now(),
+        reason: String::new(),
+    };
+    list.add(&Revoked::User(user.to_owned()), revocation);
+    serde_json::to_string(&list).expect("JSON")
+}
 
 async fn gets(client: &Client, code: u16) {
     until("the expected status", async || client.get(NODES).await.0 == code).await;
@@ -30,13 +41,7 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
     let mut of_browser = browser.watch(&watch).await;
     let mut of_admin = cluster.client().watch(&watch).await;
 
-    let mut list = RevocationList::default();
-    let revocation = Revocation {
-        time: jiff::Timestamp::now(),
-        reason: String::new(),
-    };
-    list.add(&Revoked::User("ann".to_owned()), revocation);
-    let stored = serde_json::to_string(&list).expect("JSON");
+    let stored = revoking("ann");
     cluster.etcd().etcdctl(&["put", RevocationList::KEY, &stored]);
     assert_eq!((of_ann.next().await, of_browser.next().await), (None, None));
     let (code, status) = ann.get(NODES).await;
@@ -61,4 +66,34 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
     gets(&late, 401).await;
     cluster.etcd().etcdctl(&["del", RevocationList::KEY]);
     gets(&ann, 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_of_the_clusters_own_ca_is_also_a_user_and_can_be_revoked() {
+    let mut cluster = Cluster::only_etcd().await;
+    let trust = ProxyTrust {
+        ca_pem: cluster.ca.cert_pem().to_owned(),
+        names: vec!["gate".to_owned()],
+    };
+    let headers = RequestHeaders {
+        username: vec![HeaderName::from_static("x-user")],
+        uid: Vec::new(),
+        groups: Vec::new(),
+        extra_prefixes: Vec::new(),
+    };
+    cluster
+        .add_server_with(|server| server.with_authenticating_proxies(trust, headers).expect("a CA"))
+        .await;
+    let gate = cluster.client_to(0, Some(&cluster.issue("gate", "system:masters", Usage::Client)));
+    let for_ann = async || {
+        let ann = [("x-user", "ann")];
+        gate.send(Method::GET, NODES, &ann, Bytes::new()).await.0
+    };
+    assert_eq!(gate.get(NODES).await.0, 200);
+    assert_eq!(for_ann().await, 403, "ann has no role");
+    cluster
+        .etcd()
+        .etcdctl(&["put", RevocationList::KEY, &revoking("gate")]);
+    gets(&gate, 401).await;
+    assert_eq!(for_ann().await, 401);
 }

@@ -137,12 +137,12 @@ impl<'a> Disk<'a> {
         self.ensure_mounted()?;
         // The mark comes first, so that no frozen disk is ever without it.
         files::write(&self.frozen(), b"", files::PUBLIC)?;
-        ioctls::ext4::freeze(&File::open(&self.top)?).context("failed to freeze the disk")
+        syscalls::ext4::freeze(&File::open(&self.top)?).context("failed to freeze the disk")
     }
 
     pub fn thaw(&self) -> anyhow::Result<()> {
         if self.is_frozen() {
-            ioctls::ext4::thaw(&File::open(&self.top)?).context("failed to thaw the disk")?;
+            syscalls::ext4::thaw(&File::open(&self.top)?).context("failed to thaw the disk")?;
             files::remove(&self.frozen())?;
         }
         Ok(())
@@ -158,7 +158,7 @@ impl<'a> Disk<'a> {
     /// When the disk isn't mounted.
     pub fn lose_power(&self) -> anyhow::Result<()> {
         self.ensure_mounted()?;
-        ioctls::ext4::shut_down(&File::open(&self.top)?).context("failed to shut the disk down")
+        syscalls::ext4::shut_down(&File::open(&self.top)?).context("failed to shut the disk down")
     }
 
     /// Mounts the disk again after [`Disk::lose_power`], which replays its journal.

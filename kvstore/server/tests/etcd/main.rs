@@ -22,6 +22,6 @@ mod watching;
 
 use kvstore_tests::{harness, http_client, trio};
 
-// As in the binary. The C library's allocator is slower.
+// The C library's allocator is slower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

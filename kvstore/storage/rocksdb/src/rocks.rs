@@ -233,7 +233,10 @@ impl RocksEngine {
         let reason = error.to_string();
         match error.kind() {
             ErrorKind::Corruption => {
-                self.poison("read the state", &StorageError::Damaged(reason.clone()).to_string());
+                self.poison(
+                    "read the state",
+                    &StorageError::Damaged(reason.clone()).to_string(),
+                );
             }
             _ => self.poison("read the state", &reason),
         }

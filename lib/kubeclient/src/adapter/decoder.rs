@@ -185,6 +185,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_whole_name_is_skipped() {
+        for (json, expected) in [
+            (
+                r#"{"env":{"env":[]},"a":{"env":[1]}}"#,
+                r#"{"env":null,"a":{"env":null}}"#,
+            ),
+            (r#"{"myenv":[],"a\"env":[],"env":1}"#, ""),
+            (r#"{"a,\"env":[],"b":[["env"]]}"#, ""),
+            (r#"{"env":[1,"#, ""),
+        ] {
+            let expected = if expected.is_empty() { json } else { expected };
+            assert_eq!(super::without_members(json, &["env"]), expected);
+        }
+    }
+
+    #[test]
     fn a_value_that_looks_like_a_stand_in_is_wrapped() {
         let metadata = json!({"managedFields": [{"fieldsV1": {VERBATIM: "1"}}]});
         let set = json!({"metadata": metadata, "spec": {"template": {"metadata": metadata}}});

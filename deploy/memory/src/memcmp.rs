@@ -31,3 +31,19 @@ unsafe extern "C" fn __wrap_bcmp(left: *const c_void, right: *const c_void, leng
     // SAFETY: the requirements are the same.
     unsafe { __wrap_memcmp(left, right, length) }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+
+    #[test]
+    fn bytes_compare_as_they_do_one_by_one() {
+        let long = [7; 100];
+        let texts: [&[u8]; 7] = [&Vec::new(), b"", b"\0", b"a", b"\xff", &long, &long[1..]];
+        for (left, right) in texts.iter().flat_map(|left| texts.map(|right| (*left, right))) {
+            let expected = left.iter().cmp(right);
+            assert_eq!(black_box(left).cmp(right), expected, "{left:?}, {right:?}");
+            assert_eq!(black_box(left) == right, expected.is_eq(), "{left:?}, {right:?}");
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The system calls for which rustix has no safe function.
+
+pub mod ext4;
+pub mod scheduling;
+pub mod tap;
