@@ -2,11 +2,12 @@
 //! component.
 //!
 //! Identical events are counted in one object instead of being written again, as in client-go's
-//! `tools/record`. The normal events about one object are limited in rate. Unlike in client-go,
-//! warnings aren't.
+//! `tools/record`. The normal events about one object are limited in rate, and [similar] ones are combined.
+//! Unlike in client-go, warnings are neither.
 
 mod backlog;
 mod limit;
+mod similar;
 
 use crate::adapter::Unadapted;
 use backlog::Backlog;
@@ -16,6 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Client, Resource as _};
 use limit::Limit;
+use similar::Similar;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +62,8 @@ struct Occurrence {
     kind: EventKind,
     reason: String,
     message: String,
+    /// The number of similar events, if this one stands for them.
+    combined: Option<i32>,
 }
 
 impl EventRecorder {
@@ -100,16 +104,21 @@ impl EventRecorder {
             kind,
             reason: reason.into(),
             message: message.into(),
+            combined: None,
         };
-        if !self.backlog.push(occurrence) {
-            tracing::debug!("dropped an event, because the queue of unwritten events is full");
-        }
+        enqueue(&self.backlog, occurrence);
+    }
+}
+
+fn enqueue(backlog: &Backlog, occurrence: Occurrence) {
+    if !backlog.push(occurrence) {
+        tracing::debug!("dropped an event, because the queue of unwritten events is full");
     }
 }
 
 /// The object's namespace, name, UID and field path, and the event's kind, reason and message.
-/// Only the field path tells the containers of a pod apart.
-type SeriesKey = (String, String, String, String, EventKind, String, String);
+/// Only the field path tells the containers of a pod apart. Combined events have no message here.
+type SeriesKey = (String, String, String, String, EventKind, String, Option<String>);
 
 struct Series {
     name: String,
@@ -149,8 +158,20 @@ impl Writer {
 
     async fn run(mut self, backlog: Arc<Backlog>) {
         let mut limit = Limit::default();
+        let mut similar = Similar::default();
         loop {
-            let (occurrence, permit) = backlog.next().await;
+            let (occurrence, permit) = tokio::select! {
+                biased;
+                combined = similar.released() => {
+                    enqueue(&backlog, combined);
+                    continue;
+                }
+                next = backlog.next() => next,
+            };
+            let Some(occurrence) = similar.pass(occurrence, Instant::now()) else {
+                continue;
+            };
+            let added = occurrence.combined.unwrap_or(1);
             let is_written =
                 occurrence.kind == EventKind::Warning || limit.allows(&occurrence.object, Instant::now());
             let Ok((event, count)) = panics::contain("event", || self.count(occurrence)) else {
@@ -163,7 +184,7 @@ impl Writer {
             }
             let client = self.client.clone();
             panics::spawn("event", async move {
-                if let Err(error) = write(client, event, count).await {
+                if let Err(error) = write(client, event, count > added).await {
                     tracing::debug!(
                         error = &error as &dyn std::error::Error,
                         "failed to write an event; dropping it"
@@ -193,6 +214,7 @@ impl Writer {
             kind,
             reason,
             message,
+            combined,
         } = occurrence;
         let namespace = object.namespace.clone().unwrap_or_else(|| "default".to_owned());
         let name = object.name.clone().unwrap_or_default();
@@ -203,7 +225,7 @@ impl Writer {
             object.field_path.clone().unwrap_or_default(),
             kind,
             reason.clone(),
-            message.clone(),
+            combined.is_none().then(|| message.clone()),
         );
         let now = Instant::now();
         self.forget_ended(now);
@@ -219,7 +241,7 @@ impl Writer {
             last_use: 0,
         };
         let series = self.series.entry(key.clone()).or_insert_with(fresh);
-        series.count = series.count.saturating_add(1);
+        series.count = series.count.saturating_add(combined.unwrap_or(1));
         series.last = now;
         series.last_use = self.uses;
         self.oldest.insert(self.uses, key);
@@ -258,15 +280,16 @@ impl Writer {
     }
 }
 
-/// Patches the count of an existing Event, or creates it.
+/// Patches an Event that `is_repeated`, or creates it.
 /// Errors aren't retried, because events are best effort.
-async fn write(client: Client, event: Event, count: i32) -> Result<(), kube::Error> {
+async fn write(client: Client, event: Event, is_repeated: bool) -> Result<(), kube::Error> {
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
     let requests = kube::core::Request::new(Event::url_path(&(), Some(&namespace)));
-    if count > 1 {
+    if is_repeated {
         let patch = serde_json::json!({
-            "count": count,
+            "count": event.count,
+            "message": event.message,
             "lastTimestamp": event.last_timestamp,
         });
         let request = requests.patch(&name, &PatchParams::default(), &Patch::Merge(patch));
@@ -329,6 +352,7 @@ mod tests {
                 kind: EventKind::Normal,
                 reason: "Started".to_owned(),
                 message: "Container started".to_owned(),
+                combined: None,
             });
             assert_eq!(counted, count, "{container}");
             names.push(event.metadata.name);
@@ -354,6 +378,7 @@ mod tests {
                 kind: EventKind::Normal,
                 reason: reason.to_owned(),
                 message: String::new(),
+                combined: None,
             });
             assert_eq!(
                 (counted, writer.series.len(), writer.oldest.len()),

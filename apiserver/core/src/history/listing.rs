@@ -177,11 +177,21 @@ pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
     if !after.ends_with(b"}}") && !str::from_utf8(after).is_ok_and(|text| text.contains(r#""status":"#)) {
         return false;
     }
+    if spec_text(before) != spec_text(after) {
+        return false;
+    }
     let old = jsontree::parse_lazily(before).unwrap_or_default();
     let new = jsontree::parse_after(after, &old).unwrap_or_default();
     old["metadata"].is_object()
         && equal_except(old.get("metadata"), new.get("metadata"), &["managedFields"])
         && equal_except(Some(&old), Some(&new), &["metadata", "status"])
+}
+
+/// Finds the spec of a usual stored object, or its beginning, without parsing.
+fn spec_text(stored: &[u8]) -> Option<&[u8]> {
+    let rest = &stored[memchr::memmem::find(stored, br#"},"spec":{"#)?..];
+    let end = memchr::memmem::find(rest, br#","status":"#).unwrap_or(rest.len() - "}".len());
+    Some(&rest[..end])
 }
 
 #[cfg(test)]
@@ -219,6 +229,8 @@ mod tests {
             assert_eq!(entry.is_none(), expected);
         }
         assert!(!is_only_status(b"", b""));
+        let first_status = br#"{"metadata":{},"spec":{"a":1},"status":{"n":1}}"#;
+        assert!(is_only_status(br#"{"metadata":{},"spec":{"a":1}}"#, first_status));
         let [old, new] = [1, 2].map(|n| json!({"metadata": {}, "status": {"n": n}, "type": "a"}).to_string());
         assert!(is_only_status(old.as_bytes(), new.as_bytes()));
     }

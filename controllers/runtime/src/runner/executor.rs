@@ -7,7 +7,7 @@ use super::fence::Fence;
 use super::outcomes;
 use super::planning_time::PlanningTime;
 use super::write_rate::WriteRate;
-use crate::action::{Action, Deletion, Event, Propagation, Target};
+use crate::action::{Action, Body, Deletion, Event, Propagation, Target};
 use crate::invalid_writes::InvalidWrites;
 use crate::object::{Key, ResourceType};
 use futures::FutureExt as _;
@@ -19,10 +19,11 @@ use kube::api::{
 };
 use kube::core::Status;
 use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError, Unadapted, UnadaptedResponse};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use support::InjectedBug;
 use tokio::time::Instant;
@@ -100,6 +101,8 @@ pub struct Executor {
     events: EventRecorder,
     injected_bug: InjectedBug,
     invalid_writes: InvalidWrites,
+    /// The body of the last creation, and its JSON.
+    last_created: Mutex<(Weak<Value>, Vec<u8>)>,
     pub(super) writes: Arc<WriteRate>,
     pub(super) brake: Arc<Brake>,
     pub(super) planning_time: PlanningTime,
@@ -112,6 +115,7 @@ impl Executor {
             events,
             injected_bug,
             invalid_writes: InvalidWrites::default(),
+            last_created: Mutex::default(),
             writes: Arc::new(WriteRate::new()),
             brake: Arc::default(),
             planning_time: PlanningTime::default(),
@@ -275,6 +279,15 @@ impl Executor {
         tolerated.map_or(Ok(()), Err)
     }
 
+    /// The replicas of a batch share their body, which is serialized once.
+    fn json_of_new(&self, body: &Body) -> Vec<u8> {
+        let mut last = self.last_created.lock();
+        if !std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(&body.value)) {
+            *last = (Arc::downgrade(&body.value), body.to_bytes());
+        }
+        last.1.clone()
+    }
+
     async fn write(&self, action: &Action, fence: &Fence) -> Result<Written, ExecuteError> {
         let post = PostParams {
             dry_run: false,
@@ -290,7 +303,7 @@ impl Executor {
         };
         let urls = resource.requests(namespace);
         let mut request = match action {
-            Action::Create(body) => urls.create(&post, body.to_bytes())?,
+            Action::Create(body) => urls.create(&post, self.json_of_new(body))?,
             Action::Update(body) => urls.replace(&body.key.name, &post, body.to_bytes())?,
             Action::UpdateStatus(body) => {
                 urls.replace_subresource("status", &body.key.name, &post, body.to_bytes())?

@@ -86,6 +86,7 @@ mod tests {
                 kind: EventKind::Warning,
                 reason: String::new(),
                 message: String::new(),
+                combined: None,
             })
         };
         assert_eq!((0..3 * CAPACITY).filter(|_| push("flood")).count(), CAPACITY);
