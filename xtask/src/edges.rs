@@ -461,6 +461,13 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
                 .iter()
                 .map(|cycle| format!("{name} has a cycle of modules: {cycle}")),
         );
+        // In a build of the whole workspace, another crate would choose the version.
+        let uses = |library| dependencies(package).any(|used| used == library);
+        if uses("kube") && !uses("k8s-openapi") {
+            wrong.push(format!(
+                "{name} uses kube, and doesn't build alone without k8s-openapi"
+            ));
+        }
         if UPPER.contains(&members[name].directory) || ROOTS.contains(&name) {
             continue;
         }
