@@ -161,18 +161,25 @@ fn named() -> Option<PathBuf> {
 /// # Errors
 /// Fails if the existing file isn't a kubeconfig, or can't be written.
 pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
-    // The fabric8 client takes every key in PKCS#8 for RSA.
-    let key = &entry.identity.key_pem;
-    let entry = kubeconfig_edit::Entry {
-        name: entry.name.to_owned(),
-        url: format!("https://{}", entry.server),
-        ca_pem: entry.ca_pem.to_owned(),
-        cert_pem: entry.identity.cert_pem.clone(),
-        key_pem: trireme_tls::to_sec1(key).unwrap_or_else(|| key.clone()),
-    };
+    add_all(path, std::slice::from_ref(entry))
+}
+
+/// Like [`add`], with one write, so that no reader finds another current context than the last entry.
+pub fn add_all(path: &Path, entries: &[Entry<'_>]) -> anyhow::Result<()> {
     yaml_edit::change(path, &is_typed, |config| {
-        entry.write(config)?;
-        kubeconfig_edit::select(config, &entry.name);
+        for entry in entries {
+            // The fabric8 client takes every key in PKCS#8 for RSA.
+            let key = &entry.identity.key_pem;
+            let entry = kubeconfig_edit::Entry {
+                name: entry.name.to_owned(),
+                url: format!("https://{}", entry.server),
+                ca_pem: entry.ca_pem.to_owned(),
+                cert_pem: entry.identity.cert_pem.clone(),
+                key_pem: trireme_tls::to_sec1(key).unwrap_or_else(|| key.clone()),
+            };
+            entry.write(config)?;
+            kubeconfig_edit::select(config, &entry.name);
+        }
         Ok(())
     })
 }
