@@ -38,6 +38,7 @@ pub struct DeploymentController {
     pods: Cache<Pod>,
     owned_sets: Children<ReplicaSet>,
     owned_pods: Children<Pod>,
+    names: revision::Names,
 }
 
 impl DeploymentController {
@@ -48,6 +49,7 @@ impl DeploymentController {
             pods: informers.of(),
             owned_sets: Children::new(&informers.of()),
             owned_pods: Children::new(&informers.of()),
+            names: revision::Names::default(),
         }
     }
 }
@@ -99,7 +101,7 @@ impl Controller for DeploymentController {
         let next_name = deployment
             .spec
             .as_ref()
-            .map(|spec| revision::name(&deployment, spec));
+            .map(|spec| self.names.of(&deployment, spec));
         let namesake = next_name.and_then(|name| self.sets.get(&Key::new(&key.namespace, &name)));
         let sets = distinct(
             self.owned_sets

@@ -19,6 +19,7 @@ use kube::{Client, Resource as _};
 use limit::Limit;
 use similar::Similar;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
@@ -32,7 +33,7 @@ const AGGREGATION_WINDOW: Duration = Duration::from_secs(600);
 /// forgotten, so its next event creates a new object (client-go: 4096).
 const MAX_SERIES: usize = 4096;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EventKind {
     Normal,
     Warning,
@@ -116,9 +117,16 @@ fn enqueue(backlog: &Backlog, occurrence: Occurrence) {
     }
 }
 
-/// The object's namespace, name, UID and field path, and the event's kind, reason and message.
-/// Only the field path tells the containers of a pod apart. Combined events have no message here.
-type SeriesKey = (String, String, String, String, EventKind, String, Option<String>);
+/// Stands for several strings as the key of a map, because it is much faster to compare. The maps hold a few
+/// thousand keys, and a collision would only miscount an event.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Digest(u64);
+
+impl Digest {
+    fn of(value: impl Hash) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::default().hash_one(value))
+    }
+}
 
 struct Series {
     name: String,
@@ -131,9 +139,9 @@ struct Writer {
     client: Client,
     env: Env,
     source: EventSource,
-    series: BTreeMap<SeriesKey, Series>,
+    series: BTreeMap<Digest, Series>,
     /// The series in order of their last use, for LRU eviction.
-    oldest: BTreeMap<u64, SeriesKey>,
+    oldest: BTreeMap<u64, Digest>,
     /// The number of events recorded so far. It provides the keys of `oldest`.
     uses: u64,
     /// The suffix for the name of the latest event.
@@ -218,15 +226,9 @@ impl Writer {
         } = occurrence;
         let namespace = object.namespace.clone().unwrap_or_else(|| "default".to_owned());
         let name = object.name.clone().unwrap_or_default();
-        let key: SeriesKey = (
-            namespace.clone(),
-            name.clone(),
-            object.uid.clone().unwrap_or_default(),
-            object.field_path.clone().unwrap_or_default(),
-            kind,
-            reason.clone(),
-            combined.is_none().then(|| message.clone()),
-        );
+        // Only the field path tells the containers of a pod apart.
+        let about = (&namespace, &name, &object.uid, &object.field_path);
+        let key = Digest::of((about, kind, &reason, combined.is_none().then_some(&message)));
         let now = Instant::now();
         self.forget_ended(now);
         self.uses += 1;
@@ -240,7 +242,7 @@ impl Writer {
             last: now,
             last_use: 0,
         };
-        let series = self.series.entry(key.clone()).or_insert_with(fresh);
+        let series = self.series.entry(key).or_insert_with(fresh);
         series.count = series.count.saturating_add(combined.unwrap_or(1));
         series.last = now;
         series.last_use = self.uses;

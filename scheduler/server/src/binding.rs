@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
-use kubeclient::{Leadership, RequestError, Store};
+use kubeclient::{Leadership, RequestError, Store, Unadapted};
 use scheduler_core::{Claim, ClaimAction, NodeInfo, PodInfo, SELECTED_NODE, Volume, VolumeAction};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -107,8 +107,15 @@ impl Binder {
             "metadata": {"name": pod.name, "namespace": pod.namespace, "uid": pod.uid},
             "target": {"apiVersion": "v1", "kind": "Node", "name": binding.node},
         });
-        let post = PostParams::default();
-        let write = api.create_subresource::<_, serde_json::Value>("binding", &pod.name, &post, &body);
+        let write = async {
+            let requests = kube::core::Request::new(api.resource_url());
+            let body = serde_json::to_vec(&body).map_err(kube::Error::SerdeError)?;
+            let request = requests.create_subresource("binding", &pod.name, &PostParams::default(), body);
+            let mut request = request.map_err(kube::Error::BuildRequest)?;
+            // Only the status code is read.
+            request.extensions_mut().insert(Unadapted);
+            self.client.request_text(request).await
+        };
         let written = self
             .leadership
             .fenced(tokio::time::timeout(BIND_TIMEOUT, write))

@@ -8,9 +8,11 @@ use controllers_runtime::object::{MetaView, controller_reference};
 use controllers_runtime::packing::unpacked;
 use controllers_runtime::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::template::POD_TEMPLATE_HASH;
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -31,6 +33,7 @@ pub const NOT_COPIED: [&str; 6] = [
 
 /// The maximum length of the `revision-history` annotation, as in upstream.
 const HISTORY_LENGTH: usize = 2000;
+const REMEMBERED_HASHES: usize = 16;
 
 /// The number in an object's revision annotation, or zero if there is none.
 pub fn number(meta: &ObjectMeta) -> i64 {
@@ -116,10 +119,35 @@ fn annotate(annotations: &mut BTreeMap<String, String>, deployment: &Deployment,
     annotations.insert(REVISION.to_owned(), revision.to_string());
 }
 
-/// The name of a ReplicaSet of the current template.
-pub fn name(deployment: &Deployment, spec: &DeploymentSpec) -> String {
-    let hash = template_hash(&spec.template, collisions(deployment));
-    name_with_hash(deployment.metadata.name(), &hash)
+/// Names ReplicaSets. It remembers the latest hashes, because a rollout plans many times with one template.
+#[derive(Default)]
+pub struct Names(Mutex<VecDeque<Hashed>>);
+
+struct Hashed {
+    template: PodTemplateSpec,
+    collisions: Option<i32>,
+    hash: String,
+}
+
+impl Names {
+    /// The name of a ReplicaSet of the current template.
+    pub fn of(&self, deployment: &Deployment, spec: &DeploymentSpec) -> String {
+        let collisions = collisions(deployment);
+        let is_same = |known: &&Hashed| known.collisions == collisions && known.template == spec.template;
+        if let Some(known) = self.0.lock().iter().find(is_same) {
+            return name_with_hash(deployment.metadata.name(), &known.hash);
+        }
+        let hash = template_hash(&spec.template, collisions);
+        let name = name_with_hash(deployment.metadata.name(), &hash);
+        let mut latest = self.0.lock();
+        latest.truncate(REMEMBERED_HASHES - 1);
+        latest.push_front(Hashed {
+            template: spec.template.clone(),
+            collisions,
+            hash,
+        });
+        name
+    }
 }
 
 fn collisions(deployment: &Deployment) -> Option<i32> {

@@ -1,6 +1,7 @@
 //! Limits the rate of events about one object, as `EventSourceObjectSpamFilter` in client-go's
 //! `tools/record/events_cache.go` does.
 
+use super::Digest;
 use k8s_openapi::api::core::v1::ObjectReference;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ const REFILL_INTERVAL: Duration = Duration::from_secs(300);
 const GENERATION: usize = 4096;
 
 /// For each object, the time at which its token bucket is full again.
-type Buckets = BTreeMap<[Option<String>; 4], Instant>;
+type Buckets = BTreeMap<Digest, Instant>;
 
 #[derive(Default)]
 pub(super) struct Limit {
@@ -33,7 +34,7 @@ impl Limit {
         if self.recent.len() >= GENERATION {
             self.older = std::mem::take(&mut self.recent);
         }
-        let key = [&object.kind, &object.namespace, &object.name, &object.uid].map(Clone::clone);
+        let key = Digest::of([&object.kind, &object.namespace, &object.name, &object.uid]);
         let known = self.older.remove(&key).unwrap_or(now);
         let full_at = self.recent.entry(key).or_insert(known);
         let later = (*full_at).max(now) + REFILL_INTERVAL;

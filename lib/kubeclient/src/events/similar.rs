@@ -2,9 +2,8 @@
 //! `tools/record/events_cache.go` does. client-go writes the combined Event for each of them. Here they are held
 //! for a moment and share a write.
 
-use super::{AGGREGATION_WINDOW, EventKind, Occurrence};
+use super::{AGGREGATION_WINDOW, Digest, EventKind, Occurrence};
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,10 +16,10 @@ const HOLD: Duration = Duration::from_secs(1);
 const GENERATION: usize = 4096;
 
 /// The UID of an object, and a reason.
-type Topic = (String, String);
+type Topic = Digest;
 
 struct Messages {
-    hashes: Vec<u64>,
+    hashes: Vec<Digest>,
     last: Instant,
 }
 
@@ -49,15 +48,15 @@ impl Similar {
         let (Some(uid), None) = (&object.uid, &object.field_path) else {
             return Some(occurrence);
         };
-        let topic = (uid.clone(), occurrence.reason.clone());
-        if self.is_separate(&topic, &occurrence.message, now) {
+        let topic = Digest::of((uid, &occurrence.reason));
+        if self.is_separate(topic, &occurrence.message, now) {
             return Some(occurrence);
         }
         let earlier = self.held.get(&topic).and_then(|held| held.combined);
         occurrence.combined = Some(earlier.unwrap_or(0).saturating_add(1));
         occurrence.message.insert_str(0, PREFIX);
         if earlier.is_none() {
-            self.releases.push_back((now + HOLD, topic.clone()));
+            self.releases.push_back((now + HOLD, topic));
         }
         self.held.insert(topic, occurrence);
         None
@@ -75,12 +74,12 @@ impl Similar {
         std::future::pending().await
     }
 
-    fn is_separate(&mut self, topic: &Topic, message: &str, now: Instant) -> bool {
+    fn is_separate(&mut self, topic: Topic, message: &str, now: Instant) -> bool {
         if self.recent.len() >= GENERATION {
             self.older = std::mem::take(&mut self.recent);
         }
-        let messages = self.recent.entry(topic.clone()).or_insert_with(|| {
-            self.older.remove(topic).unwrap_or(Messages {
+        let messages = self.recent.entry(topic).or_insert_with(|| {
+            self.older.remove(&topic).unwrap_or(Messages {
                 hashes: Vec::new(),
                 last: now,
             })
@@ -88,7 +87,7 @@ impl Similar {
         if now - std::mem::replace(&mut messages.last, now) > AGGREGATION_WINDOW {
             messages.hashes.clear();
         }
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(message);
+        let hash = Digest::of(message);
         if messages.hashes.len() < SEPARATE && !messages.hashes.contains(&hash) {
             messages.hashes.push(hash);
         }
