@@ -7,11 +7,12 @@ mod watch;
 
 use crate::cache::watch_line;
 use crate::call::{Call, error_response};
-use crate::http::{Response, bytes_response, full, stream_body, text_response};
+use crate::http::{Peer, Response, bytes_response, full, stream_body, text_response};
+use crate::store::StoreClient;
 use api_faults::{Action, Created, Event, Notice, ORDERS, Order, Refusal, Request, SESSION, Subscription};
 use apiserver_core::field_validation::parse_yaml;
 use apiserver_core::request_info::query_value;
-use apiserver_core::{ApiError, tree};
+use apiserver_core::{ApiError, Resource, tree};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
@@ -48,6 +49,8 @@ struct Session {
 pub(crate) struct Intercepted {
     session: Arc<Session>,
     number: u64,
+    /// The store key of the object that the request names.
+    key: String,
     orders: mpsc::Receiver<Action>,
 }
 
@@ -124,7 +127,7 @@ impl Faults {
     }
 
     /// Tells the test about the request, if it is one of the test's users.
-    pub(crate) fn intercept(&self, call: &Call) -> Option<Intercepted> {
+    pub(crate) fn intercept(&self, call: &Call, resource: &Resource) -> Option<Intercepted> {
         let session = self.session.lock().clone()?;
         if session.ended.is_cancelled() || !session.users.contains(&call.user.username) {
             return None;
@@ -135,6 +138,7 @@ impl Faults {
         let intercepted = Intercepted {
             session,
             number,
+            key: resource.key(&call.info.namespace, &call.info.name),
             orders,
         };
         intercepted.notify(Event::Arrived(Box::new(describe(call))));
@@ -146,13 +150,16 @@ impl Intercepted {
     /// Carries out the test's orders. `handle` is the usual handler.
     pub(crate) async fn serve<'a>(
         mut self,
+        store: &StoreClient,
         mut call: Call,
         handle: impl FnOnce(Call) -> BoxFuture<'a, Result<Response, ApiError>>,
     ) -> Result<Response, ApiError> {
         let is_watch = call.info.verb == "watch";
+        let peer = call.peer.clone();
         let action = self.order().await;
         match action {
-            Some(Action::Refuse(refusal)) => return refuse(refusal, is_watch),
+            Some(Action::Refuse(refusal)) => return refuse(refusal, is_watch, &peer),
+            Some(Action::Touch) => touch(store, &self.key).await?,
             Some(Action::ListAt(revision)) => list_at(&mut call, revision)?,
             _ => {}
         }
@@ -171,7 +178,7 @@ impl Intercepted {
         if action == Some(Action::Execute)
             && let Some(Action::Refuse(refusal)) = self.order().await
         {
-            return refuse(refusal, false);
+            return refuse(refusal, false, &peer);
         }
         Ok(response)
     }
@@ -217,13 +224,28 @@ fn describe(call: &Call) -> Request {
     }
 }
 
-fn refuse(refusal: Refusal, is_watch: bool) -> Result<Response, ApiError> {
+/// Stores an object again. If another write comes first, that one has raised its resourceVersion.
+async fn touch(store: &StoreClient, key: &str) -> Result<(), ApiError> {
+    if let (Some(stored), _) = store.get(key).await? {
+        store
+            .put(key, &stored.value, stored.mod_revision, stored.lease)
+            .await?;
+    }
+    Ok(())
+}
+
+fn refuse(refusal: Refusal, is_watch: bool, peer: &Peer) -> Result<Response, ApiError> {
+    if refusal == Refusal::Reset {
+        peer.closed.cancel();
+        peer.hang_up.cancel();
+    }
     let error = match refusal {
         Refusal::Expired => ApiError::expired("too old resource version"),
         Refusal::TooManyRequests => {
             ApiError::too_many_requests("Too many requests, please try again later.", 1)
         }
         Refusal::Internal => ApiError::internal("etcdserver: request timed out"),
+        Refusal::Unavailable | Refusal::Reset => ApiError::service_unavailable("the server is shutting down"),
     };
     if refusal == Refusal::Expired && is_watch {
         let status = error.to_status().to_string();

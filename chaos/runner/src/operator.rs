@@ -5,8 +5,11 @@
 //! tell their requests apart.
 
 mod accounts;
+mod bench;
+mod invariants;
 mod objects;
 mod process;
+mod recorder;
 mod session;
 mod trial;
 
@@ -17,15 +20,17 @@ use crate::cluster::KubeContext;
 use crate::interrupts::Interrupts;
 use accounts::Accounts;
 use anyhow::{Context as _, anyhow, bail};
+use bench::Bench;
 use chaos_engine::operator::{
-    ApiFault, ApiKind, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario, write_scenario,
+    ApiFault, ApiKind, Cause, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario,
+    write_scenario,
 };
 use chaos_engine::{Verdict, clock, shrink};
 use futures::future::LocalBoxFuture;
 use process::Process;
 use session::Session;
 use support::Random;
-use trial::Bench;
+use trial::{Goal, Outcome};
 use trireme_host::files;
 use trireme_host::output::explain;
 
@@ -68,16 +73,20 @@ pub async fn test(
         format!("{:.0}", jiff::Timestamp::now()),
         &kinds,
     );
+    report.sees_crashes = options.user.is_none();
+    report.invariants.clone_from(&options.invariants);
     let mut interrupts = Interrupts::catch()?;
     let bench = Bench::new(options, &context.access.client, &accounts, &session, &process);
 
     let testing = async {
         accounts.create().await?;
-        let (expectations, reference) = learn(&bench, &mut report).await?;
+        let Some((goals, reference)) = learn(&bench, &mut report).await? else {
+            return Ok(());
+        };
         let search = Search {
             options,
             bench: &bench,
-            expectations,
+            goals,
         };
         match scenario {
             Some(faults) => search.replay(&faults, &mut report).await,
@@ -107,7 +116,11 @@ pub async fn test(
         .or(report.unchecked.take());
     report.duration = session.now();
     say(&format!("\n{report}"));
-    if report.failure.is_some() {
+    if report
+        .failure
+        .as_ref()
+        .is_some_and(|failure| failure.cause == Cause::State)
+    {
         let seconds = options.max_recovery.as_secs();
         say(&format!(
             "the operator had {seconds} s to recover; if it backs off for longer, raise --max-recovery"
@@ -134,30 +147,55 @@ fn kinds(
         asked.clone()
     };
     if let Some(reason) = process.why_unkillable() {
-        let refusal = format!("`kill` isn't possible here: {reason}");
-        if asked.contains(&ApiKind::Kill) {
-            bail!(refusal);
+        if let Some(kind) = asked.iter().find(|kind| kind.kills()) {
+            bail!("`{kind}` isn't possible here: {reason}");
         } else if asked.is_empty() {
-            say(&refusal);
+            say(&format!("`kill` and `rewind` aren't possible here: {reason}"));
         }
-        kinds.retain(|kind| *kind != ApiKind::Kill);
+        kinds.retain(|kind| !kind.kills());
     }
     Ok(kinds)
 }
 
 /// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
-async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<(Vec<Expectation>, Trace)> {
+/// Returns `None` if the operator fails even so.
+async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<Option<(Vec<Goal>, Trace)>> {
     // The second trial waits longer, so that a slow operator shows as a difference now, and not
     // under a fault.
-    let (first, _) = bench.reference(1).await?;
-    let (second, trace) = bench.reference(2).await?;
-    let mut expectations = Vec::new();
-    for (step, (first, second)) in (1..).zip(first.iter().zip(&second)) {
+    let mut references = [Vec::new(), Vec::new()];
+    let mut trace = Trace::default();
+    for (times, reference) in (1..).zip(&mut references) {
+        let outcome = trial::reference(bench, times, reference).await?;
+        (report.failure, trace) = (outcome.failure, outcome.trace);
+        if report.failure.is_some() {
+            return Ok(None);
+        }
+        if let Some(reason) = outcome.undecided {
+            bail!("without any fault, {reason}");
+        }
+    }
+    let [first, second] = references;
+    for path in &bench.options.ignored {
+        if !first
+            .iter()
+            .chain(&second)
+            .any(|(state, _)| state.matched.contains(path))
+        {
+            say(&format!(
+                "warning: --ignore {path} matches no field without faults"
+            ));
+        }
+    }
+    let mut goals = Vec::new();
+    for (step, ((first, took), (second, took_again))) in (1..).zip(first.iter().zip(&second)) {
         let expectation = Expectation::new(first, second).map_err(|differences| {
             anyhow!("two trials without faults differ after step {step}: {}; a slow operator needs a longer --settle", differences[0])
         })?;
         report.not_compared.extend(expectation.blind_spots());
-        expectations.push(expectation);
+        goals.push(Goal {
+            expectation,
+            takes: *took.max(took_again),
+        });
     }
     report.not_compared.sort();
     report.not_compared.dedup();
@@ -179,18 +217,19 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
             "         not compared, because it differs without faults: {spot}"
         ));
     }
-    Ok((expectations, trace))
+    Ok(Some((goals, trace)))
 }
 
 struct Search<'a> {
     options: &'a Operator,
     bench: &'a Bench<'a>,
-    expectations: Vec<Expectation>,
+    goals: Vec<Goal>,
 }
 
 impl Search<'_> {
     async fn explore(&self, mut trials: Trials, report: &mut OperatorReport) -> anyhow::Result<()> {
         while report.failure.is_none()
+            && report.unchecked.is_none()
             && (self.bench.now() < self.options.duration || !trials.has_covered_all())
         {
             let Some(faults) = trials.next() else { break };
@@ -203,14 +242,21 @@ impl Search<'_> {
         let trace = self.judge(faults, report).await?;
         let idle =
             (0..faults.len()).find(|index| report.failure.is_none() && !trace.effective.contains(index));
-        report.unchecked = idle.map(|index| format!("{} had no effect", faults[index]));
+        let idle = idle.map(|index| format!("{} had no effect", faults[index]));
+        report.unchecked = report.unchecked.take().or(idle);
         Ok(())
     }
 
     async fn judge(&self, faults: &[ApiFault], report: &mut OperatorReport) -> anyhow::Result<Trace> {
         report.trials += 1;
-        let (failure, trace) = self.attempt(&format!("trial {}", report.trials), faults).await?;
-        report.failure = failure;
+        let Outcome {
+            failure,
+            trace,
+            undecided,
+        } = self.attempt(&format!("trial {}", report.trials), faults).await?;
+        report.undecided = report.undecided.take().or(undecided);
+        report.unchecked = failure.as_ref().and_then(Failure::doubt);
+        report.failure = failure.filter(|_| report.unchecked.is_none());
         match report.failure.clone() {
             None => report.add_survival(faults, &trace),
             Some(failure) if failure.faults.is_empty() => {}
@@ -232,18 +278,24 @@ impl Search<'_> {
         let mut singles = Vec::from_iter(0..failure.faults.len());
         singles.sort_by_key(|index| std::cmp::Reverse(failure.faults[*index].step));
         let singles = singles.into_iter().map(|index| vec![index]).collect();
-        let kept = shrink(failure.faults.len(), singles, async |kept: &[usize]| {
-            let (failure, _) = self.attempt("shrinking", &chosen(kept)).await?;
-            let fails = failure.is_some();
-            report.failure = failure.or(report.failure.take());
+        let mut fails = async |kept: &[usize]| {
+            let again = self.attempt("shrinking", &chosen(kept)).await?.failure;
+            let again = again.filter(|again| again.cause == failure.cause && !again.faults.is_empty());
+            let fails = again.is_some();
+            report.failure = again.or(report.failure.take());
             anyhow::Ok(fails)
-        });
-        self.save(SHRUNK_SCENARIO, &chosen(&kept.await?));
+        };
+        let kept = shrink(failure.faults.len(), singles, &mut fails).await?;
+        // Fewer faults have just failed. All of them may have come with others that had no effect.
+        if kept.len() == failure.faults.len() && !fails(&kept).await? {
+            say("the faults didn't fail again, so the failure depends on timing");
+        }
+        self.save(SHRUNK_SCENARIO, &chosen(&kept));
         Ok(())
     }
 
-    async fn attempt(&self, title: &str, faults: &[ApiFault]) -> anyhow::Result<(Option<Failure>, Trace)> {
-        let (failure, trace) = self.bench.trial(faults, &self.expectations).await?;
+    async fn attempt(&self, title: &str, faults: &[ApiFault]) -> anyhow::Result<Outcome> {
+        let outcome = trial::with_faults(self.bench, faults, &self.goals).await?;
         let mut kinds = Vec::from_iter(faults.iter().map(|fault| fault.kind.to_string()));
         kinds.sort();
         kinds.dedup();
@@ -251,15 +303,12 @@ impl Search<'_> {
             [only] => only.to_string(),
             _ => format!("{} faults ({})", faults.len(), kinds.join(", ")),
         };
-        let outcome = match &failure {
+        let result = match &outcome.failure {
             Some(failure) => format!("step {} FAILED", failure.step),
-            None => format!("{} had an effect; passed", trace.effective.len()),
+            None => format!("{} had an effect; passed", outcome.trace.effective.len()),
         };
-        say(&format!(
-            "{}  {title}: {what}: {outcome}",
-            clock(self.bench.now())
-        ));
-        Ok((failure, trace))
+        say(&format!("{}  {title}: {what}: {result}", clock(self.bench.now())));
+        Ok(outcome)
     }
 
     fn save(&self, file: &str, faults: &[ApiFault]) {

@@ -60,8 +60,8 @@ pub struct Notice {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// The request waits for [`Action::Proceed`], [`Action::Execute`], [`Action::ListAt`] or
-    /// [`Action::Refuse`].
+    /// The request waits for [`Action::Proceed`], [`Action::Execute`], [`Action::Touch`],
+    /// [`Action::ListAt`] or [`Action::Refuse`].
     Arrived(Box<Request>),
     /// The server has handled the request.
     Handled { status: u16, created: Option<Created> },
@@ -83,6 +83,8 @@ pub enum Action {
     Proceed,
     /// Handles the request, and waits for another order before it responds.
     Execute,
+    /// Stores the request's object again, so that only its resourceVersion changes. Then it proceeds.
+    Touch,
     /// Serves a list from the state at this revision.
     ListAt(u64),
     Refuse(Refusal),
@@ -103,4 +105,8 @@ pub enum Refusal {
     TooManyRequests,
     /// 500, as when the store's response is lost.
     Internal,
+    /// 503, without `Retry-After`.
+    Unavailable,
+    /// No response. The connection is closed, with all its other requests.
+    Reset,
 }

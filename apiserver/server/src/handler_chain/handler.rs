@@ -365,10 +365,11 @@ impl HandlerChain {
         let faults = self.faults.as_ref();
         match target {
             Some((resource, verb)) => {
+                let intercepted = faults.and_then(|faults| faults.intercept(&call, &resource));
                 let handle =
                     |call| -> BoxFuture<'_, _> { boxed(move || dispatch(self, resource, verb, call)) };
-                let handling = match faults.and_then(|faults| faults.intercept(&call)) {
-                    Some(intercepted) => Box::pin(intercepted.serve(call, handle)),
+                let handling = match intercepted {
+                    Some(intercepted) => Box::pin(intercepted.serve(&state.store, call, handle)),
                     None => handle(call),
                 };
                 within(timeout, handling).await

@@ -8,5 +8,6 @@ mod case;
 mod clusters;
 mod operators;
 mod patroni;
+mod published;
 
 use test_harness::{fleets, images, world};

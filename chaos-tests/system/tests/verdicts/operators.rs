@@ -73,9 +73,14 @@ fn a_kill_shows_work_that_is_done_only_once() {
 #[test]
 fn the_repaired_operator_survives_every_kind() {
     let (code, said, report) = Fleets::new("repaired").test("", &["--seed", "1", "--for", "3m"]);
+    // Its lists are consistent, so its caches never go back in time.
     let survived = report["survived"].as_object().unwrap();
     assert!(
-        code == Some(0) && survived.len() == 8 && survived.values().all(|count| *count != 0),
+        code == Some(0)
+            && survived.len() == 12
+            && survived
+                .iter()
+                .all(|(kind, count)| (kind == "rewind") == (*count == 0)),
         "{said}"
     );
 }

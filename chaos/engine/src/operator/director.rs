@@ -1,9 +1,13 @@
 //! Decides what happens to each request of the operator, and records the requests of a trial.
 
-use super::{ApiFault, ApiKind, ApiTarget, is_about_state, resource_of};
+use super::{ApiFault, ApiKind, ApiTarget, Entry, Trace, is_about_state, resource_of};
 use api_faults::{Action, Created, Event, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// A step can be missed only if its command ends this soon after its last write. Otherwise it waits for the
+/// operator.
+const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The index of an API server, and its number for a request.
 pub type Key = (usize, u64);
@@ -12,42 +16,8 @@ pub type Key = (usize, u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reaction {
     Order(Key, Action),
-    /// Change the request's object, and then order the request to proceed.
-    Touch(Key, Box<Request>),
     /// Kill the operator, and then call [`Director::killed`].
     Kill,
-}
-
-/// A request of the operator or of a step.
-#[derive(Debug, Clone, Default)]
-pub struct Entry {
-    pub at: Duration,
-    /// The step in which it came. Step 0 is the operator's start.
-    pub step: usize,
-    pub is_of_operator: bool,
-    pub request: Request,
-    /// The status with which the server has handled it. A fault may have sent another one.
-    pub status: Option<u16>,
-    pub created: Option<Created>,
-    /// What a fault did to it.
-    pub remark: Option<&'static str>,
-}
-
-impl Entry {
-    pub fn is_stored_write(&self) -> bool {
-        self.request.is_write() && self.status.is_some_and(|status| status < 300)
-    }
-}
-
-/// What has happened in a trial.
-#[derive(Debug, Clone, Default)]
-pub struct Trace {
-    pub steps: usize,
-    pub entries: Vec<Entry>,
-    /// The resources that the operator watches.
-    pub watched: BTreeSet<String>,
-    /// The indexes of the faults that had an effect.
-    pub effective: BTreeSet<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,15 +41,17 @@ pub struct Director {
     operator: String,
     faults: Vec<(ApiFault, Phase)>,
     trace: Trace,
-    /// The store's revision before this step.
+    /// The revision from which old lists are served.
     revision: u64,
     /// How many writes of the operator were stored in this step.
     stored: usize,
     open: BTreeMap<Key, Open>,
     /// The requests that wait for the end of a fault.
     parked: BTreeSet<Key>,
-    /// One entry for each watch that was ended and whose successor must get 410, with the index of the fault.
-    expired: Vec<usize>,
+    /// The resource of each watch that was ended and whose successor must get 410.
+    expired: Vec<String>,
+    /// The write that each `failed-write` has hit, by the index of the fault. Its repetitions fail too.
+    failing: BTreeMap<usize, Request>,
     is_killing: bool,
 }
 
@@ -101,8 +73,12 @@ impl Director {
             .iter()
             .map(|fault| (fault.clone(), Phase::Waiting))
             .collect();
-        self.trace = Trace::default();
+        self.trace = Trace {
+            accepts_old_lists: self.trace.accepts_old_lists,
+            ..Trace::default()
+        };
         self.expired.clear();
+        self.failing.clear();
         for open in self.open.values_mut() {
             (open.entry, open.fault) = (None, None);
         }
@@ -125,11 +101,12 @@ impl Director {
             for key in self.watches_of(&fault) {
                 let (action, remark) = match fault.kind {
                     ApiKind::LateWatch => (delay(&fault), "its events come late from now on"),
-                    ApiKind::StaleWatch => (Action::Stall, "it is silent for a while"),
+                    ApiKind::StaleWatch | ApiKind::MissedStep => (Action::Stall, "it is silent for a while"),
                     _ => (Action::End, "it is ended"),
                 };
-                self.expired
-                    .extend((fault.kind == ApiKind::ExpiredWatch).then_some(index));
+                if fault.kind == ApiKind::ExpiredWatch {
+                    self.expired.push(resource_of(&self.open[&key].request));
+                }
                 self.trace
                     .effective
                     .extend((action == Action::End).then_some(index));
@@ -141,12 +118,26 @@ impl Director {
     }
 
     /// Lets the faults of watches end in their time, even if the step has written nothing.
-    pub fn command_ended(&mut self, now: Duration) {
+    /// Returns whether the operator misses this step, so that the next one must follow at once.
+    pub fn command_ended(&mut self, now: Duration) -> bool {
+        let mut is_missed = false;
         for (fault, phase) in &mut self.faults {
-            if *phase == Phase::Active(None) {
-                *phase = Phase::Active(Some(now + fault.lasts));
+            let misses = fault.kind == ApiKind::MissedStep && fault.step == self.trace.steps;
+            match phase {
+                Phase::Active(until) if misses => (*until, is_missed) = (None, true),
+                Phase::Active(until @ None) => *until = Some(now + fault.lasts),
+                _ => {}
             }
         }
+        is_missed
+    }
+
+    /// Begins the `rewind` with this index. The operator is killed, and its next caches begin at `revision`.
+    /// Call [`Self::command_ended`] once it has started.
+    pub fn rewind(&mut self, index: usize, revision: u64) -> Vec<Reaction> {
+        self.faults[index].1 = Phase::Active(None);
+        (self.revision, self.is_killing) = (revision, true);
+        vec![Reaction::Kill]
     }
 
     /// How many watches of the operator are being served.
@@ -157,7 +148,9 @@ impl Director {
     /// Whether a fault of this step has left the operator unsure of a write, so that it may yet repeat that.
     pub fn has_left_doubt(&self) -> bool {
         let mut effective = self.trace.effective.iter().map(|index| &self.faults[*index].0);
-        effective.any(|fault| fault.step == self.trace.steps && fault.kind >= ApiKind::LostResponse)
+        effective.any(|fault| {
+            fault.step == self.trace.steps && matches!(fault.kind, ApiKind::LostResponse | ApiKind::Kill)
+        })
     }
 
     /// Whether a fault still keeps the operator from its work.
@@ -169,23 +162,38 @@ impl Director {
                 .any(|(_, phase)| matches!(phase, Phase::Active(_)))
     }
 
-    /// Ends the faults that are due. [`Duration::MAX`] ends all of this step, also those that haven't begun.
+    /// Ends the faults that are due. [`Duration::MAX`] ends all up to this step, also those that haven't begun.
     pub fn end_faults(&mut self, now: Duration) -> Vec<Reaction> {
         let mut reactions = Vec::new();
         for index in 0..self.faults.len() {
             let (fault, phase) = self.faults[index].clone();
             let is_due = matches!(phase, Phase::Active(Some(until)) if until <= now);
-            if !is_due && (now < Duration::MAX || fault.step != self.trace.steps) {
+            if !is_due && (now < Duration::MAX || fault.step > self.trace.steps) {
                 continue;
             }
             self.faults[index].1 = Phase::Over;
-            if matches!(fault.kind, ApiKind::LateWatch | ApiKind::StaleWatch) {
-                let watches = self.watches_of(&fault).into_iter();
-                reactions.extend(watches.map(|key| Reaction::Order(key, Action::Proceed)));
+            if matches!(phase, Phase::Active(_)) && fault.kind.holds_events() {
+                for key in self.watches_of(&fault) {
+                    reactions.push(self.release(key, &fault));
+                }
             }
         }
         reactions.extend(self.unpark(now));
         reactions
+    }
+
+    /// Lets a watch go on. One that has held back a missed step expires, so that the step is never seen.
+    fn release(&mut self, key: Key, fault: &ApiFault) -> Reaction {
+        let resource = resource_of(&self.open[&key].request);
+        let is_held = |entry: &Entry| {
+            let is_of_step = !entry.is_of_operator && entry.step >= fault.step;
+            is_of_step && entry.is_stored_write() && resource_of(&entry.request) == resource
+        };
+        if fault.kind == ApiKind::MissedStep && self.trace.entries.iter().any(is_held) {
+            self.expired.push(resource);
+            return Reaction::Order(key, Action::End);
+        }
+        Reaction::Order(key, Action::Proceed)
     }
 
     /// The requests of the killed operator are refused, because nobody waits for them.
@@ -205,6 +213,8 @@ impl Director {
             }
             Event::Withheld => {
                 let fault = self.open.get(&key).and_then(|open| self.active_on(&open.request));
+                // A rewind counts only with an old list.
+                let fault = fault.filter(|index| self.faults[*index].0.kind != ApiKind::Rewind);
                 self.trace.effective.extend(fault);
             }
             Event::Closed => {
@@ -223,6 +233,8 @@ impl Director {
         if is_of_operator && request.is_watch() {
             self.trace.watched.insert(resource_of(&request));
         }
+        self.trace.accepts_old_lists |=
+            is_of_operator && request.verb == "list" && request.resource_version == "0";
         let entry = Some(self.trace.entries.len());
         self.trace.entries.push(Entry {
             at: now,
@@ -266,7 +278,7 @@ impl Director {
             .map(|index| (index, self.faults[index].0.clone()));
         let is_shut = active
             .as_ref()
-            .is_some_and(|(_, fault)| fault.kind >= ApiKind::EndedWatch);
+            .is_some_and(|(_, fault)| matches!(fault.kind, ApiKind::EndedWatch | ApiKind::ExpiredWatch));
         if self.is_killing || (is_shut && request.is_watch()) {
             self.parked.insert(key);
             return None;
@@ -274,13 +286,13 @@ impl Director {
         if request.is_write() {
             return Some(self.decide_write(key, request, now));
         }
+        if let Some(index) = self.failing_read(&request, now) {
+            return Some(self.fail(key, index));
+        }
         let accepts_any = request.resource_version == "0";
         let resumes = request.is_watch() && !accepts_any && !request.resource_version.is_empty();
-        let target = ApiTarget::Watches(resource_of(&request));
-        let owed = self
-            .expired
-            .iter()
-            .position(|index| resumes && self.faults[*index].0.target == target);
+        let resource = resource_of(&request);
+        let owed = self.expired.iter().position(|owed| resumes && *owed == resource);
         let (action, remark) = match (owed, active) {
             (Some(position), _) => {
                 self.expired.remove(position);
@@ -289,7 +301,15 @@ impl Director {
             _ if self.is_throttling() => (Action::Refuse(Refusal::TooManyRequests), Some("it gets 429")),
             (_, Some((index, fault))) => match (fault.kind, &*request.verb) {
                 (ApiKind::LateWatch, "watch") => (delay(&fault), Some("its events come late")),
-                (ApiKind::StaleWatch, "watch") => (Action::Stall, Some("it is silent for a while")),
+                (ApiKind::StaleWatch | ApiKind::MissedStep, "watch") => {
+                    (Action::Stall, Some("it is silent for a while"))
+                }
+                (ApiKind::Rewind, "watch") if resumes => (Action::Stall, Some("it is silent for a while")),
+                (ApiKind::Rewind, "list") if accepts_any => {
+                    self.trace.effective.insert(index);
+                    self.faults[index].1 = Phase::Active(Some(now + fault.lasts));
+                    (Action::ListAt(self.revision), Some("it gets an earlier state"))
+                }
                 (ApiKind::StaleWatch, "list") if accepts_any => {
                     self.trace.effective.insert(index);
                     (
@@ -305,7 +325,34 @@ impl Director {
         Some(Reaction::Order(key, action))
     }
 
+    /// Returns the `failed-read` that hits a request. It begins with the first one.
+    fn failing_read(&mut self, request: &Request, now: Duration) -> Option<usize> {
+        let hits = |(fault, phase): &(ApiFault, Phase)| {
+            fault.step == self.trace.steps && *phase != Phase::Over && fault.target.names_read(request)
+        };
+        let index = self.faults.iter().position(hits)?;
+        let (fault, phase) = &mut self.faults[index];
+        if *phase == Phase::Waiting {
+            *phase = Phase::Active(Some(now + fault.lasts));
+        }
+        Some(index)
+    }
+
+    /// Refuses a request with the error of a fault.
+    fn fail(&mut self, key: Key, index: usize) -> Reaction {
+        let (refusal, remark) = self.faults[index].0.error.refusal();
+        self.trace.effective.insert(index);
+        self.remark(key, Some(remark));
+        Reaction::Order(key, Action::Refuse(refusal))
+    }
+
     fn decide_write(&mut self, key: Key, request: Request, now: Duration) -> Reaction {
+        let is_repeated = |(index, failed): &(&usize, &Request)| {
+            **failed == request && matches!(self.faults[**index].1, Phase::Active(_))
+        };
+        if let Some((&index, _)) = self.failing.iter().find(is_repeated) {
+            return self.fail(key, index);
+        }
         let is_due = |(fault, phase): &(ApiFault, Phase)| {
             let is_reached = matches!(fault.target, ApiTarget::Write(number) if number <= self.stored + 1);
             let is_possible = fault.kind != ApiKind::Conflict || request.is_conditional;
@@ -320,7 +367,12 @@ impl Director {
             let (fault, phase) = &mut self.faults[index];
             (*phase, open.fault) = (Phase::Over, Some(index));
             match fault.kind {
-                ApiKind::Conflict => return Reaction::Touch(key, Box::new(request)),
+                ApiKind::Conflict => return Reaction::Order(key, Action::Touch),
+                ApiKind::FailedWrite => {
+                    *phase = Phase::Active(Some(now + fault.lasts));
+                    self.failing.insert(index, request);
+                    return self.fail(key, index);
+                }
                 ApiKind::Throttle => *phase = Phase::Active(Some(now + fault.lasts)),
                 _ => return Reaction::Order(key, Action::Execute),
             }
@@ -352,13 +404,18 @@ impl Director {
             // A command may wait for the operator, so a fault can't last until the command ends.
             for (fault, phase) in &mut self.faults {
                 if fault.kind.hits_watches() && matches!(phase, Phase::Active(_)) {
-                    *phase = Phase::Active(Some(now + fault.lasts));
+                    let misses = fault.kind == ApiKind::MissedStep && fault.step == self.trace.steps;
+                    let lasts = if misses { COMMAND_PATIENCE } else { fault.lasts };
+                    *phase = Phase::Active(Some(now + lasts));
                 }
             }
         }
         let index = fault?;
         let (remark, reaction) = match self.faults[index].0.kind {
-            ApiKind::Conflict if status == 409 => ("somebody else has just changed the object", None),
+            // The failed `test` of a JSON patch gets 422.
+            ApiKind::Conflict if matches!(status, 409 | 422) => {
+                ("somebody else has just changed the object", None)
+            }
             ApiKind::Conflict => return None,
             _ if !is_stored => {
                 self.faults[index].1 = Phase::Waiting;
@@ -389,10 +446,11 @@ impl Director {
 
     /// The active fault of the watches of this request's resource.
     fn active_on(&self, request: &Request) -> Option<usize> {
-        let target = ApiTarget::Watches(resource_of(request));
-        self.faults
-            .iter()
-            .position(|(fault, phase)| fault.target == target && matches!(phase, Phase::Active(_)))
+        let resource = resource_of(request);
+        let mut faults = self.faults.iter();
+        faults.position(|(fault, phase)| {
+            fault.target.names_watch(&resource) && matches!(phase, Phase::Active(_))
+        })
     }
 
     /// The operator's watches that are being served, each with its resource.
@@ -404,9 +462,9 @@ impl Director {
     }
 
     fn watches_of(&self, fault: &ApiFault) -> Vec<Key> {
-        let hit = self.watches().filter(
-            |(_, resource)| matches!(&fault.target, ApiTarget::Watches(target) if target == resource),
-        );
+        let hit = self
+            .watches()
+            .filter(|(_, resource)| fault.target.names_watch(resource));
         hit.map(|(key, _)| key).collect()
     }
 

@@ -1,15 +1,12 @@
-//! The faults of the API, and their scenario files.
+//! The faults of the API.
 
-use crate::time::{parse_duration, shown, written};
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::json;
+use super::resource_of;
+use crate::time::shown;
+use api_faults::{Refusal, Request};
+use serde::{Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
-
-pub(super) const DEFAULT_DURATION: Duration = Duration::from_secs(1);
-/// A request that waits for a fault to end must stay within the API server's timeout.
-const MAX_DURATION: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ApiKind {
@@ -29,6 +26,32 @@ pub enum ApiKind {
     LostResponse,
     /// The write is stored, and the operator is killed before it gets the response.
     Kill,
+    /// The write isn't stored, and fails. So do its repetitions for a while.
+    FailedWrite,
+    /// Gets and lists fail for a while.
+    FailedRead,
+    /// After the step, the operator is killed, and fills its caches from a server that lags.
+    Rewind,
+    /// The operator sees a step only together with the next one.
+    MissedStep,
+}
+
+/// How a request fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RequestError {
+    #[default]
+    Internal,
+    Unavailable,
+    Reset,
+}
+
+/// A point in the history of a trial.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// Step 0 is the operator's start.
+    pub step: usize,
+    /// The moment is when the first object of this resource began to terminate. Otherwise it is the step's end.
+    pub terminating: Option<String>,
 }
 
 /// What a fault hits.
@@ -39,6 +62,52 @@ pub enum ApiTarget {
     Write(usize),
     /// The operator's watches of this resource.
     Watches(String),
+    /// Its gets and lists of this resource, or only those of one object.
+    Reads { resource: String, name: Option<String> },
+    /// All its watches.
+    AllWatches,
+    /// All its caches, which return to this moment.
+    Caches(Moment),
+}
+
+impl ApiTarget {
+    pub(super) fn names_watch(&self, resource: &str) -> bool {
+        match self {
+            Self::Watches(own) => own == resource,
+            Self::AllWatches | Self::Caches(_) => true,
+            Self::Write(_) | Self::Reads { .. } => false,
+        }
+    }
+
+    pub(super) fn names_read(&self, request: &Request) -> bool {
+        let Self::Reads { resource, name } = self else {
+            return false;
+        };
+        matches!(&*request.verb, "get" | "list")
+            && *resource == resource_of(request)
+            && name.as_ref().is_none_or(|name| *name == request.name)
+    }
+}
+
+impl RequestError {
+    pub(super) const NAMES: [(Self, &str); 3] = [
+        (Self::Internal, "500"),
+        (Self::Unavailable, "503"),
+        (Self::Reset, "reset"),
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    /// Returns the order for the server, and the remark for the report.
+    pub(super) fn refusal(self) -> (Refusal, &'static str) {
+        match self {
+            Self::Internal => (Refusal::Internal, "it isn't handled, and gets 500"),
+            Self::Unavailable => (Refusal::Unavailable, "it isn't handled, and gets 503"),
+            Self::Reset => (Refusal::Reset, "it isn't handled, and its connection is closed"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,33 +117,8 @@ pub struct ApiFault {
     pub step: usize,
     pub target: ApiTarget,
     pub lasts: Duration,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum ScenarioError {
-    #[error(transparent)]
-    Syntax(#[from] yaml::Error),
-    #[error("fault {number}: {reason}")]
-    Fault { number: usize, reason: ApiFaultError },
-    #[error("the scenario has no faults")]
-    Empty,
-}
-
-/// A mistake in one fault of a scenario.
-#[derive(Debug, thiserror::Error)]
-pub enum ApiFaultError {
-    #[error(transparent)]
-    Kind(#[from] UnknownApiKind),
-    #[error("`step` must be between 1 and {steps}")]
-    Step { steps: usize },
-    #[error("`{0}` needs `resource`, and no `write`")]
-    NeedsResource(ApiKind),
-    #[error("`{0}` needs `write`, from 1, and no `resource`")]
-    NeedsWrite(ApiKind),
-    #[error("`{0}` takes no `for`")]
-    TakesNoTime(ApiKind),
-    #[error("`for` must be a duration of up to 30s")]
-    Duration,
+    /// Only `failed-write` and `failed-read` have a use for it.
+    pub error: RequestError,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,7 +128,7 @@ pub struct UnknownApiKind {
 }
 
 impl ApiKind {
-    const NAMES: [(Self, &str); 8] = [
+    const NAMES: [(Self, &str); 12] = [
         (Self::LateWatch, "late-watch"),
         (Self::StaleWatch, "stale-watch"),
         (Self::EndedWatch, "ended-watch"),
@@ -93,6 +137,10 @@ impl ApiKind {
         (Self::Throttle, "throttle"),
         (Self::LostResponse, "lost-response"),
         (Self::Kill, "kill"),
+        (Self::FailedWrite, "failed-write"),
+        (Self::FailedRead, "failed-read"),
+        (Self::Rewind, "rewind"),
+        (Self::MissedStep, "missed-step"),
     ];
 
     pub fn all() -> Vec<Self> {
@@ -103,12 +151,34 @@ impl ApiKind {
         Self::NAMES.map(|(_, name)| name).join(", ")
     }
 
+    /// Whether the fault begins before its step, and hits the open watches.
     pub(super) fn hits_watches(self) -> bool {
-        self <= Self::ExpiredWatch
+        self <= Self::ExpiredWatch || self == Self::MissedStep
+    }
+
+    /// Whether watches stay open, and get their events when the fault ends.
+    pub(super) fn holds_events(self) -> bool {
+        matches!(
+            self,
+            Self::LateWatch | Self::StaleWatch | Self::MissedStep | Self::Rewind
+        )
+    }
+
+    pub fn kills(self) -> bool {
+        matches!(self, Self::Kill | Self::Rewind)
+    }
+
+    pub(super) fn fails_requests(self) -> bool {
+        matches!(self, Self::FailedWrite | Self::FailedRead)
     }
 
     pub(super) fn takes_time(self) -> bool {
-        self.hits_watches() || self == Self::Throttle
+        !matches!(self, Self::Conflict | Self::LostResponse | Self::Kill)
+    }
+
+    pub(super) fn default_duration(self) -> Duration {
+        // An operator that has just started needs longer to act.
+        Duration::from_secs(if self == Self::Rewind { 3 } else { 1 })
     }
 }
 
@@ -131,9 +201,22 @@ impl FromStr for ApiKind {
 
 impl fmt::Display for ApiFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, step, .. } = self;
+        write!(f, "{kind}")?;
+        if kind.fails_requests() {
+            write!(f, " ({})", self.error.name())?;
+        }
         match &self.target {
-            ApiTarget::Write(number) => write!(f, "{} at write {number} of step {}", self.kind, self.step)?,
-            ApiTarget::Watches(resource) => write!(f, "{} of {resource} in step {}", self.kind, self.step)?,
+            ApiTarget::Write(number) => write!(f, " at write {number} of step {step}")?,
+            ApiTarget::Watches(resource) | ApiTarget::Reads { resource, name: None } => {
+                write!(f, " of {resource} in step {step}")?;
+            }
+            ApiTarget::Reads {
+                resource,
+                name: Some(name),
+            } => write!(f, " of {resource} {name} in step {step}")?,
+            ApiTarget::AllWatches => write!(f, " {step}")?,
+            ApiTarget::Caches(moment) => write!(f, " from step {step} to {moment}")?,
         }
         if self.kind.takes_time() {
             write!(f, " for {}", shown(self.lasts))?;
@@ -142,120 +225,18 @@ impl fmt::Display for ApiFault {
     }
 }
 
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.terminating, self.step) {
+            (Some(resource), step) => write!(f, "the deletion of {resource} in step {step}"),
+            (None, 0) => f.write_str("the start"),
+            (None, step) => write!(f, "the end of step {step}"),
+        }
+    }
+}
+
 impl Serialize for ApiFault {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Scenario {
-    faults: Vec<Line>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    fault: String,
-    step: usize,
-    write: Option<usize>,
-    resource: Option<String>,
-    #[serde(rename = "for")]
-    lasts: Option<String>,
-}
-
-/// Parses a scenario for a test with this many steps.
-///
-/// # Errors
-/// When the text isn't such a scenario.
-pub fn read_scenario(text: &[u8], steps: usize) -> Result<Vec<ApiFault>, ScenarioError> {
-    let scenario: Scenario = yaml::from_slice_strict(text)?;
-    if scenario.faults.is_empty() {
-        return Err(ScenarioError::Empty);
-    }
-    let fault = |(number, line): (usize, Line)| {
-        line.fault(steps)
-            .map_err(|reason| ScenarioError::Fault { number, reason })
-    };
-    (1..).zip(scenario.faults).map(fault).collect()
-}
-
-pub fn write_scenario(faults: &[ApiFault]) -> String {
-    let line = |ApiFault {
-                    kind,
-                    step,
-                    target,
-                    lasts,
-                }: &ApiFault| {
-        let target = match target {
-            ApiTarget::Write(number) => format!("write: {number}"),
-            ApiTarget::Watches(resource) => format!("resource: {}", json!(resource)),
-        };
-        let lasts = kind.takes_time().then(|| format!(", for: {}", written(*lasts)));
-        format!(
-            "- {{fault: {kind}, step: {step}, {target}{}}}\n",
-            lasts.unwrap_or_default()
-        )
-    };
-    format!("faults:\n{}", faults.iter().map(line).collect::<String>())
-}
-
-impl Line {
-    fn fault(self, steps: usize) -> Result<ApiFault, ApiFaultError> {
-        let kind: ApiKind = self.fault.parse()?;
-        if !(1..=steps).contains(&self.step) {
-            return Err(ApiFaultError::Step { steps });
-        }
-        let target = match (kind.hits_watches(), self.resource, self.write) {
-            (true, Some(resource), None) => ApiTarget::Watches(resource),
-            (true, ..) => return Err(ApiFaultError::NeedsResource(kind)),
-            (false, None, Some(number @ 1..)) => ApiTarget::Write(number),
-            (false, ..) => return Err(ApiFaultError::NeedsWrite(kind)),
-        };
-        let lasts = match self.lasts.as_deref().map(parse_duration) {
-            None => DEFAULT_DURATION,
-            Some(_) if !kind.takes_time() => return Err(ApiFaultError::TakesNoTime(kind)),
-            Some(Ok(lasts)) if !lasts.is_zero() && lasts <= MAX_DURATION => lasts,
-            Some(_) => return Err(ApiFaultError::Duration),
-        };
-        Ok(ApiFault {
-            kind,
-            step: self.step,
-            target,
-            lasts,
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ApiKind, read_scenario, write_scenario};
-
-    #[test]
-    fn a_scenario_is_written_as_it_is_read() {
-        let text = "faults:\n- {fault: kill, step: 1, write: 2}\n\
-                    - {fault: late-watch, step: 2, resource: \"deployments.apps\", for: 1500ms}\n";
-        assert_eq!(write_scenario(&read_scenario(text.as_bytes(), 2).unwrap()), text);
-        assert!(
-            ApiKind::all()
-                .iter()
-                .all(|kind| kind.to_string().parse() == Ok(*kind))
-        );
-    }
-
-    #[test]
-    fn mistakes_are_named() {
-        for (line, message) in [
-            ("fault: pause, step: 1, write: 1", "unknown fault `pause`"),
-            ("fault: kill, step: 3, write: 1", "between 1 and 2"),
-            ("fault: kill, step: 1, write: 0", "needs `write`"),
-            ("fault: kill, step: 1, write: 1, for: 1s", "takes no `for`"),
-            ("fault: late-watch, step: 1, write: 1", "needs `resource`"),
-            ("fault: late-watch, step: 1, resource: pods, for: 1m", "up to 30s"),
-        ] {
-            let error = read_scenario(format!("faults: [{{{line}}}]").as_bytes(), 2).unwrap_err();
-            assert!(error.to_string().contains(message), "{line}: {error}");
-        }
     }
 }

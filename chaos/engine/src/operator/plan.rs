@@ -2,10 +2,10 @@
 //!
 //! One fault often hides another: a restart repairs what a lost event has left wrong. So the first round
 //! gives each kind trials of its own, in which it hits every place that it can. Its slow trials come last.
+//! A failed request is alone in its step, because the retry after another one would repair an ignored error.
 //! Later trials mix kinds, places and lengths.
 
-use super::fault::DEFAULT_DURATION;
-use super::{ApiFault, ApiKind, ApiTarget, Trace, resource_of};
+use super::{ApiFault, ApiKind, ApiTarget, Moment, RequestError, Trace, resource_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,6 +31,7 @@ impl Trials {
         all.retain(|fault| kinds.contains(&fault.kind));
         let mut groups = BTreeMap::<_, Vec<ApiFault>>::new();
         let mut places = BTreeMap::<_, Vec<ApiFault>>::new();
+        let mut reads = BTreeMap::<usize, usize>::new();
         for fault in all {
             // If all caches lag alike, they still agree with each other.
             let part = match (&fault.target, fault.kind) {
@@ -38,12 +39,37 @@ impl Trials {
                     (resource.clone(), 0)
                 }
                 (ApiTarget::Watches(_), _) => (String::new(), 0),
+                (ApiTarget::Write(number), ApiKind::FailedWrite) => (String::new(), *number),
                 (ApiTarget::Write(number), _) => (String::new(), (number - 1) / MAX_WRITES),
+                (ApiTarget::Reads { .. }, _) => {
+                    let count = reads.entry(fault.step).or_default();
+                    *count += 1;
+                    (String::new(), *count)
+                }
+                (ApiTarget::AllWatches, _) => (String::new(), fault.step),
+                (ApiTarget::Caches(moment), _) => (moment.terminating.clone().unwrap_or_default(), 0),
             };
             groups.entry((fault.kind, part)).or_default().push(fault.clone());
-            places.entry(fault.step).or_default().push(fault);
+            // Other faults would see the watches that this one holds as their own.
+            if fault.kind != ApiKind::MissedStep {
+                places.entry(fault.step).or_default().push(fault);
+            }
         }
         let mut first_round = Vec::from_iter(groups.into_values());
+        // Most clients treat all errors alike, so the other two get one trial each.
+        for error in [RequestError::Unavailable, RequestError::Reset] {
+            let of_step = |places: &Vec<ApiFault>| {
+                let failing = places.iter().filter(|fault| fault.kind.fails_requests());
+                let mut failing = Vec::from_iter(failing.map(|fault| ApiFault {
+                    error,
+                    ..fault.clone()
+                }));
+                failing.sort_by_cached_key(|_| random.u64());
+                failing.into_iter().take(MAX_WRITES / 2)
+            };
+            let trial = Vec::from_iter(places.values().flat_map(of_step));
+            first_round.extend((!trial.is_empty()).then_some(trial));
+        }
         // Trials are taken from the end.
         first_round.sort_by_cached_key(|trial| (Reverse(backoffs(trial[0].kind)), random.u64()));
         Self {
@@ -70,8 +96,12 @@ impl Iterator for Trials {
         for places in self.places.values() {
             for _ in 0..self.random.below(MIXED_PER_STEP) {
                 let mut fault = places[self.random.below(0..places.len() as u64) as usize].clone();
-                if fault.kind.takes_time() {
+                if fault.kind.takes_time() && fault.kind != ApiKind::Rewind {
                     fault.lasts = Duration::from_millis(100 * self.random.below(MIXED_TENTHS));
+                }
+                if fault.kind.fails_requests() {
+                    let errors = RequestError::NAMES;
+                    fault.error = errors[self.random.below(0..errors.len() as u64) as usize].0;
                 }
                 if !trial
                     .iter()
@@ -89,7 +119,7 @@ impl Iterator for Trials {
 fn backoffs(kind: ApiKind) -> u8 {
     match kind {
         ApiKind::ExpiredWatch => 2,
-        ApiKind::Throttle => 1,
+        ApiKind::Throttle | ApiKind::FailedWrite | ApiKind::FailedRead => 1,
         _ => 0,
     }
 }
@@ -104,17 +134,54 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
                 kind,
                 step,
                 target: target.clone(),
-                lasts: DEFAULT_DURATION,
+                lasts: kind.default_duration(),
+                error: RequestError::default(),
             }));
         };
         let writes = stored().filter(|entry| entry.step == step && entry.is_of_operator);
         for (number, write) in (1..).zip(writes) {
             add(
-                &[ApiKind::Throttle, ApiKind::LostResponse, ApiKind::Kill],
+                &[
+                    ApiKind::Throttle,
+                    ApiKind::LostResponse,
+                    ApiKind::Kill,
+                    ApiKind::FailedWrite,
+                ],
                 ApiTarget::Write(number),
             );
             if write.request.is_conditional {
                 add(&[ApiKind::Conflict], ApiTarget::Write(number));
+            }
+        }
+        let mut read = BTreeSet::new();
+        for entry in reference
+            .entries
+            .iter()
+            .filter(|entry| entry.step == step && entry.is_of_operator)
+        {
+            let request = &entry.request;
+            let resource = resource_of(request);
+            let name = Some(request.name.clone()).filter(|name| !name.is_empty());
+            if matches!(&*request.verb, "get" | "list") && read.insert((resource.clone(), name.clone())) {
+                add(&[ApiKind::FailedRead], ApiTarget::Reads { resource, name });
+            }
+        }
+        // All that the first step creates may differ if it is missed, so nothing would be left to compare.
+        if 1 < step && step < reference.steps && !reference.watched.is_empty() {
+            add(&[ApiKind::MissedStep], ApiTarget::AllWatches);
+        }
+        if reference.accepts_old_lists {
+            let is_watched = |moment: &&Moment| {
+                let resource = moment.terminating.as_ref();
+                moment.step + 1 == step
+                    && resource.is_some_and(|resource| reference.watched.contains(resource))
+            };
+            let before = Moment {
+                step: step - 1,
+                terminating: None,
+            };
+            for moment in reference.terminations.iter().filter(is_watched).chain([&before]) {
+                add(&[ApiKind::Rewind], ApiTarget::Caches(moment.clone()));
             }
         }
         for resource in &reference.watched {
@@ -136,7 +203,7 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
 
 #[cfg(test)]
 mod tests {
-    use crate::operator::{ApiKind, Entry, Trace, Trials};
+    use crate::operator::{ApiKind, Entry, Moment, Trace, Trials};
     use api_faults::Request;
 
     fn reference() -> Trace {
@@ -168,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_first_round_has_each_kind_alone_in_every_place_that_it_can_hit() {
-        let mut trials = Trials::new(7, &ApiKind::all(), &reference());
+        let mut trials = Trials::new(7, &ApiKind::all()[..8], &reference());
         let mut round = Vec::from_iter(
             trials
                 .by_ref()
@@ -185,9 +252,47 @@ mod tests {
     }
 
     #[test]
+    fn each_failed_write_is_once_alone_in_its_step() {
+        let trials = Trials::new(7, &[ApiKind::FailedWrite], &reference()).take(4);
+        let shown = trials.map(|trial| Vec::from_iter(trial.iter().map(ToString::to_string)).join(", "));
+        let shown = Vec::from_iter(shown);
+        assert!(
+            shown.contains(&"failed-write (500) at write 2 of step 1 for 1.0 s".to_owned()),
+            "{shown:?}"
+        );
+        for error in ["(503)", "(reset)"] {
+            assert!(shown.iter().any(|trial| trial.contains(error)), "{shown:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_operator_that_accepts_old_lists_is_rewound() {
+        let mut reference = reference();
+        assert_eq!(Trials::new(1, &[ApiKind::Rewind], &reference).next(), None);
+        reference.accepts_old_lists = true;
+        reference.terminations = ["boats", "pods"]
+            .map(|resource| Moment {
+                step: 1,
+                terminating: Some(resource.to_owned()),
+            })
+            .into();
+        let faults = Trials::new(1, &[ApiKind::Rewind], &reference).take(2).flatten();
+        let mut shown = Vec::from_iter(faults.map(|fault| fault.to_string()));
+        shown.sort();
+        assert_eq!(
+            shown,
+            [
+                "rewind from step 1 to the start for 3.0 s",
+                "rewind from step 2 to the deletion of boats in step 1 for 3.0 s",
+                "rewind from step 2 to the end of step 1 for 3.0 s"
+            ]
+        );
+    }
+
+    #[test]
     fn the_slow_trials_end_the_first_round() {
         for seed in 1..20 {
-            let trials = Trials::new(seed, &ApiKind::all(), &reference());
+            let trials = Trials::new(seed, &ApiKind::all()[..8], &reference());
             let last = Vec::from_iter(trials.skip(6).take(2).map(|trial| trial[0].kind));
             assert_eq!(last, [ApiKind::Throttle, ApiKind::ExpiredWatch]);
         }

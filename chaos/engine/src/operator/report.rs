@@ -12,13 +12,24 @@ use std::time::Duration;
 const MAX_DIFFERENCES: usize = 20;
 const MAX_REQUESTS: usize = 60;
 
-/// A trial that didn't reach the expected state.
+/// Why a trial has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cause {
+    /// A step's command has failed, or hasn't led to the expected state.
+    State,
+    Crash,
+    Invariant,
+}
+
+/// A trial that has failed.
 #[derive(Debug, Clone, Serialize)]
 pub struct Failure {
     pub step: usize,
+    pub cause: Cause,
     /// The faults that had an effect.
     pub faults: Vec<ApiFault>,
-    /// Why the step's command has failed, if it has.
+    /// What has failed, unless only the state differs.
     pub error: Option<String>,
     pub differences: Vec<Difference>,
     /// The writes and the faulty requests, from the step of the first fault on.
@@ -29,6 +40,7 @@ impl Failure {
     pub fn new(
         faults: &[ApiFault],
         trace: &Trace,
+        cause: Cause,
         error: Option<String>,
         differences: Vec<Difference>,
     ) -> Self {
@@ -42,11 +54,23 @@ impl Failure {
         };
         Self {
             step: trace.steps,
+            cause,
             requests: trace.entries.iter().filter(is_shown).map(describe).collect(),
             faults,
             error,
             differences,
         }
+    }
+
+    /// Says why this shows nothing about faults, if so: the trial differs although none had an effect.
+    pub fn doubt(&self) -> Option<String> {
+        let what = self
+            .error
+            .clone()
+            .or(self.differences.first().map(ToString::to_string))?;
+        (self.cause == Cause::State && self.faults.is_empty()).then(|| {
+            format!("step {} ends differently although no fault had an effect: {what}; a slow operator needs a longer --settle, and --ignore leaves a field out", self.step)
+        })
     }
 
     fn violation(&self) -> Violation {
@@ -56,7 +80,7 @@ impl Failure {
             .as_deref()
             .unwrap_or("the state differs from that without faults");
         let cause = if faults.is_empty() {
-            "although no fault had an effect".to_owned()
+            "without any fault".to_owned()
         } else {
             format!("after {faults}")
         };
@@ -117,6 +141,11 @@ pub struct OperatorReport {
     /// What differs even without faults, and so isn't compared.
     pub not_compared: Vec<String>,
     pub failure: Option<Failure>,
+    /// False for an operator that runs elsewhere.
+    pub sees_crashes: bool,
+    pub invariants: Vec<String>,
+    /// Why an invariant couldn't tell after a step, if that has happened.
+    pub undecided: Option<String>,
     /// Why the test has ended early, or a fault of a scenario didn't count.
     pub unchecked: Option<String>,
     /// For each kind, how many faults had an effect that the operator has survived.
@@ -141,7 +170,7 @@ impl OperatorReport {
         }
     }
 
-    fn promises(&self) -> [Promise; 2] {
+    fn promises(&self) -> Vec<Promise> {
         const STATE: &str = "each step leads to the same state as without faults";
         const FAULTS: &str = "the faults have an effect";
         // After a failure, most kinds haven't been tried.
@@ -154,20 +183,38 @@ impl OperatorReport {
             none if none.is_empty() => "the first trial has failed".to_owned(),
             counts => format!("survived: {counts}"),
         };
-        let violations = Vec::from_iter(self.failure.iter().map(Failure::violation));
         let is_idle = self.failure.is_none() && self.survived.values().all(|count| *count == 0);
-        [
-            match self.trials {
-                0 => Promise::unchecked(STATE, "no trial with faults has run"),
-                1 => Promise::checked(STATE, "1 trial with faults".to_owned(), violations),
-                trials => Promise::checked(STATE, format!("{trials} trials with faults"), violations),
-            },
-            match &self.unchecked {
-                Some(reason) => Promise::unchecked(FAULTS, reason),
-                None if is_idle => Promise::unchecked(FAULTS, "no fault has hit a request of the operator"),
-                None => Promise::checked(FAULTS, counts, Vec::new()),
-            },
-        ]
+        let mut promises = vec![self.promise(STATE, Cause::State, None)];
+        if self.sees_crashes {
+            promises.push(self.promise("the operator doesn't crash", Cause::Crash, None));
+        }
+        if !self.invariants.is_empty() {
+            promises.push(self.promise(
+                "the invariants never fail",
+                Cause::Invariant,
+                self.undecided.as_deref(),
+            ));
+        }
+        promises.push(match &self.unchecked {
+            Some(reason) => Promise::unchecked(FAULTS, reason),
+            None if is_idle => Promise::unchecked(FAULTS, "no fault has hit a request of the operator"),
+            None => Promise::checked(FAULTS, counts, Vec::new()),
+        });
+        promises
+    }
+
+    fn promise(&self, name: &str, cause: Cause, doubt: Option<&str>) -> Promise {
+        let failure = self.failure.iter().filter(|failure| failure.cause == cause);
+        let violations = Vec::from_iter(failure.map(Failure::violation));
+        let detail = match self.trials {
+            0 => "no trial with faults has run".to_owned(),
+            1 => "1 trial with faults".to_owned(),
+            trials => format!("{trials} trials with faults"),
+        };
+        match doubt.or((self.trials == 0).then_some(&detail)) {
+            Some(reason) if violations.is_empty() => Promise::unchecked(name, reason),
+            _ => Promise::checked(name, detail, violations),
+        }
     }
 
     pub fn verdict(&self) -> Verdict {

@@ -25,6 +25,10 @@ pub struct Operator {
     /// Shell command that gives the operator work, in a new namespace that its KUBECONFIG selects; repeatable
     #[arg(long = "step", value_name = "COMMAND", required = true, value_parser = NonEmptyStringValueParser::new())]
     pub steps: Vec<String>,
+    /// Run this shell command twice a second, with the steps' KUBECONFIG; it must never fail, and exits with
+    /// 75 if it can't tell; repeatable
+    #[arg(long = "invariant", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    pub invariants: Vec<String>,
     /// Start no new trial after this time, unless a possible fault hasn't been tried
     #[arg(long = "for", value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub duration: Duration,
@@ -32,13 +36,13 @@ pub struct Operator {
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Kinds of faults to inject: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle,
-    /// lost-response, kill [default: all]
+    /// lost-response, kill, failed-write, failed-read, rewind, missed-step [default: all]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     pub faults: Vec<ApiKind>,
     /// Take the faults of a single trial from this YAML file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "duration"])]
     pub scenario: Option<PathBuf>,
-    /// Don't compare this field, such as `status.attempts`; repeatable
+    /// Don't compare this field, such as `status.attempts` or `status.conditions[*].message`; repeatable
     #[arg(long = "ignore", value_name = "PATH")]
     pub ignored: Vec<String>,
     /// Time without a change after which the operator has finished a step

@@ -1,20 +1,16 @@
-//! Reads, touches and removes the objects that the requests of a trial name.
+//! Removes the objects that the requests of a trial name.
 
 use anyhow::Context as _;
 use api_faults::Request;
-use chaos_engine::operator::{CONFLICT_ANNOTATION, Trace, resource_of};
-use futures::{StreamExt as _, TryStreamExt as _};
+use chaos_engine::operator::{ObjectId, Trace};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use support::Random;
 use trireme_host::requests;
-
-const PARALLEL_READS: usize = 8;
 
 /// An object that a trial has written.
 pub struct Written {
-    pub resource: String,
+    resource: String,
     path: String,
     /// The UID, if the trial has created the object.
     created: Option<String>,
@@ -26,83 +22,27 @@ pub struct Written {
 /// Returns the objects that the steps of a trial have written so far, or the operator during them.
 pub fn written(trace: &Trace) -> Vec<Written> {
     let mut objects = BTreeMap::new();
-    for entry in trace
-        .entries
-        .iter()
-        .filter(|entry| entry.step > 0 && entry.is_stored_write())
-    {
-        let request = &entry.request;
-        let created = entry
+    for entry in trace.entries.iter().filter(|entry| entry.step > 0) {
+        let Some(id) = entry.written() else { continue };
+        // An object may be written in several versions.
+        let object = objects.entry(id.clone()).or_insert(Written {
+            path: path(&entry.request, &id),
+            created: None,
+            is_created_by_step: false,
+            resource: id.resource,
+            namespace: id.namespace,
+            name: id.name,
+        });
+        if let Some(created) = entry
             .created
             .as_ref()
-            .filter(|_| entry.request.subresource.is_empty());
-        let name = created.map_or(&request.name, |created| &created.name);
-        if !name.is_empty() {
-            let resource = resource_of(request);
-            let path = path(request, name);
-            // An object may be written in several versions.
-            let key = (resource.clone(), namespace(request).to_owned(), name.clone());
-            let object = objects.entry(key).or_insert(Written {
-                resource,
-                path,
-                created: None,
-                is_created_by_step: false,
-                namespace: namespace(request).to_owned(),
-                name: name.clone(),
-            });
-            if created.is_some() {
-                object.is_created_by_step = !entry.is_of_operator;
-            }
-            object.created = created
-                .map(|created| created.uid.clone())
-                .or(object.created.take());
+            .filter(|_| entry.request.subresource.is_empty())
+        {
+            object.is_created_by_step = !entry.is_of_operator;
+            object.created = Some(created.uid.clone());
         }
     }
     objects.into_values().collect()
-}
-
-/// Returns those of the objects that exist, each with its resource.
-pub async fn read(client: &kube::Client, objects: &[Written]) -> anyhow::Result<Vec<(String, Value)>> {
-    let reads = objects.iter().map(|object| async {
-        let found = send(client, Method::GET, &object.path, &Value::Null).await?;
-        anyhow::Ok(found.map(|found| (object.resource.clone(), found)))
-    });
-    let found: Vec<_> = futures::stream::iter(reads)
-        .buffered(PARALLEL_READS)
-        .try_collect()
-        .await?;
-    Ok(found.into_iter().flatten().collect())
-}
-
-/// Whether the garbage collector has yet to delete one of the objects.
-/// It learns of a new CRD only after a while.
-pub async fn has_garbage(client: &kube::Client, objects: &[Written]) -> anyhow::Result<bool> {
-    let existing = read(client, objects).await?;
-    let is_gone = |owner: &Value| {
-        let uid = owner["uid"].as_str();
-        objects
-            .iter()
-            .any(|object| object.created.is_some() && object.created.as_deref() == uid)
-            && !existing
-                .iter()
-                .any(|(_, object)| object["metadata"]["uid"].as_str() == uid)
-    };
-    let is_garbage = |metadata: &Value| {
-        let owners = metadata["ownerReferences"]
-            .as_array()
-            .map_or(&[][..], Vec::as_slice);
-        metadata["deletionTimestamp"].is_null() && !owners.is_empty() && owners.iter().all(is_gone)
-    };
-    Ok(existing.iter().any(|(_, object)| is_garbage(&object["metadata"])))
-}
-
-/// Changes the request's object in a way that means nothing.
-pub async fn touch(client: &kube::Client, request: &Request) -> anyhow::Result<()> {
-    let patch =
-        json!({"metadata": {"annotations": {CONFLICT_ANNOTATION: Random::from_os().u64().to_string()}}});
-    send(client, Method::PATCH, &path(request, &request.name), &patch)
-        .await
-        .map(drop)
 }
 
 /// The paths of the objects that [`remove`] has found.
@@ -201,22 +141,13 @@ pub fn request(method: Method, path: &str, body: &Value) -> anyhow::Result<http:
         .body(body)?)
 }
 
-/// A request for a namespace names that as its namespace too.
-fn namespace(request: &Request) -> &str {
-    if resource_of(request) == "namespaces" {
-        ""
-    } else {
-        &request.namespace
-    }
-}
-
-fn path(request: &Request, name: &str) -> String {
+fn path(request: &Request, ObjectId { namespace, name, .. }: &ObjectId) -> String {
     let mut path = match request.group.as_str() {
         "" => format!("/api/{}", request.version),
         group => format!("/apis/{group}/{}", request.version),
     };
     path.extend(
-        Some(namespace(request))
+        Some(namespace)
             .filter(|name| !name.is_empty())
             .map(|name| format!("/namespaces/{name}")),
     );

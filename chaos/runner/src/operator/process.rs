@@ -7,7 +7,7 @@ use crate::{say, workloads};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, ListParams};
+use kube::api::{Api, DeleteParams, ListParams, LogParams};
 use rustix::process::Signal;
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -15,11 +15,14 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+use trireme_host::output::explain;
 use trireme_host::requests;
 
 /// An operator that exits by itself is started again after this time, as a kubelet would do it.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The log of each container in a pod is cut to its last lines.
+const MAX_LOG_LINES: i64 = 10_000;
 
 pub enum Process {
     Command(Command),
@@ -27,6 +30,7 @@ pub enum Process {
         cluster: Box<Inventory>,
         client: kube::Client,
         account: (String, String),
+        log: PathBuf,
     },
     /// The reason why the operator is out of reach.
     Elsewhere(&'static str),
@@ -40,6 +44,8 @@ pub struct Command {
     running: RefCell<Option<(Group, Instant)>>,
     /// How often it has exited by itself in this trial.
     exits: Cell<usize>,
+    /// The first exit with an error that hasn't been asked for.
+    crash: RefCell<Option<String>>,
 }
 
 impl Process {
@@ -52,11 +58,13 @@ impl Process {
                 trial: RefCell::default(),
                 running: RefCell::default(),
                 exits: Cell::default(),
+                crash: RefCell::default(),
             }),
             (None, Some(account), Some(cluster)) => Self::Pods {
                 cluster: Box::new(cluster),
                 client: context.access.client.clone(),
                 account: account.clone(),
+                log,
             },
             (None, Some(_), None) => {
                 Self::Elsewhere("only the owner of a local cluster with containers can kill its pods")
@@ -110,7 +118,11 @@ impl Process {
                 cluster,
                 client,
                 account: (namespace, name),
-            } => kill_pods(cluster, client, namespace, name).await,
+                ..
+            } => {
+                self.save_logs().await;
+                kill_pods(cluster, client, namespace, name).await
+            }
             Self::Elsewhere(_) => Ok(()),
         }
     }
@@ -128,7 +140,30 @@ impl Process {
         let event = format!("the operator has exited ({status}); starting it again");
         say(&event);
         command.exits.set(command.exits.get() + 1);
+        if !status.success() {
+            let crash = format!("{status}{}", self.log_tail());
+            command.crash.borrow_mut().get_or_insert(crash);
+        }
         command.spawn(&event)
+    }
+
+    /// Describes the first crash of a command since the last call.
+    pub fn take_crash(&self) -> Option<String> {
+        match self {
+            Self::Command(command) => command.crash.take(),
+            _ => None,
+        }
+    }
+
+    /// Appends the logs of the operator's pods to its log. Call this before they end.
+    pub async fn save_logs(&self) {
+        if let Self::Pods {
+            client, account, log, ..
+        } = self
+            && let Err(error) = append_logs(client, account, log).await
+        {
+            say(&format!("failed to save the operator's log: {}", explain(&error)));
+        }
     }
 
     pub fn keeps_exiting(&self) -> bool {
@@ -174,6 +209,54 @@ impl Command {
     }
 }
 
+async fn append_logs(
+    client: &kube::Client,
+    (namespace, name): &(String, String),
+    log: &Path,
+) -> anyhow::Result<()> {
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace);
+    let mut file = File::options().create(true).append(true).open(log)?;
+    for pod in requests::bounded(pods.list(&of_account(name))).await? {
+        let name = pod.name_any();
+        for container in pod
+            .status
+            .and_then(|status| status.container_statuses)
+            .unwrap_or_default()
+        {
+            for previous in [true, false]
+                .into_iter()
+                .filter(|previous| !previous || container.restart_count > 0)
+            {
+                let parameters = LogParams {
+                    container: Some(container.name.clone()),
+                    previous,
+                    tail_lines: Some(MAX_LOG_LINES),
+                    ..LogParams::default()
+                };
+                let text = requests::bounded(pods.logs(&name, &parameters)).await;
+                let text =
+                    text.unwrap_or_else(|error| format!("{MARK} failed to read it: {}", explain(&error)));
+                let which = if previous {
+                    "previous container"
+                } else {
+                    "container"
+                };
+                writeln!(
+                    file,
+                    "{MARK} {which} {} of pod {name}\n{}",
+                    container.name,
+                    text.trim_end()
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn of_account(name: &str) -> ListParams {
+    ListParams::default().fields(&format!("spec.serviceAccountName={name}"))
+}
+
 /// A pod with a controller is replaced, because the restarts of a container would take longer each time.
 async fn kill_pods(
     cluster: &Inventory,
@@ -181,9 +264,8 @@ async fn kill_pods(
     namespace: &str,
     name: &str,
 ) -> anyhow::Result<()> {
-    let of_account = ListParams::default().fields(&format!("spec.serviceAccountName={name}"));
     let listed =
-        requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;
+        requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account(name))).await?;
     let mut running = Vec::new();
     for pod in &listed {
         running.extend(workloads::sandbox_of(cluster, pod)?.map(|(_, sandbox)| (pod, sandbox)));

@@ -123,12 +123,6 @@ impl Session {
                     continue;
                 }
                 Some(Reaction::Order((server, id), action)) => self.order(server, id, action).await?,
-                Some(Reaction::Touch((server, id), request)) => {
-                    // A webhook may refuse the change.
-                    // The write then gets no 409, and the fault doesn't count.
-                    let _refused = objects::touch(&self.servers[server], &request).await;
-                    self.order(server, id, Action::Proceed).await?;
-                }
                 Some(Reaction::Kill) => {
                     process.kill().await?;
                     self.direct(|director, _| director.killed());
@@ -141,7 +135,11 @@ impl Session {
     async fn order(&self, server: usize, request: u64, action: Action) -> anyhow::Result<()> {
         let request = objects::request(Method::POST, ORDERS, &json!([Order { request, action }]))?;
         let sent = self.servers[server].request_text(request).await;
-        sent.map(drop)
-            .context("failed to send an order to the API server")
+        let sent = sent.map(drop).map_err(anyhow::Error::from);
+        if sent.as_ref().is_err_and(|error| requests::is_status(error, 400)) {
+            return sent
+                .context("the API server doesn't know this fault; start the cluster with this release");
+        }
+        sent.context("failed to send an order to the API server")
     }
 }

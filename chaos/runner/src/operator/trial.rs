@@ -1,151 +1,236 @@
-//! Runs the steps once in a new namespace, and removes what they and the operator have created.
+//! Runs the steps once, and judges what they lead to.
 
-use super::accounts::{Accounts, LABEL, OPERATOR, STEPS};
-use super::objects;
-use super::process::Process;
-use super::session::Session;
-use crate::cli::Operator;
-use crate::{check, namespaces, say};
-use anyhow::{Context as _, anyhow, ensure};
-use chaos_engine::operator::{ApiFault, Difference, Entry, Expectation, Failure, State, Trace};
-use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
-use kube::api::{Api, ListParams};
-use std::cell::{Cell, RefCell};
+use super::bench::{Bench, POLL_INTERVAL, STEP_TIMEOUT};
+use super::invariants::{self, Answer};
+use crate::say;
+use anyhow::{anyhow, ensure};
+use chaos_engine::operator::{
+    ApiFault, ApiTarget, Cause, Difference, Expectation, Failure, Leniency, State, Trace,
+};
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trireme_host::requests;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A command may compile the operator first.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// A step has this long in addition to `--max-recovery`.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// An operator that has opened a watch has started once it has opened no other for this long.
-const START_QUIET_PERIOD: Duration = Duration::from_millis(500);
-
-pub struct Bench<'a> {
-    options: &'a Operator,
-    client: &'a kube::Client,
-    accounts: &'a Accounts,
-    session: &'a Session,
-    process: &'a Process,
-    /// The namespace of the current trial.
-    namespace: RefCell<Option<String>>,
-    /// The namespaces of earlier trials that may still exist.
-    deleted: RefCell<Vec<String>>,
-    /// The last trial may have left the operator broken.
-    has_failed: Cell<bool>,
+/// What a step must lead to.
+pub struct Goal {
+    pub expectation: Expectation,
+    /// How long that takes after its command without faults.
+    pub takes: Duration,
 }
 
-impl<'a> Bench<'a> {
-    pub fn new(
-        options: &'a Operator,
-        client: &'a kube::Client,
-        accounts: &'a Accounts,
-        session: &'a Session,
-        process: &'a Process,
-    ) -> Self {
-        Self {
-            options,
-            client,
-            accounts,
-            session,
-            process,
-            namespace: RefCell::default(),
-            deleted: RefCell::default(),
-            has_failed: Cell::default(),
-        }
-    }
+pub struct Outcome {
+    pub failure: Option<Failure>,
+    pub trace: Trace,
+    /// Why an invariant couldn't tell after a step, if that has happened.
+    pub undecided: Option<String>,
+}
 
-    pub fn now(&self) -> Duration {
-        self.session.now()
-    }
+/// Why a trial ends before its last step.
+enum Stop {
+    Failed(Cause, Option<String>, Vec<Difference>),
+    Error(anyhow::Error),
+}
 
-    /// Runs a trial without faults. Returns the state after each step, once that hasn't changed for `times`
-    /// the time of `--settle`.
-    pub async fn reference(&self, times: u32) -> anyhow::Result<(Vec<State>, Trace)> {
-        let namespace = self.begin(&[]).await?;
-        let mut states = Vec::new();
-        for (number, command) in (1..).zip(&self.options.steps) {
-            let ran = self.step(command, &namespace).await?;
+impl From<anyhow::Error> for Stop {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Error(error)
+    }
+}
+
+struct Trial<'a> {
+    bench: &'a Bench<'a>,
+    faults: &'a [ApiFault],
+    undecided: RefCell<Option<String>>,
+}
+
+/// Runs a trial without faults. `states` gets the state after each step, once that hasn't changed for `times`
+/// the time of `--settle`, and the time until its last change.
+pub async fn reference(
+    bench: &Bench<'_>,
+    times: u32,
+    states: &mut Vec<(Rc<State>, Duration)>,
+) -> anyhow::Result<Outcome> {
+    let trial = Trial::new(bench, &[]);
+    let steps = async {
+        for (number, command) in (1..).zip(&bench.options.steps) {
+            let ran = bench.step(command).await?;
             ran.map_err(|error| anyhow!("step {number} fails without any fault: {error}"))?;
-            let mut state = self.state(&namespace).await?;
-            let mut since = Instant::now();
-            let began = Instant::now();
-            while since.elapsed() < self.options.settle * times
-                || (began.elapsed() < STEP_TIMEOUT && self.has_garbage().await?)
-            {
-                sleep(POLL_INTERVAL).await;
-                let next = self.state(&namespace).await?;
-                if next != state {
-                    ensure!(
-                        began.elapsed() < self.options.max_recovery + STEP_TIMEOUT,
-                        "without any fault, the state after step {number} keeps changing; --ignore leaves a field out: {}",
-                        Expectation::exactly(&state)
-                            .differences(&next)
-                            .first()
-                            .map(ToString::to_string)
-                            .unwrap_or_default()
-                    );
-                    (state, since) = (next, Instant::now());
-                }
-            }
-            // The collector may have finished since the last look.
-            states.push(self.state(&namespace).await?);
+            states.push(trial.await_rest(number, bench.options.settle * times).await?);
+            trial.conclude().await?;
         }
-        let trace = self.trace();
-        self.clean_up().await?;
-        Ok((states, trace))
+        Ok(())
+    };
+    trial.run(steps).await
+}
+
+/// Runs a trial until a step fails.
+pub async fn with_faults(bench: &Bench<'_>, faults: &[ApiFault], goals: &[Goal]) -> anyhow::Result<Outcome> {
+    let trial = Trial::new(bench, faults);
+    trial.run(trial.pursue(goals)).await
+}
+
+impl<'a> Trial<'a> {
+    fn new(bench: &'a Bench<'a>, faults: &'a [ApiFault]) -> Self {
+        Self {
+            bench,
+            faults,
+            undecided: RefCell::default(),
+        }
     }
 
-    /// Runs a trial until a step fails.
-    pub async fn trial(
-        &self,
-        faults: &[ApiFault],
-        expectations: &[Expectation],
-    ) -> anyhow::Result<(Option<Failure>, Trace)> {
-        let namespace = self.begin(faults).await?;
-        let mut failure = None;
-        for (index, (command, expectation)) in self.options.steps.iter().zip(expectations).enumerate() {
-            let watches = self.session.director.borrow().open_watches();
-            let error = self.step(command, &namespace).await?.err();
-            let differences = match error {
-                Some(_) => expectation.differences(&self.state(&namespace).await?),
-                None => {
-                    self.await_state(expectation, &namespace, watches, index + 1 == expectations.len())
-                        .await?
+    /// Runs `steps` between the trial's set-up and its clean-up, and the invariants beside them.
+    async fn run(&self, steps: impl Future<Output = Result<(), Stop>>) -> anyhow::Result<Outcome> {
+        let bench = self.bench;
+        bench.begin(self.faults).await?;
+        let ended = tokio::select! {
+            ended = steps => ended,
+            breach = invariants::breach(bench) => Err(Stop::Failed(Cause::Invariant, Some(breach), Vec::new())),
+        };
+        bench
+            .session
+            .direct(|director, _| director.end_faults(Duration::MAX));
+        let mut trace = bench.trace();
+        trace.terminations = bench.recorder.history().terminations();
+        let failure = match ended {
+            Ok(()) => None,
+            Err(Stop::Failed(cause, error, differences)) => {
+                Some(Failure::new(self.faults, &trace, cause, error, differences))
+            }
+            Err(Stop::Error(error)) => return Err(error),
+        };
+        bench.has_failed.set(failure.is_some());
+        bench.clean_up().await?;
+        Ok(Outcome {
+            failure,
+            trace,
+            undecided: self.undecided.take(),
+        })
+    }
+
+    /// Waits until the state hasn't changed for `quiet`, and the cluster has finished its part.
+    async fn await_rest(&self, step: usize, quiet: Duration) -> Result<(Rc<State>, Duration), Stop> {
+        let bench = self.bench;
+        let began = Instant::now();
+        let mut state = bench.state().await?;
+        let mut since = began;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.check_crash()?;
+            let unfinished = bench
+                .recorder
+                .history()
+                .unfinished(&bench.trace().written())
+                .cloned();
+            let next = bench.state().await?;
+            if next != state {
+                ensure_in_time(
+                    step,
+                    began.elapsed() < bench.options.max_recovery + STEP_TIMEOUT,
+                    &state,
+                    &next,
+                )?;
+                (state, since) = (next, Instant::now());
+            }
+            if since.elapsed() >= quiet && (unfinished.is_none() || began.elapsed() >= STEP_TIMEOUT) {
+                if let Some(object) = unfinished {
+                    let (resource, name) = (object.resource, object.name);
+                    say(&format!(
+                        "warning: {resource} {name} is still starting or ending after step {step}; end the step with `kubectl wait`"
+                    ));
                 }
-            };
-            self.session
-                .direct(|director, _| director.end_faults(Duration::MAX));
-            if error.is_some() || !differences.is_empty() {
-                let error = error.map(|error| format!("its command has failed ({error})"));
-                failure = Some(Failure::new(faults, &self.trace(), error, differences));
-                break;
+                return Ok((state, since - began));
             }
         }
-        let trace = self.trace();
-        self.has_failed.set(failure.is_some());
-        self.clean_up().await?;
-        Ok((failure, trace))
+    }
+
+    async fn pursue(&self, goals: &[Goal]) -> Result<(), Stop> {
+        let bench = self.bench;
+        let mut leniency = Leniency::default();
+        let mut missed = Duration::ZERO;
+        for (index, (command, goal)) in bench.options.steps.iter().zip(goals).enumerate() {
+            let watches = bench.session.director.borrow().open_watches();
+            if let Err(error) = bench.step(command).await? {
+                let differences = goal.expectation.differences(&*bench.state().await?, &leniency);
+                let error = format!("its command has failed ({error})");
+                return Err(Stop::Failed(Cause::State, Some(error), differences));
+            }
+            if bench.session.director.borrow_mut().command_ended(bench.now()) {
+                let before = index.checked_sub(1).map(|before| &goals[before].expectation);
+                leniency.miss(before, &goal.expectation);
+                missed += goal.takes;
+                continue;
+            }
+            leniency.has_passing_versions = bench.trace().has_passing_versions();
+            let takes = goal.takes + std::mem::take(&mut missed);
+            let is_last = index + 1 == goals.len();
+            self.await_state(&goal.expectation, &leniency, takes, watches, is_last)
+                .await?;
+            leniency.follows_missed_step = false;
+            bench
+                .session
+                .direct(|director, _| director.end_faults(Duration::MAX));
+            self.rewind(index + 1, goal, &leniency).await?;
+            self.conclude().await?;
+        }
+        Ok(())
+    }
+
+    /// Injects the rewinds that follow a step. None may change what the step has led to.
+    async fn rewind(&self, step: usize, goal: &Goal, leniency: &Leniency) -> Result<(), Stop> {
+        let bench = self.bench;
+        for (index, fault) in self
+            .faults
+            .iter()
+            .enumerate()
+            .filter(|(_, fault)| fault.step == step)
+        {
+            let ApiTarget::Caches(moment) = &fault.target else {
+                continue;
+            };
+            let Some(revision) = bench.recorder.history().revision_at(moment) else {
+                continue;
+            };
+            bench.recorder.history().mark();
+            let watches = bench.session.director.borrow().open_watches();
+            let earlier = bench.trace().entries.len();
+            bench
+                .session
+                .direct(|director, _| director.rewind(index, revision));
+            bench.await_orders().await;
+            bench.await_start(earlier).await?;
+            bench.session.director.borrow_mut().command_ended(bench.now());
+            self.await_state(&goal.expectation.again(), leniency, goal.takes, watches, false)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Waits until the faults have ended, the operator has its `watches` again, and the state stays the
-    /// expected one. Returns the differences that are left after `--max-recovery`.
+    /// expected one. That may take `--max-recovery` longer than it `takes` without faults.
     async fn await_state(
         &self,
         expectation: &Expectation,
-        namespace: &str,
+        leniency: &Leniency,
+        takes: Duration,
         watches: usize,
         is_last: bool,
-    ) -> anyhow::Result<Vec<Difference>> {
+    ) -> Result<(), Stop> {
+        let options = self.bench.options;
         let mut disturbed = Instant::now();
         let mut unsettled = Instant::now();
         let mut hits = 0;
+        let mut judged = None;
+        let mut differences = Vec::new();
         loop {
-            let differences = expectation.differences(&self.state(namespace).await?);
+            self.check_crash()?;
+            let state = self.bench.state().await?;
+            if judged.as_ref().is_none_or(|judged| !Rc::ptr_eq(judged, &state)) {
+                differences = expectation.differences(&state, leniency);
+                judged = Some(state);
+            }
             let (is_disturbing, is_back, has_doubt) = {
-                let director = self.session.director.borrow();
+                let director = self.bench.session.director.borrow();
                 // A kill or a lost response takes no time, but the recovery begins anew after it.
                 let earlier = std::mem::replace(&mut hits, director.trace().effective.len());
                 (
@@ -158,173 +243,55 @@ impl<'a> Bench<'a> {
                 disturbed = Instant::now();
             }
             // An operator may need fewer watches after a step. Then only the time shows that it is back.
-            let is_back = is_back || disturbed.elapsed() >= self.options.max_recovery / 4;
+            let is_back = is_back || disturbed.elapsed() >= options.max_recovery / 4;
             if is_disturbing || !is_back || !differences.is_empty() {
                 unsettled = Instant::now();
             }
             // What goes wrong later still shows in the next step.
             // A repeated write comes only after a backoff.
             let hold = if is_last || has_doubt {
-                self.options.settle * 2
+                options.settle * 2
             } else {
-                self.options.settle / 2
+                options.settle / 2
             };
-            let is_overdue = disturbed.elapsed() >= self.options.max_recovery && !differences.is_empty();
-            if is_overdue || unsettled.elapsed() >= hold {
-                return Ok(differences);
+            if unsettled.elapsed() >= hold {
+                return Ok(());
+            }
+            if disturbed.elapsed() >= options.max_recovery + takes && !differences.is_empty() {
+                return Err(Stop::Failed(Cause::State, None, differences));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Creates the namespace and starts the operator. Returns the namespace.
-    async fn begin(&self, faults: &[ApiFault]) -> anyhow::Result<String> {
-        let namespace = namespaces::create(self.client, LABEL).await?;
-        self.namespace.replace(Some(namespace.clone()));
-        let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), &namespace);
-        requests::wait_for(START_TIMEOUT, || async {
-            Ok(requests::bounded(accounts.get_opt("default"))
-                .await?
-                .ok_or_else(|| "the namespace has no ServiceAccount".to_owned()))
+    fn check_crash(&self) -> Result<(), Stop> {
+        let crash = self.bench.take_crash();
+        let error = crash.map(|crash| format!("the operator has crashed ({crash})"));
+        error.map_or(Ok(()), |error| {
+            Err(Stop::Failed(Cause::Crash, Some(error), Vec::new()))
         })
-        .await?;
-        self.accounts.select(&namespace)?;
-        let is_first = self.trace().steps == 0;
-        self.session.director.borrow_mut().begin_trial(faults);
-        match self.process {
-            Process::Command(_) => self
-                .process
-                .start(&self.accounts.kubeconfig(OPERATOR), &namespace)?,
-            // The servers know only the watches that began during the session.
-            Process::Pods { .. } if is_first || self.has_failed.get() => self.process.kill().await?,
-            Process::Pods { .. } | Process::Elsewhere(_) => return Ok(namespace),
+    }
+
+    /// Ends a step with a run of each invariant that can tell.
+    async fn conclude(&self) -> Result<(), Stop> {
+        match invariants::conclude(self.bench).await {
+            Answer::Holds => {}
+            Answer::CantTell(reason) => drop(self.undecided.borrow_mut().get_or_insert(reason)),
+            Answer::Fails(breach) => return Err(Stop::Failed(Cause::Invariant, Some(breach), Vec::new())),
         }
-        self.await_start().await?;
-        Ok(namespace)
+        self.check_crash()
     }
+}
 
-    async fn await_start(&self) -> anyhow::Result<()> {
-        let began = Instant::now();
-        let mut since = Instant::now();
-        let mut seen = (0, false);
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let trace = self.trace();
-            let now = (
-                trace
-                    .entries
-                    .iter()
-                    .filter(|entry| entry.request.is_watch())
-                    .count(),
-                !trace.entries.is_empty(),
-            );
-            if now != seen {
-                (seen, since) = (now, Instant::now());
-            }
-            // An operator that polls opens no watch.
-            match seen {
-                (1.., _) if since.elapsed() >= START_QUIET_PERIOD => return Ok(()),
-                (0, true) if since.elapsed() >= self.options.settle * 3 => return Ok(()),
-                _ => ensure!(
-                    began.elapsed() < START_TIMEOUT && !self.process.keeps_exiting(),
-                    "the operator has sent no request{}",
-                    self.process.log_tail()
-                ),
-            }
-        }
-    }
-
-    /// Runs a step's command. The inner error is that of the command.
-    async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), check::CommandError>> {
-        let namespaces = Api::<Namespace>::all(self.client.clone());
-        let one = ListParams::default().limit(1);
-        let listed = requests::with_retries(|| namespaces.list_metadata(&one)).await?;
-        let revision = listed
-            .metadata
-            .resource_version
-            .and_then(|version| version.parse().ok());
-        let revision = revision.context("the API server has sent no revision")?;
-        self.session
-            .direct(|director, now| director.begin_step(revision, now));
-        while !self.session.is_idle() {
-            sleep(POLL_INTERVAL / 10).await;
-        }
-        let mut shell = check::shell(command);
-        shell
-            .env("KUBECONFIG", self.accounts.kubeconfig(STEPS))
-            .env("TRIREME_NAMESPACE", namespace);
-        let ran = check::run(shell, self.options.max_recovery + STEP_TIMEOUT).await;
-        self.session.director.borrow_mut().command_ended(self.now());
-        Ok(ran)
-    }
-
-    fn trace(&self) -> Trace {
-        self.session.director.borrow().trace().clone()
-    }
-
-    async fn has_garbage(&self) -> anyhow::Result<bool> {
-        objects::has_garbage(self.client, &objects::written(&self.trace())).await
-    }
-
-    async fn state(&self, namespace: &str) -> anyhow::Result<State> {
-        let written = objects::written(self.session.director.borrow().trace());
-        Ok(State::new(
-            &objects::read(self.client, &written).await?,
-            namespace,
-            &self.options.ignored,
-        ))
-    }
-
-    /// Ends the current trial, if there is one. The next trial must not see its objects.
-    async fn clean_up(&self) -> anyhow::Result<()> {
-        self.process.stop().await;
-        let Some(namespace) = self.namespace.borrow().clone() else {
-            return Ok(());
-        };
-        namespaces::delete(self.client, &namespace).await?;
-        self.deleted.borrow_mut().push(namespace.clone());
-        let gone = requests::wait_for(START_TIMEOUT, || async {
-            let written = objects::written(self.session.director.borrow().trace());
-            let found = objects::remove(self.client, &written, &namespace).await?;
-            Ok(found
-                .own
-                .first()
-                .map_or(Ok(found.others), |path| Err(format!("{path} is left"))))
-        });
-        let kept = gone.await.context("failed to delete the objects of a trial")?;
-        for path in kept {
-            say(&format!(
-                "         kept, because nothing links it to the trial: {path}"
-            ));
-        }
-        self.namespace.take();
-        // A namespace takes 5 s to go. That is worth waiting for only if the operator would see it.
-        let trace = self.trace();
-        let is_of_namespaces = |entry: &Entry| entry.is_of_operator && entry.request.resource == "namespaces";
-        if trace.watched.contains("namespaces") || trace.entries.iter().any(is_of_namespaces) {
-            self.await_deletions().await?;
-        }
-        Ok(())
-    }
-
-    /// Ends the current trial, and waits until nothing of any trial is left.
-    pub async fn finish(&self) -> anyhow::Result<()> {
-        self.clean_up().await?;
-        self.await_deletions().await
-    }
-
-    async fn await_deletions(&self) -> anyhow::Result<()> {
-        let namespaces: Api<Namespace> = Api::all(self.client.clone());
-        for namespace in self.deleted.take() {
-            let gone = requests::wait_for(START_TIMEOUT, || async {
-                let left = requests::bounded(namespaces.get_opt(&namespace)).await?;
-                Ok(left.map_or(Ok(()), |_| {
-                    Err(format!("`trireme why namespace/{namespace}` says what is left"))
-                }))
-            });
-            gone.await
-                .with_context(|| format!("failed to delete namespace {namespace}"))?;
-        }
-        Ok(())
-    }
+fn ensure_in_time(step: usize, is_in_time: bool, state: &State, next: &State) -> anyhow::Result<()> {
+    let change = || {
+        let differences = Expectation::exactly(state).differences(next, &Leniency::default());
+        differences.first().map(ToString::to_string).unwrap_or_default()
+    };
+    ensure!(
+        is_in_time,
+        "without any fault, the state after step {step} keeps changing; --ignore leaves a field out: {}",
+        change()
+    );
+    Ok(())
 }

@@ -14,7 +14,6 @@ struct Trial {
 fn shown(reactions: Vec<Reaction>) -> String {
     let shown = reactions.iter().map(|reaction| match reaction {
         Reaction::Order((_, number), action) => format!("{number} {action:?}"),
-        Reaction::Touch((_, number), _) => format!("{number} Touch"),
         Reaction::Kill => "Kill".to_owned(),
     });
     Vec::from_iter(shown).join(", ")
@@ -29,7 +28,7 @@ impl Trial {
             began_with: String::new(),
         };
         trial.ask("operator watch boats 5");
-        let faults = read_scenario(format!("faults: [{{step: 1, {fault}}}]").as_bytes(), 1).unwrap();
+        let faults = read_scenario(format!("faults: [{{step: 1, {fault}}}]").as_bytes(), 2).unwrap();
         trial.director.begin_trial(&faults);
         trial.began_with = shown(trial.director.begin_step(9, trial.now));
         trial
@@ -157,4 +156,78 @@ fn a_stale_watch_counts_only_if_it_hides_something() {
     assert!(trial.ask("operator list boats 0") == "2 ListAt(9)" && trial.had_effect());
     trial.director.command_ended(trial.now);
     assert_eq!(trial.wait(1000), "0 Proceed");
+}
+
+#[test]
+fn a_failed_write_and_its_repetitions_are_never_handled() {
+    let mut trial = Trial::new("fault: failed-write, write: 1, error: 503");
+    let asked = [
+        "operator create pods",
+        "operator create pods",
+        "operator update boats",
+    ];
+    assert_eq!(
+        asked.map(|request| trial.ask(request)),
+        ["1 Refuse(Unavailable)", "2 Refuse(Unavailable)", "3 Proceed"]
+    );
+    trial.wait(1000);
+    assert!(trial.ask("operator create pods") == "4 Proceed" && trial.had_effect());
+}
+
+#[test]
+fn a_failed_read_begins_with_the_first_read_of_its_resource() {
+    let mut trial = Trial::new("fault: failed-read, resource: secrets, error: reset");
+    trial.wait(5000);
+    let asked = [
+        "operator get pods",
+        "steps get secrets",
+        "operator watch secrets",
+        "operator get secrets",
+    ];
+    assert_eq!(
+        asked.map(|request| trial.ask(request)),
+        ["1 Proceed", "2 Proceed", "3 Proceed", "4 Refuse(Reset)"]
+    );
+    trial.wait(1000);
+    assert_eq!(trial.ask("operator get secrets"), "5 Proceed");
+}
+
+#[test]
+fn a_rewind_reaches_only_lists_that_accept_any_revision() {
+    let mut trial = Trial::new("fault: rewind, to: 0, for: 3s");
+    assert_eq!(shown(trial.director.rewind(0, 4)), "Kill");
+    trial.director.killed();
+    assert!(trial.ask("operator list boats") == "1 Proceed" && !trial.had_effect());
+    assert!(trial.ask("operator list boats 0") == "2 ListAt(4)" && trial.had_effect());
+    assert_eq!(
+        [
+            trial.ask("operator watch boats 4"),
+            trial.ask("operator get boats")
+        ],
+        ["3 Stall", "4 Proceed"]
+    );
+    assert_eq!([trial.wait(2999), trial.wait(1)], ["", "0 Proceed, 3 Proceed"]);
+}
+
+#[test]
+fn the_events_of_a_missed_step_never_arrive() {
+    let mut trial = Trial::new("fault: missed-step");
+    assert_eq!(trial.began_with, "0 Stall");
+    trial.ask("steps patch boats");
+    trial.handle(200);
+    assert!(trial.director.command_ended(trial.now) && trial.wait(9000).is_empty());
+    trial.director.begin_step(10, trial.now);
+    assert!(!trial.director.command_ended(trial.now));
+    assert_eq!(
+        [trial.wait(1000), trial.ask("operator watch boats 5")],
+        ["0 End", "2 Refuse(Expired)"]
+    );
+}
+
+#[test]
+fn a_step_that_waits_for_the_operator_is_not_missed() {
+    let mut trial = Trial::new("fault: missed-step");
+    trial.ask("steps delete boats");
+    trial.handle(200);
+    assert!(trial.wait(3000) == "0 End" && !trial.director.command_ended(trial.now));
 }
