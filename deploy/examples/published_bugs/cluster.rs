@@ -77,7 +77,12 @@ impl Cluster {
         for kind in Kind::WATCHED {
             let cache = reflector::store::Writer::new(kind.resource());
             cluster.caches.insert(kind, cache.as_reader());
-            let events = watcher(cluster.api(kind), watcher::Config::default().any_semantic());
+            // With pages, the kube crate asks for the latest revision.
+            let unpaged = watcher::Config {
+                page_size: None,
+                ..watcher::Config::default()
+            };
+            let events = watcher(cluster.api(kind), unpaged.any_semantic());
             let (changed, seen) = (Arc::clone(&cluster.changed), seen.clone());
             tokio::spawn(events.default_backoff().reflect(cache).for_each(move |event| {
                 if let Ok(watcher::Event::Apply(pod) | watcher::Event::InitApply(pod)) = event
