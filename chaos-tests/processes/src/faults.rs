@@ -60,6 +60,8 @@ impl Trouble {
                 lasts: FAULT_DURATION,
                 between: Duration::ZERO..self.pace * 2,
                 overlap: Overlap::Always,
+                tail: Duration::ZERO,
+                ..Tempo::USUAL
             },
         };
         Ok(Plan::from_seed(&draw, layout)?)
@@ -81,6 +83,7 @@ pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
         Kind::PowerCut,
         Kind::HungDisk,
         Kind::Clock,
+        Kind::Drain,
         Kind::Dns,
     ]
     .map(|kind| (kind, "it needs `trireme chaos run`".to_owned()));

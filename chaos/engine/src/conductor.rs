@@ -1,11 +1,12 @@
 //! Injects the faults of a plan, and ends each one at its scheduled time.
 
-use crate::fault::Effect;
-use crate::journal::{Incident, Journal, Record};
+mod recovery;
+
+use crate::fault::{Effect, Fault};
+use crate::journal::{Incident, Journal};
 use crate::layout::{Duty, Layout, Leaders};
-use crate::plan::{Hit, Plan, Start, Step, StepError};
+use crate::plan::{Hit, Matches, Plan, Start, Step, StepError};
 use crate::pods::{Pod, Pods};
-use crate::series::{Series, Source};
 use crate::time::shown;
 use futures::FutureExt as _;
 use std::collections::BTreeSet;
@@ -21,9 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault counts as isolated if no other fault was active for this long before it.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
-
-/// The application has recovered once no probe or check has failed for this long in a healthy cluster.
-const STABLE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The interface through which faults are injected into a cluster's machines.
 pub trait Machines {
@@ -92,7 +90,7 @@ pub async fn conduct<M: Machines>(
     time_limit: Duration,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Ending, M::Error> {
-    journal.with(|record| record.is_drawn = plan.is_drawn);
+    journal.with(|record| (record.is_drawn, record.tail) = (plan.is_drawn, plan.tail));
     let mut conductor = Conductor {
         layout,
         machines,
@@ -185,7 +183,7 @@ impl<M: Machines> Conductor<'_, M> {
             self.end_faults_until(begin).await?;
             self.sleep_until(begin).await;
             self.last_begin = self.journal.now();
-            match self.choose_victims(step, time_limit).await {
+            match self.choose_victims(number - 1, step, time_limit).await {
                 Ok((hit, leaders)) => self.begin(number, plan.steps.len(), step, hit, &leaders).await?,
                 Err(reason) => {
                     self.journal
@@ -198,13 +196,13 @@ impl<M: Machines> Conductor<'_, M> {
         if let Some(ending) = self.settle().await? {
             return Ok(ending);
         }
-        self.sleep_until(end).await;
-        Ok(Ending::Finished)
+        Ok(self.conclude(end.max(self.journal.now() + plan.tail)).await)
     }
 
     /// Resolves the step's targets to machines or pods. What already has such a fault doesn't get another.
     async fn choose_victims(
         &self,
+        index: usize,
         step: &Step,
         time_limit: Duration,
     ) -> Result<(Hit, Leaders), SkipReason<M::Trouble>> {
@@ -217,6 +215,8 @@ impl<M: Machines> Conductor<'_, M> {
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
+        hit.effects
+            .extend((step.fault == Fault::Run).then_some(Effect::Run(index)));
         let active = self.effects();
         hit.effects
             .retain(|effect| !active.iter().any(|active| effect.is_preempted_by(*active)));
@@ -227,15 +227,12 @@ impl<M: Machines> Conductor<'_, M> {
     }
 
     async fn resolve(&self, step: &Step, leaders: &Leaders) -> Result<Hit, SkipReason<M::Trouble>> {
-        let pods = match step.pods() {
-            Some(wanted) => match self.machines.pods(wanted).await {
-                Ok(Some(pods)) => pods,
-                Ok(None) => return Err(SkipReason::NoPods),
-                Err(trouble) => return Err(SkipReason::Lookup(trouble)),
-            },
-            None => Vec::new(),
-        };
-        step.resolve(self.layout, leaders, &pods)
+        let mut matches = Matches::new();
+        for wanted in step.pods() {
+            let pods = self.machines.pods(wanted).await.map_err(SkipReason::Lookup)?;
+            matches.insert(wanted.clone(), pods.ok_or(SkipReason::NoPods)?);
+        }
+        step.resolve(self.layout, leaders, &matches)
             .map_err(SkipReason::Step)
     }
 
@@ -262,12 +259,7 @@ impl<M: Machines> Conductor<'_, M> {
             fault: step.fault,
             pattern: step.pattern,
             target: step.target(),
-            victims: hit
-                .groups
-                .iter()
-                .map(names)
-                .chain(Some(hit.pods).filter(|pods| !pods.is_empty()))
-                .collect(),
+            victims: hit.groups.iter().map(names).chain(hit.pods).collect(),
             without_effect: step.fault.idleness(&victims, self.layout).map(str::to_owned),
             duties: Duty::ALL.into_iter().filter(is_hit).collect(),
             machines: victims.clone(),
@@ -284,7 +276,7 @@ impl<M: Machines> Conductor<'_, M> {
             .tell(&format!("fault {number} of {count}: {title} for {lasts}"));
         let index = self.journal.with(|record| {
             record.incidents.push(incident);
-            record.steps.push(hit.pinned);
+            record.steps.push((hit.pinned, hit.chosen));
             record.incidents.len() - 1
         });
         let before = self.effects();
@@ -326,94 +318,6 @@ impl<M: Machines> Conductor<'_, M> {
                 .tell(&format!("fault {number} has ended{}", remark.unwrap_or_default()));
         }
         Ok(())
-    }
-
-    /// Waits until all faults have ended, the cluster is healthy and does its work, and the application is
-    /// steady. Returns an ending if no further fault may follow.
-    async fn settle(&mut self) -> Result<Option<Ending>, M::Error> {
-        self.end_faults_until(Duration::MAX).await?;
-        let last = self.journal.with(|record| record.incidents.last().cloned());
-        if let Some(last) = last.filter(|last| last.settled.is_none()) {
-            if !self.await_cluster(|| self.machines.health()).await {
-                return Ok(Some(Ending::Unrecovered));
-            }
-            let healthy_at = self.journal.now();
-            let took = shown(healthy_at.saturating_sub(self.last_end));
-            self.journal
-                .tell(&format!("the cluster is healthy again after {took}"));
-            if !self.await_cluster(|| self.machines.work(last.number)).await {
-                return Ok(Some(Ending::Unrecovered));
-            }
-            self.stamp(|incident| &mut incident.recovered, healthy_at);
-            if !self.await_application(healthy_at).await {
-                self.journal.tell("the application doesn't recover");
-                self.journal.with(|record| record.stays_broken = true);
-                return Ok(Some(Ending::Broken));
-            }
-            self.stamp(|incident| &mut incident.settled, self.journal.now());
-        }
-        let has_failed = |record: &mut Record| {
-            record
-                .series_from(Source::Invariant)
-                .any(|series| series.failed().next().is_some())
-        };
-        Ok(self.journal.with(has_failed).then_some(Ending::Broken))
-    }
-
-    fn stamp(&self, moment: fn(&mut Incident) -> &mut Option<Duration>, time: Duration) {
-        self.journal.with(|record| {
-            for incident in &mut record.incidents {
-                moment(incident).get_or_insert(time);
-            }
-        });
-    }
-
-    /// Returns whether `check` has succeeded in the time for recovery.
-    async fn await_cluster<F: Future<Output = Result<(), M::Trouble>>>(&self, check: impl Fn() -> F) -> bool {
-        while let Err(trouble) = check().await {
-            if self.journal.now() >= self.last_end + self.time_limit {
-                self.journal
-                    .tell(&format!("the cluster doesn't recover: {trouble}"));
-                self.journal
-                    .with(|record| record.unrecovered = Some(trouble.to_string()));
-                return false;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        true
-    }
-
-    /// Waits until the probes and checks are steady, and each invariant has run since.
-    /// Returns false if an attempt fails after the time for recovery.
-    async fn await_application(&self, healthy_at: Duration) -> bool {
-        let outcome = |record: &mut Record| {
-            let failures = record
-                .series_from(Source::Application)
-                .filter_map(|series| series.failed().next_back());
-            let failed_at = failures.map(|sample| sample.period.to).max().unwrap_or_default();
-            if failed_at > self.last_end + self.time_limit {
-                return Some(false);
-            }
-            let since = failed_at.max(healthy_at);
-            let is_steady = |series: &Series| {
-                let has_run = series
-                    .samples
-                    .last()
-                    .is_some_and(|last| last.period.from >= since);
-                match series.source {
-                    Source::Writes => true,
-                    Source::Application => has_run && self.journal.now() >= since + STABLE_PERIOD,
-                    Source::Invariant => has_run,
-                }
-            };
-            record.series.iter().all(is_steady).then_some(true)
-        };
-        loop {
-            match self.journal.with(outcome) {
-                Some(has_recovered) => return has_recovered,
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
     }
 
     fn effects(&self) -> BTreeSet<Effect> {

@@ -40,6 +40,14 @@ pub enum Fault {
     Clock(i32),
     /// Drops the DNS queries of pods.
     Dns,
+    /// Cordons nodes and evicts their pods.
+    Drain,
+    /// Restarts the workloads of pods.
+    Rollout,
+    Cpu,
+    Memory,
+    /// Runs the command of its step.
+    Run,
 }
 
 /// A basic operation that [`Machines`](crate::Machines) implements. Each fault consists of a set of effects.
@@ -68,6 +76,10 @@ pub enum Effect {
     Clock(usize, i32),
     /// Hits the pod with this [`Pod::id`].
     Pod(usize, PodEffect),
+    /// The machine's node is cordoned, and its pods are evicted as their budgets allow.
+    Drain(usize),
+    /// The command of the plan's step with this index runs.
+    Run(usize),
 }
 
 /// One direction of the network path between two endpoints.
@@ -89,8 +101,12 @@ pub enum End {
 pub enum EffectError {
     #[error("`{0}` hits machines; put `node-of:` before the target")]
     HitsMachines(Kind),
-    #[error("`dns` hits pods; give a target such as `pods:app=web`")]
-    HitsPods,
+    #[error("`{0}` hits pods; give a target such as `pods:app=web`")]
+    HitsPods(Kind),
+    #[error("the target has no node")]
+    NoNode,
+    #[error("no pod is left on the other side")]
+    NoOtherPod,
     #[error("the target has no member of the store")]
     NoMember,
     #[error("the target has no disk of its own; see `--store-disk` and `--volume-disk` of `trireme up`")]
@@ -128,6 +144,11 @@ impl Fault {
             Self::HungDisk => Kind::HungDisk,
             Self::Clock(_) => Kind::Clock,
             Self::Dns => Kind::Dns,
+            Self::Drain => Kind::Drain,
+            Self::Rollout => Kind::Rollout,
+            Self::Cpu => Kind::Cpu,
+            Self::Memory => Kind::Memory,
+            Self::Run => Kind::Run,
         }
     }
 
@@ -140,16 +161,16 @@ impl Fault {
     pub(crate) fn is_mild(self) -> bool {
         matches!(
             self,
-            Self::Delay(_) | Self::Loss(_) | Self::SlowDisk(_) | Self::Clock(_)
+            Self::Delay(_) | Self::Loss(_) | Self::SlowDisk(_) | Self::Clock(_) | Self::Cpu | Self::Memory
         )
     }
 
-    /// Returns the effects of this fault on pods.
+    /// Returns what this fault does to a pod.
     ///
     /// # Errors
     /// When this is a fault of machines.
-    pub(crate) fn effects_on(self, pods: &[Pod]) -> Result<BTreeSet<Effect>, EffectError> {
-        let effect = match self {
+    pub fn pod_effect(self) -> Result<PodEffect, EffectError> {
+        Ok(match self {
             Self::Kill => PodEffect::Kill,
             Self::Restart => PodEffect::Delete,
             Self::Pause => PodEffect::Pause,
@@ -158,9 +179,30 @@ impl Fault {
             Self::Delay(delay) => PodEffect::Delay(delay),
             Self::Loss(percent) => PodEffect::Loss(percent),
             Self::Dns => PodEffect::Dns,
+            Self::Rollout => PodEffect::Rollout,
+            Self::Cpu => PodEffect::Cpu,
+            Self::Memory => PodEffect::Memory,
             _ => return Err(EffectError::HitsMachines(self.kind())),
-        };
-        Ok(pods.iter().map(|pod| Effect::Pod(pod.id, effect)).collect())
+        })
+    }
+
+    /// Returns the effects of this fault on groups of pods. Only a partition has more than one group.
+    pub(crate) fn effects_on(self, groups: &[Vec<&Pod>]) -> Result<BTreeSet<Effect>, EffectError> {
+        if let [pods] = groups {
+            let effect = self.pod_effect()?;
+            return Ok(pods.iter().map(|pod| Effect::Pod(pod.id, effect)).collect());
+        }
+        let members = (0..)
+            .zip(groups)
+            .flat_map(|(side, pods)| pods.iter().map(move |pod| (side, pod.id)));
+        let members: Vec<(usize, usize)> = members.collect();
+        let effects = BTreeSet::from_iter(members.iter().flat_map(|(side, pod)| {
+            let others = members.iter().filter(move |(other, _)| other != side);
+            others.map(|(_, peer)| Effect::Pod(*pod, PodEffect::Apart(*peer)))
+        }));
+        Some(effects)
+            .filter(|effects| !effects.is_empty())
+            .ok_or(EffectError::NoOtherPod)
     }
 
     /// Returns the effects of this fault on the given groups of machines.
@@ -201,7 +243,11 @@ impl Fault {
                 cut => &cut | &on(|machine| !machine.disk, &Effect::Kill),
             },
             Self::Clock(seconds) => on(|_| true, &|machine| Effect::Clock(machine, seconds)),
-            Self::Dns => return Err(EffectError::HitsPods),
+            Self::Drain => on(|machine| machine.node || machine.api, &Effect::Drain),
+            Self::Run => return Ok(BTreeSet::new()),
+            Self::Dns | Self::Rollout | Self::Cpu | Self::Memory => {
+                return Err(EffectError::HitsPods(self.kind()));
+            }
             Self::Cut => both_ways(&inside, &world).map(Effect::Drop).collect(),
             Self::Partition if groups.len() > 1 => between(groups).map(Effect::Drop).collect(),
             Self::Partition => both_ways(&inside, &outside).map(Effect::Drop).collect(),
@@ -224,6 +270,7 @@ impl Fault {
                 Self::Wipe | Self::SlowDisk(_) => EffectError::NoMember,
                 Self::FullDisk | Self::HungDisk | Self::PowerCut => EffectError::NoDisk,
                 Self::Bridge => EffectError::NoBridge,
+                Self::Drain => EffectError::NoNode,
                 _ => EffectError::NoOtherSide,
             });
         }
@@ -268,13 +315,16 @@ impl Effect {
             | Self::Delay(..)
             | Self::Loss(..)
             | Self::Clock(..)
-            | Self::Pod(..) => None,
+            | Self::Pod(..)
+            | Self::Drain(_)
+            | Self::Run(_) => None,
         }
     }
 
     /// Whether this effect can't begin while `active` lasts.
     pub(crate) fn is_preempted_by(self, active: Self) -> bool {
         match (self, active) {
+            (Self::Pod(_, PodEffect::Apart(_)) | Self::Drain(_), _) => self == active,
             (Self::Pod(pod, effect), Self::Pod(other, has)) => {
                 pod == other && std::mem::discriminant(&effect) == std::mem::discriminant(&has)
             }

@@ -3,6 +3,8 @@
 use crate::fault::{Effect, Fault};
 use crate::layout::{Duty, Leaders};
 use crate::plan::{Plan, Step};
+use crate::roles::{Backends, by_role};
+use crate::roster::{PodIdentity, PodState, Roster};
 use crate::series::{Sample, Series, Source};
 use crate::time::{Period, clock, shown};
 use parking_lot::Mutex;
@@ -81,8 +83,19 @@ pub struct Problem {
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     pub incidents: Vec<Incident>,
-    /// For each incident, a step that repeats it.
-    pub(crate) steps: Vec<Step>,
+    /// For each incident, a step that repeats it, and the pod that a target of the form `pod:` has taken.
+    pub(crate) steps: Vec<(Step, Option<String>)>,
+    /// As [`Plan::tail`].
+    pub(crate) tail: Duration,
+    /// When the tail ended. Only what began later counts as a last check.
+    pub(crate) watched_until: Option<Duration>,
+    pub roster: Roster,
+    /// The pods behind the series with this name.
+    pub(crate) backends: Vec<(String, Backends)>,
+    /// How long the workloads that were last found unready may take to start, by their own specs.
+    pub(crate) start_time: Duration,
+    /// Whether a workload still wasn't ready when the recovery timeout expired.
+    pub(crate) stays_unready: bool,
     /// As [`Plan::is_drawn`].
     pub is_drawn: bool,
     pub findings: Vec<Finding>,
@@ -139,6 +152,7 @@ impl Journal {
                 name: name.to_owned(),
                 source,
                 samples: Vec::new(),
+                inconclusive: Vec::new(),
             });
             SeriesId(record.series.len() - 1)
         })
@@ -159,6 +173,36 @@ impl Journal {
                 entrance,
             });
         });
+    }
+
+    /// Records an attempt that began at `from`, and couldn't tell.
+    pub fn note_inconclusive(&self, series: SeriesId, from: Duration, reason: String) {
+        let sample = Sample {
+            period: Period { from, to: self.now() },
+            error: Some(reason),
+            entrance: None,
+        };
+        self.with(|record| record.series[series.0].inconclusive.push(sample));
+    }
+
+    /// Says which pods are to blame if this series fails. It replaces what was said before.
+    pub fn set_backends(&self, series: SeriesId, backends: impl IntoIterator<Item = Backends>) {
+        self.with(|record| {
+            let name = &record.series[series.0].name;
+            record.backends.retain(|(known, _)| known != name);
+            record
+                .backends
+                .extend(backends.into_iter().map(|pods| (name.clone(), pods)));
+        });
+    }
+
+    /// Gives the workloads this much time to start, beyond the time for recovery.
+    pub fn allow_start_time(&self, time: Duration) {
+        self.with(|record| record.start_time = time);
+    }
+
+    pub fn note_pod(&self, pod: PodIdentity, state: PodState) {
+        self.with(|record| record.roster.note(self.now(), pod, state));
     }
 
     /// Records something that may explain a failure of the application.
@@ -208,19 +252,24 @@ impl Journal {
 
 impl Record {
     /// Returns a plan that repeats the faults that had an effect, and the number of each.
-    pub fn replay(&self) -> (Plan, Vec<usize>) {
+    /// `broken` names the application's broken promises. If there are any, victims are named by the roles of pods.
+    pub fn replay(&self, broken: &[&str]) -> (Plan, Vec<usize>) {
         let mut steps = Vec::new();
         let mut numbers = Vec::new();
-        for (incident, step) in self.incidents.iter().zip(&self.steps) {
+        let is_suspect = |series: &str| broken.iter().any(|promise| promise.starts_with(series));
+        let suspects = self.backends.iter().filter(|(series, _)| is_suspect(series));
+        let suspects = Vec::from_iter(suspects.map(|(_, pods)| pods));
+        for (incident, (step, chosen)) in self.incidents.iter().zip(&self.steps) {
             if incident.without_effect.is_none() {
-                steps.push(
-                    step.clone()
-                        .following(numbers.last() == Some(&(incident.number - 1))),
-                );
+                let role = by_role(step, chosen.as_deref(), incident, &self.roster, &suspects);
+                let step = role
+                    .filter(|_| !broken.is_empty())
+                    .unwrap_or_else(|| step.clone());
+                steps.push(step.following(numbers.last() == Some(&(incident.number - 1))));
                 numbers.push(incident.number);
             }
         }
-        (Plan::from_steps(steps), numbers)
+        (Plan::from_steps(steps, self.tail), numbers)
     }
 
     pub(crate) fn series_from(&self, source: Source) -> impl Iterator<Item = &Series> {
@@ -250,10 +299,22 @@ impl Incident {
         self.at <= at && self.until.is_none_or(|until| at < until)
     }
 
+    /// Whether the pods get their notice, so that an application can avoid every failure.
+    pub(crate) fn is_orderly(&self) -> bool {
+        match self.fault {
+            Fault::Drain | Fault::Rollout => true,
+            Fault::Restart => self.machines.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Describes the fault and its target, such as `kill of blue-server-1 (leader:store)`.
     pub(crate) fn title(&self) -> String {
         let groups: Vec<String> = self.victims.iter().map(|group| group.join(", ")).collect();
         let name = self.fault.name(self.pattern);
+        if groups.is_empty() {
+            return format!("{name} of {}", self.target);
+        }
         format!("{name} of {} ({})", groups.join(" | "), self.target)
     }
 }

@@ -27,6 +27,12 @@ pub enum Kind {
     HungDisk,
     Clock,
     Dns,
+    Drain,
+    Rollout,
+    Cpu,
+    Memory,
+    /// Runs a command of a scenario.
+    Run,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +42,7 @@ pub struct UnknownKind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 23] = [
         Self::Kill,
         Self::Restart,
         Self::Pause,
@@ -55,7 +61,18 @@ impl Kind {
         Self::HungDisk,
         Self::Clock,
         Self::Dns,
+        Self::Drain,
+        Self::Rollout,
+        Self::Cpu,
+        Self::Memory,
+        Self::Run,
     ];
+
+    /// Whether a seed draws this kind unless it is given others. The rest stop the whole control plane, lose synced
+    /// data, depend on the number of machines, invalidate tokens, or would change what released seeds draw.
+    pub fn is_usual(self) -> bool {
+        self <= Self::Dns && !matches!(self, Self::KillAll | Self::Wipe | Self::Roll | Self::Clock)
+    }
 
     /// Returns this kind if it is a pattern of other faults.
     pub(crate) fn pattern(self) -> Option<Self> {
@@ -87,6 +104,11 @@ impl Kind {
             Self::HungDisk => "hung-disk",
             Self::Clock => "clock",
             Self::Dns => "dns",
+            Self::Drain => "drain",
+            Self::Rollout => "rollout",
+            Self::Cpu => "cpu",
+            Self::Memory => "memory",
+            Self::Run => "run",
         }
     }
 }

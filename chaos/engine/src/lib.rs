@@ -24,10 +24,13 @@ mod plan;
 mod pods;
 mod quorum;
 mod report;
+mod roles;
+mod roster;
 mod series;
 mod shrink;
 mod target;
 mod time;
+mod timings;
 
 pub use conductor::{Ending, Machines, conduct};
 pub use fault::{Effect, EffectError, End, Fault, Link};
@@ -40,7 +43,10 @@ pub use plan::{
 pub use pods::{Choice, ParsePodsError, Pod, PodEffect, Pods};
 pub use quorum::longest_stall;
 pub use report::{Durability, LostWrite, Report, Rules, Setting, Verdict};
+pub use roles::Backends;
+pub use roster::{Labels, Life, Phase, PodIdentity, PodState, Roster};
 pub use series::{Sample, Series, Source};
 pub use shrink::shrink;
 pub use target::{ParseTargetError, ResolveError, Target};
 pub use time::{DurationError, Period, clock, parse_duration};
+pub use timings::Timings;

@@ -12,17 +12,25 @@ use crate::fault::{Effect, Fault};
 use crate::kind::Kind;
 use crate::layout::{Duty, Layout, Leaders};
 use crate::pods::{Choice, Pod, Pods};
-use crate::target::{Target, in_turn};
+use crate::target::Target;
 use crate::time::{clock, shown};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
+
+/// The shortest [`Plan::tail`] of a scenario. Damage may show only once an application has reconciled the sides of a fault.
+const TAIL: Duration = Duration::from_secs(30);
+
+/// The running pods that each target matches, in a stable order.
+pub(crate) type Matches = BTreeMap<Pods, Vec<Pod>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     pub steps: Vec<Step>,
     /// The run takes at least this long. It takes longer if the cluster is slow to recover.
     pub duration: Duration,
+    /// How long the run goes on watching after the last recovery.
+    pub tail: Duration,
     /// Whether a seed has chosen the faults. Some of those may find nothing to hit, unlike those
     /// that a user has written.
     pub is_drawn: bool,
@@ -40,6 +48,8 @@ pub struct Step {
     /// If several machines match a target, this counter selects one of them round-robin.
     pub turn: usize,
     pub lasts: Duration,
+    /// The shell command of [`Fault::Run`], which has no targets.
+    pub command: Option<String>,
 }
 
 /// When a fault begins.
@@ -55,8 +65,10 @@ pub enum Start {
 /// A step with its targets resolved.
 pub(crate) struct Hit {
     pub groups: Vec<Vec<usize>>,
-    /// The names of the pods, if the fault hits those and not machines.
-    pub pods: Vec<String>,
+    /// The names of the pods by group, if the fault hits those and not machines.
+    pub pods: Vec<Vec<String>>,
+    /// The pod that a target of the form `pod:` has taken.
+    pub chosen: Option<String>,
     pub effects: BTreeSet<Effect>,
     /// The step with its turn spelt out, so that it hits the same by itself.
     pub pinned: Step,
@@ -79,11 +91,11 @@ impl Plan {
                 .is_some_and(|previous| indexes.contains(&previous));
             self.steps[*index].clone().following(follows)
         };
-        Self::from_steps(indexes.iter().map(kept).collect())
+        Self::from_steps(indexes.iter().map(kept).collect(), self.tail)
     }
 
     /// Returns a plan that lasts as long as a scenario with these steps.
-    pub(crate) fn from_steps(steps: Vec<Step>) -> Self {
+    pub(crate) fn from_steps(steps: Vec<Step>, tail: Duration) -> Self {
         let mut pace = Pace::default();
         for step in &steps {
             pace.add(step);
@@ -91,42 +103,76 @@ impl Plan {
         Self {
             steps,
             duration: pace.last_end + scenario::REST_PERIOD,
+            tail,
             is_drawn: false,
         }
     }
 }
 
 impl Step {
-    /// The pods that must be looked up to resolve this step. Only a step with a single target has any.
-    pub fn pods(&self) -> Option<&Pods> {
-        self.groups.iter().flatten().find_map(Target::pods)
+    /// The pods that must be looked up to resolve this step.
+    pub fn pods(&self) -> impl Iterator<Item = &Pods> {
+        self.groups.iter().flatten().filter_map(Target::pods)
     }
 
-    /// `running` are all pods that [`Self::pods`] matches.
+    /// Returns the pods that a target of this step takes, and the position of the first among all that match.
+    fn choose<'a>(&self, wanted: &Pods, matches: &'a Matches) -> Result<(&'a [Pod], usize), StepError> {
+        let running = matches.get(wanted).map_or(&[][..], Vec::as_slice);
+        let first = self.turn.checked_rem(running.len());
+        let first = first.ok_or_else(|| StepError::NoPod(wanted.clone()))?;
+        Ok(match wanted.choice {
+            Choice::One(_) => (&running[first..=first], first),
+            Choice::All(_) | Choice::Holder(_) => (running, 0),
+        })
+    }
+
+    /// If several groups name the same pod, only the first group gets it.
+    fn pod_groups<'a>(&self, matches: &'a Matches) -> Result<Vec<Vec<&'a Pod>>, StepError> {
+        let mut taken = BTreeSet::new();
+        let mut groups = Vec::new();
+        for targets in &self.groups {
+            let mut group = Vec::new();
+            for wanted in targets.iter().filter_map(Target::pods) {
+                let (pods, _) = self.choose(wanted, matches)?;
+                group.extend(pods.iter().filter(|pod| taken.insert(pod.id)));
+            }
+            groups.push(group);
+        }
+        Ok(groups)
+    }
+
     pub(crate) fn resolve(
         &self,
         layout: &Layout,
         leaders: &Leaders,
-        running: &[Pod],
+        matches: &Matches,
     ) -> Result<Hit, StepError> {
         let mut pinned = Self {
             turn: 0,
             ..self.clone()
         };
-        let mut pods = running;
-        if let Some(wanted) = self.pods() {
-            let indexes = Vec::from_iter(0..running.len());
-            let first = in_turn(&indexes, self.turn).next();
-            let first = first.ok_or_else(|| StepError::NoPod(wanted.clone()))?;
+        let mut pods = &[][..];
+        let mut chosen = None;
+        for wanted in self.pods() {
+            let first;
+            (pods, first) = self.choose(wanted, matches)?;
             if let Choice::One(_) = wanted.choice {
-                (pods, pinned.turn) = (&running[first..=first], first);
+                pinned.turn = if self.pods().count() == 1 {
+                    first
+                } else {
+                    self.turn
+                };
+                chosen = pods.first().map(|pod| pod.name.clone());
             }
         }
         if let Some(Target::Pods(_)) = self.groups.iter().flatten().next() {
+            let groups = self.pod_groups(matches)?;
+            let names = |group: &Vec<&Pod>| group.iter().map(|pod| pod.name.clone()).collect();
             return Ok(Hit {
                 groups: Vec::new(),
-                pods: pods.iter().map(|pod| pod.name.clone()).collect(),
-                effects: self.fault.effects_on(pods)?,
+                pods: groups.iter().map(names).collect(),
+                chosen,
+                effects: self.fault.effects_on(&groups)?,
                 pinned,
             });
         }
@@ -157,6 +203,7 @@ impl Step {
         Ok(Hit {
             groups,
             pods: Vec::new(),
+            chosen,
             effects,
             pinned,
         })
@@ -177,15 +224,21 @@ impl Step {
         if let Some(&server) = layout.apis().first() {
             leaders.extend([(Duty::Scheduler, server), (Duty::Controllers, server)]);
         }
-        if self.pods().is_some() && self.groups.concat().len() > 1 {
+        let targets = self.groups.concat();
+        let are_all_pods = targets.iter().all(|target| matches!(target, Target::Pods(_)));
+        if self.pods().next().is_some() && targets.len() > 1 && !are_all_pods {
             return Err(StepError::PodsInGroups);
         }
         let machine = layout.nodes().into_iter().chain(layout.apis()).next();
-        let pod = machine.map(|machine| Pod {
-            machine,
-            ..Pod::default()
+        let matches = self.pods().enumerate().map(|(id, wanted)| {
+            let pod = machine.map(|machine| Pod {
+                id,
+                machine,
+                ..Pod::default()
+            });
+            (wanted.clone(), Vec::from_iter(pod))
         });
-        self.resolve(layout, &leaders, pod.as_slice()).map(drop)
+        self.resolve(layout, &leaders, &matches.collect()).map(drop)
     }
 
     /// Returns the step for a plan in which it still follows its predecessor, or not.
@@ -201,6 +254,9 @@ impl Step {
 
     /// Formats the targets as users write them.
     pub(crate) fn target(&self) -> String {
+        if let Some(command) = &self.command {
+            return format!("`{}`", command.trim().replace(char::is_control, " "));
+        }
         let group = |targets: &Vec<Target>| {
             let names: Vec<String> = targets.iter().map(Target::to_string).collect();
             names.join(", ")

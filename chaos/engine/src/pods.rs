@@ -44,6 +44,14 @@ pub enum PodEffect {
     Delay(Duration),
     Loss(u8),
     Dns,
+    /// What the pod with this [`Pod::id`] sends to it is dropped.
+    Apart(usize),
+    /// Its workload replaces all of its pods, as after `kubectl rollout restart`.
+    Rollout,
+    /// Busy processes compete with its containers.
+    Cpu,
+    /// A process fills most of each container's memory limit.
+    Memory,
 }
 
 #[derive(Debug, thiserror::Error)]

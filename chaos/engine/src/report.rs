@@ -4,6 +4,7 @@
 mod application;
 mod html;
 pub(crate) mod junit;
+mod losses;
 pub(crate) mod promises;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,8 @@ use crate::layout::{Duty, Layout, Machine};
 use crate::plan::Plan;
 use crate::series::{Series, Source};
 use crate::time::{Period, as_optional_seconds, as_seconds};
-use promises::{Outcome, Promise};
+use crate::timings::Timings;
+use promises::{Outcome, Promise, Subject};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -33,8 +35,10 @@ pub struct Rules {
     #[serde(serialize_with = "as_seconds")]
     pub max_recovery: Duration,
     /// The percentage of a probe's or check's attempts that must succeed during each fault.
-    /// `None` stands for a lenient default.
+    /// `None` stands for a lenient share, together with limits for each kind of fault.
     pub min_success: Option<f64>,
+    /// Whether the user has allowed an outage, which an orderly fault may then have too.
+    pub expects_outage: bool,
 }
 
 /// The parameters that are needed to repeat the run.
@@ -46,6 +50,24 @@ pub struct Setting {
     pub plan: String,
     pub started: String,
     pub rules: Rules,
+    #[serde(serialize_with = "with_name")]
+    pub timings: Timings,
+}
+
+fn with_name<S: serde::Serializer>(timings: &Timings, serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Named {
+        name: &'static str,
+        note: String,
+        #[serde(flatten)]
+        timings: Timings,
+    }
+    let named = Named {
+        name: timings.name(),
+        note: timings.to_string(),
+        timings: *timings,
+    };
+    named.serialize(serializer)
 }
 
 /// The result of checking that all acknowledged writes are still stored.
@@ -70,7 +92,7 @@ pub struct LostWrite {
 pub enum Verdict {
     Passed,
     Failed,
-    /// No guarantee was violated, but some faults or checks were skipped.
+    /// No guarantee was violated, but some faults or checks were skipped or couldn't tell.
     Incomplete,
 }
 
@@ -136,6 +158,8 @@ struct Observer {
     source: Source,
     attempts: usize,
     failures: usize,
+    /// The further attempts that couldn't tell.
+    inconclusive: usize,
     #[serde(serialize_with = "as_optional_seconds")]
     latency_median: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
@@ -163,7 +187,7 @@ impl Report {
         durability: &Durability,
         cut_short: Option<&str>,
     ) -> Self {
-        let promises = promises::evaluate(&setting.rules, layout, &record, durability, cut_short);
+        let promises = promises::evaluate(&setting, layout, &record, durability, cut_short);
         let verdict = Verdict::new(&promises);
         let observers: Vec<Observer> = record
             .series
@@ -196,7 +220,12 @@ impl Report {
     /// Returns a plan that repeats this run's faults, and for each violation the indexes of the
     /// steps that it blames.
     pub fn replay(&self) -> (Plan, Vec<Vec<usize>>) {
-        let (plan, numbers) = self.record.replay();
+        let broken = self
+            .promises_about(Subject::Application)
+            .filter(|promise| promise.outcome == Outcome::Broken);
+        let (plan, numbers) = self
+            .record
+            .replay(&Vec::from_iter(broken.map(|promise| &*promise.name)));
         let violations = self.promises.iter().flat_map(|promise| &promise.violations);
         let blamed = violations.map(|violation| {
             let indexes = 0..numbers.len();
@@ -205,6 +234,16 @@ impl Report {
                 .collect()
         });
         (plan, blamed.collect())
+    }
+
+    pub fn roster(&self) -> &crate::Roster {
+        &self.record.roster
+    }
+
+    fn promises_about(&self, subject: Subject) -> impl Iterator<Item = &Promise> {
+        self.promises
+            .iter()
+            .filter(move |promise| promise.subject == Some(subject))
     }
 
     /// Renders the report as JSON.
@@ -222,6 +261,7 @@ fn observer(series: &Series, end: Duration) -> Observer {
         source: series.source,
         attempts: series.samples.len(),
         failures: series.samples.len() - latencies.len(),
+        inconclusive: series.inconclusive.len(),
         latency_median: percentile(50),
         latency_p99: percentile(99),
         outages: series.outages(end),

@@ -13,6 +13,8 @@ pub enum Source {
     Application,
     /// Runs of a user's command that may never fail.
     Invariant,
+    /// Comparisons of the workloads' readiness with that before the run. They must succeed after each fault.
+    Workloads,
 }
 
 /// The result of one write, probe or check.
@@ -30,6 +32,8 @@ pub struct Series {
     pub source: Source,
     /// The attempts, ordered by their end time.
     pub samples: Vec<Sample>,
+    /// The attempts that couldn't tell, each with the reason as its error. They are not among `samples`.
+    pub inconclusive: Vec<Sample>,
 }
 
 /// Writes are attempted several times a second, so a gap of this length is an outage even if no
@@ -49,7 +53,7 @@ impl Series {
                 gaps.retain(|gap| gap.length() >= OUTAGE_THRESHOLD);
                 gaps
             }
-            Source::Application | Source::Invariant => self.failures(end),
+            Source::Application | Source::Invariant | Source::Workloads => self.failures(end),
         }
     }
 
@@ -106,6 +110,20 @@ impl Series {
         self.samples.iter().filter(|sample| sample.error.is_some())
     }
 
+    /// Whether a conclusive attempt has begun at this time or later.
+    pub(crate) fn has_told_since(&self, since: Duration) -> bool {
+        self.samples.last().is_some_and(|last| last.period.from >= since)
+    }
+
+    /// Whether any attempt has begun at this time or later, and has ended.
+    pub(crate) fn has_run_since(&self, since: Duration) -> bool {
+        self.has_told_since(since)
+            || self
+                .inconclusive
+                .last()
+                .is_some_and(|last| last.period.from >= since)
+    }
+
     /// The first error of an attempt that overlaps the period.
     pub(crate) fn error_in(&self, period: Period) -> Option<&str> {
         let mut inside = self
@@ -145,6 +163,7 @@ impl Series {
             name: "web".to_owned(),
             source,
             samples: (0..).zip(attempts.chars()).map(sample).collect(),
+            inconclusive: Vec::new(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Runs a user's commands: `--check` and `--invariant` again and again, but never twice at once,
 //! and others once.
 
+use crate::cli::CANT_TELL;
 use anyhow::bail;
 use chaos_engine::{Journal, SeriesId, Source};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -48,6 +49,19 @@ pub enum Exit {
     Unknown(std::io::Error),
 }
 
+impl CommandError {
+    /// Whether an invariant that ends like this has said nothing about the application.
+    fn is_inconclusive(&self) -> bool {
+        match self {
+            Self::Failed { exit, .. } | Self::FailedSilently(exit) => match exit {
+                Exit::Status(status) => status.code() == Some(CANT_TELL),
+                Exit::Killed(_) | Exit::Unknown(_) => true,
+            },
+            Self::Spawn(_) => true,
+        }
+    }
+}
+
 impl Check {
     /// Creates a check. A run that takes longer than `max_outage` (at least one second) is killed.
     pub fn new(profile: &str, command: &str, max_outage: Duration) -> Self {
@@ -89,8 +103,12 @@ impl Check {
         loop {
             let from = journal.now();
             let next = Instant::now() + interval;
-            let failure = self.attempt().await.err();
-            journal.note(series, from, failure.map(|error| error.to_string()));
+            match self.attempt().await {
+                Err(error) if self.source == Source::Invariant && error.is_inconclusive() => {
+                    journal.note_inconclusive(series, from, error.to_string());
+                }
+                result => journal.note(series, from, result.err().map(|error| error.to_string())),
+            }
             sleep_until(next).await;
         }
     }
@@ -207,6 +225,18 @@ mod tests {
             time_limit,
         };
         check.attempt().await.map_err(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn only_its_exit_code_or_its_timeout_makes_an_invariant_inconclusive() {
+        for (command, milliseconds, cant_tell) in [
+            ("exit 75", 30_000, true),
+            ("exit 1", 30_000, false),
+            ("sleep 600", 50, true),
+        ] {
+            let ran = super::run(super::shell(command), Duration::from_millis(milliseconds)).await;
+            assert_eq!(ran.unwrap_err().is_inconclusive(), cant_tell, "{command}");
+        }
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ pub use crate::inventory::{Host, Inventory};
 pub use tonic::transport::Channel;
 
 use crate::links::Links;
-use chaos_engine::Effect;
+use chaos_engine::{Effect, Timings};
 use futures::future::LocalBoxFuture;
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub trait Cluster {
     fn access(&self) -> anyhow::Result<Access>;
     /// Returns access to the store's members.
     fn store(&self) -> anyhow::Result<Connector<Channel>>;
+    /// Returns the timings that the servers are configured with.
+    fn timings(&self) -> anyhow::Result<Timings>;
     /// Begins an effect on a machine's processes, disks or clock.
     fn begin(&self, effect: Effect) -> Operation<'_>;
     /// Ends such an effect, and starts the machine if the effect has stopped it.

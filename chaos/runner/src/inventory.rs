@@ -27,6 +27,8 @@ pub struct Host {
     pub api: Option<String>,
     /// `host:port` of its store member.
     pub store: Option<String>,
+    /// The path of its network namespace.
+    pub network: PathBuf,
     /// The state directory of its containerd.
     pub runtime: Option<PathBuf>,
 }

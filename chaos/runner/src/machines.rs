@@ -3,9 +3,11 @@
 use super::work::Work;
 use super::workloads::Workloads;
 use crate::cluster::{Access, Cluster, Connector, Inventory};
+use crate::commands::Commands;
+use crate::drain::Drains;
 use crate::links::{CONTROL_PLANE, Links};
 use anyhow::{Context as _, ensure};
-use chaos_engine::{Duty, Effect, Leaders, Pod, Pods};
+use chaos_engine::{Duty, Effect, Leaders, Plan, Pod, Pods};
 use futures::future::{join_all, try_join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -25,6 +27,8 @@ use trireme_host::requests;
 /// The interval at which each store member and API server is polled for the current leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the API may take to return after the last fault, so that drained nodes can be uncordoned.
+const UNCORDON_TIMEOUT: Duration = Duration::from_secs(60);
 const LEASES: [(Duty, &str); 2] = [
     (Duty::Scheduler, "kube-scheduler"),
     (Duty::Controllers, "kube-controller-manager"),
@@ -36,6 +40,8 @@ pub struct Machines<'a> {
     access: Access,
     sightings: LeaderObservations,
     workloads: Workloads<'a>,
+    drains: Drains,
+    commands: Commands<'a>,
     /// The task by which the cluster shows that it works, once it is set up.
     pub work: OnceCell<Work>,
     /// When each machine was last started or resumed.
@@ -52,13 +58,15 @@ pub enum Trouble {
 }
 
 impl<'a> Machines<'a> {
-    pub fn new(cluster: &'a dyn Cluster) -> anyhow::Result<Self> {
+    pub fn new(cluster: &'a dyn Cluster, plan: &'a Plan) -> anyhow::Result<Self> {
         Ok(Self {
             access: cluster.access()?,
             cluster,
             inventory: cluster.inventory(),
             sightings: LeaderObservations::default(),
             workloads: Workloads::new(cluster.inventory(), cluster.access()?.client),
+            drains: Drains::new(cluster.access()?.client),
+            commands: Commands::new(plan, &cluster.inventory().name),
             work: OnceCell::new(),
             revived: RefCell::default(),
         })
@@ -109,13 +117,28 @@ impl<'a> Machines<'a> {
     async fn begin(&self, effect: Effect) -> anyhow::Result<()> {
         match effect {
             Effect::Pod(pod, effect) => self.workloads.begin(pod, effect).await,
+            Effect::Drain(node) => {
+                self.drains.begin(&self.inventory.hosts[node].name);
+                Ok(())
+            }
+            Effect::Run(step) => self.commands.begin(step),
             _ => self.cluster.begin(effect).await,
         }
     }
 
-    fn end(&self, effect: Effect) -> anyhow::Result<()> {
+    async fn end(&self, effect: Effect) -> anyhow::Result<()> {
         match effect {
             Effect::Pod(pod, effect) => return self.workloads.end(pod, effect),
+            Effect::Drain(node) => {
+                self.drains.end(&self.inventory.hosts[node].name).await;
+                // Another fault may keep the API away.
+                let _repeated_by_the_health_check = self.drains.release().await;
+                return Ok(());
+            }
+            Effect::Run(step) => {
+                self.commands.end(step);
+                return Ok(());
+            }
             Effect::Kill(machine)
             | Effect::Stop(machine)
             | Effect::Pause(machine)
@@ -136,6 +159,7 @@ impl<'a> Machines<'a> {
 
     /// Checks the cluster's health. The error describes the first part that doesn't work.
     async fn examine(&self) -> anyhow::Result<()> {
+        self.drains.release().await?;
         // After a short fault, a node is still Ready although its agent isn't back yet, so check its lease.
         for node in self.inventory.nodes() {
             let Some(revived) = self.revived.borrow().get(&node.name).copied() else {
@@ -160,9 +184,9 @@ impl chaos_engine::Machines for Machines<'_> {
         if links != self.links(before) {
             self.cluster.set_links(&links).await?;
         }
-        before
-            .difference(after)
-            .try_for_each(|effect| self.end(*effect))?;
+        for effect in before.difference(after) {
+            self.end(*effect).await?;
+        }
         // Reapply all active disk limits, the lowest one last. If two slow-disk faults overlap, the lower
         // limit then wins, and the remaining limit is restored when one fault ends.
         let is_slow_disk = |effect: &&Effect| matches!(effect, Effect::SlowDisk(..));
@@ -176,12 +200,19 @@ impl chaos_engine::Machines for Machines<'_> {
     }
 
     async fn heal(&self) -> anyhow::Result<()> {
-        // Try twice: a second Ctrl+C also interrupts the child processes that do the healing.
-        if self.cluster.heal().await.is_ok() {
-            return Ok(());
-        }
+        self.commands.end_all();
+        self.workloads.end_pressures();
+        self.drains.end_all().await;
+        let healing = async {
+            // Try twice: a second Ctrl+C also interrupts the child processes that do the healing.
+            if self.cluster.heal().await.is_err() {
+                self.cluster.heal().await?;
+            }
+            let release = || async { Ok(self.drains.release().await.map_err(|error| explain(&error))) };
+            requests::wait_for(UNCORDON_TIMEOUT, release).await
+        };
         let name = &self.inventory.name;
-        let healed = self.cluster.heal().await;
+        let healed = healing.await;
         healed.with_context(|| format!("failed to heal the cluster; run `trireme fault heal -p {name}`"))
     }
 
@@ -211,6 +242,8 @@ impl chaos_engine::Machines for Machines<'_> {
     fn idleness(&self, effect: Effect) -> Option<String> {
         match effect {
             Effect::Pod(pod, effect) => self.workloads.idleness(pod, effect),
+            Effect::Drain(node) => self.drains.idleness(&self.inventory.hosts[node].name),
+            Effect::Run(step) => self.commands.failure(step),
             _ => self.cluster.idleness(effect),
         }
     }

@@ -9,6 +9,13 @@ use serde_json::json;
 use support::Random;
 use trireme_host::requests;
 
+const PREFIX: &str = "trireme-chaos-";
+
+/// Whether this is the name of a test's namespace.
+pub fn is_own(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
 /// Creates a namespace with a new name, and returns that.
 pub async fn create(client: &kube::Client, label: &str) -> anyhow::Result<String> {
     let name = new_name();
@@ -18,7 +25,7 @@ pub async fn create(client: &kube::Client, label: &str) -> anyhow::Result<String
 
 pub fn new_name() -> String {
     format!(
-        "trireme-chaos-{}",
+        "{PREFIX}{}",
         Random::from_os().characters(b"bcdfghjklmnpqrstvwxz", 8)
     )
 }

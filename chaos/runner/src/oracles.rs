@@ -4,11 +4,15 @@
 //! An editor and a watcher use each API server. Which pods run is read from the machine's processes.
 
 mod history;
+mod lives;
 mod observations;
 mod recorder;
 
+pub use lives::controller;
+
 use crate::cluster::{Cluster, Inventory};
 use crate::pod_faults::Sandbox;
+use crate::pod_logs::PodLogs;
 use anyhow::Context as _;
 use chaos_engine::{Finding, Journal, Judgement};
 use chaos_oracles::editor::{Calls, Editor};
@@ -18,6 +22,7 @@ use chaos_oracles::{Actor, Breach, CONFIG_MAPS, binding, capacity, identity, res
 use history::History;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
+use lives::Lives;
 use parking_lot::Mutex;
 use recorder::Recorder;
 use std::sync::Arc;
@@ -77,12 +82,14 @@ impl Oracles {
         cluster: &dyn Cluster,
         namespace: &str,
         journal: &Journal,
+        logs: PodLogs,
         duration: Duration,
         shifts_clocks: bool,
     ) -> anyhow::Result<Self> {
         let inventory = cluster.inventory();
         let access = cluster.access()?;
-        let history = History::new(namespace, shifts_clocks);
+        let mut history = History::new(namespace, shifts_clocks);
+        history.lives = Some(Lives::new(journal.clone(), logs));
         let writers = Arc::clone(&history.writers);
         let recorder = Recorder::start(cluster, history, journal).await;
         let mut oracles = Self {

@@ -5,9 +5,11 @@
 //! a killed run has left. The record is in `directory`, the cluster's run directory.
 
 mod network;
+mod pressure;
 mod sandbox;
 
 pub use network::Ranges;
+pub(crate) use pressure::Pressure;
 pub use sandbox::Sandbox;
 
 use chaos_engine::PodEffect;
@@ -33,7 +35,7 @@ pub fn begin(
     }
     match effect {
         PodEffect::Kill => sandbox.signal(Signal::KILL),
-        PodEffect::Delete => {}
+        PodEffect::Delete | PodEffect::Rollout | PodEffect::Cpu | PodEffect::Memory => {}
         PodEffect::Pause => {
             change(directory, |hits| hits.push(Hit::new(sandbox, effect)))?;
             sandbox.signal(Signal::STOP);
@@ -53,7 +55,7 @@ pub fn begin(
 
 /// Whether a fault of the network hasn't met a packet so far.
 pub fn has_met_nothing(sandbox: &Sandbox, effect: PodEffect) -> bool {
-    network::packets(sandbox, name(effect)) == Some(0)
+    network::packets(sandbox, &name(effect)) == Some(0)
 }
 
 pub fn end(directory: &Path, sandbox: &Sandbox, effect: PodEffect) -> anyhow::Result<()> {
@@ -86,7 +88,7 @@ impl Hit {
     fn new(sandbox: &Sandbox, effect: PodEffect) -> Self {
         Self {
             sandbox: sandbox.clone(),
-            fault: name(effect).to_owned(),
+            fault: name(effect),
         }
     }
 
@@ -101,8 +103,8 @@ impl Hit {
     }
 }
 
-fn name(effect: PodEffect) -> &'static str {
-    match effect {
+fn name(effect: PodEffect) -> String {
+    let name = match effect {
         PodEffect::Kill => "kill",
         PodEffect::Delete => "restart",
         PodEffect::Pause => "pause",
@@ -111,7 +113,12 @@ fn name(effect: PodEffect) -> &'static str {
         PodEffect::Delay(_) => network::DELAY,
         PodEffect::Loss(_) => "loss",
         PodEffect::Dns => "dns",
-    }
+        PodEffect::Apart(peer) => return format!("partition_{peer}"),
+        PodEffect::Rollout => "rollout",
+        PodEffect::Cpu => "cpu",
+        PodEffect::Memory => "memory",
+    };
+    name.to_owned()
 }
 
 pub fn file(directory: &Path) -> PathBuf {

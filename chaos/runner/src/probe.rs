@@ -2,23 +2,24 @@
 //!
 //! As with kubelet probes, each request has its own connection, a status from 200 to 399 is a success, and
 //! certificates aren't verified. Requests run concurrently, so one that hangs doesn't delay the others.
+//! A `tcp` probe only connects.
+
+mod entrances;
 
 use crate::cli::url::Url;
 use crate::cluster::Cluster;
-use anyhow::{Context as _, bail, ensure};
-use chaos_engine::{Journal, SeriesId};
+use anyhow::{Context as _, ensure};
+use chaos_engine::{Backends, Journal, SeriesId};
+use entrances::Entrance;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http::Uri;
-use k8s_openapi::api::core::v1::Service;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use support::{Network as _, TokioNetwork};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use trireme_host::output::explain;
-use trireme_host::requests;
 use trireme_tls::ClientTls;
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -27,9 +28,9 @@ const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 
 pub struct Probe {
     url: Uri,
-    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks.
-    /// That of a node comes with its index in the layout.
-    addresses: Vec<(String, Option<usize>)>,
+    /// They are used round-robin, as by a load balancer without health checks.
+    entrances: Vec<Entrance>,
+    backends: Option<Backends>,
     turn: AtomicUsize,
     tls: Option<ClientTls>,
     time_limit: Duration,
@@ -45,18 +46,25 @@ pub enum ProbeError {
 
 impl Probe {
     /// # Errors
-    /// When the URL names a Service that the host can't reach.
+    /// When the URL names a Service that lacks the port or a cluster IP.
     pub async fn new(cluster: &dyn Cluster, url: &Url, max_outage: Duration) -> anyhow::Result<Self> {
         let is_secure = url.0.scheme_str() == Some("https");
         let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let addresses = match url.service() {
-            Some((name, namespace)) => on_nodes(cluster, namespace, name, port).await?,
-            None => vec![(format!("{}:{port}", url.0.host().unwrap_or_default()), None)],
+        let (entrances, backends) = match url.service() {
+            Some((name, namespace)) => entrances::of_service(cluster, namespace, name, port).await?,
+            None => (
+                vec![Entrance::direct(format!(
+                    "{}:{port}",
+                    url.0.host().unwrap_or_default()
+                ))],
+                None,
+            ),
         };
         let tls = is_secure.then(|| ClientTls::without_verification(None, &[b"http/1.1"]));
         Ok(Self {
             url: url.0.clone(),
-            addresses,
+            entrances,
+            backends,
             turn: AtomicUsize::new(0),
             tls: tls.transpose()?,
             time_limit: max_outage.clamp(TIMEOUT_RANGE.0, TIMEOUT_RANGE.1),
@@ -65,15 +73,16 @@ impl Probe {
 
     /// Sends requests and records each result, until the future is dropped.
     pub async fn repeat(self: Arc<Self>, journal: Journal, series: SeriesId) {
+        journal.set_backends(series, self.backends.clone());
         let mut ticks = interval(INTERVAL);
         let mut attempts = FuturesUnordered::new();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             tokio::select! {
                 _ = ticks.tick() => attempts.push(async {
-                    let (from, (address, node)) = (journal.now(), self.next_address());
-                    let failure = self.attempt_at(address).await.err();
-                    journal.note_at(series, from, *node, failure.map(|error| error.to_string()));
+                    let (from, entrance) = (journal.now(), self.next_entrance());
+                    let failure = self.attempt_at(entrance).await.err();
+                    journal.note_at(series, from, entrance.node, failure.map(|error| error.to_string()));
                 }),
                 Some(()) = attempts.next() => {}
             }
@@ -82,35 +91,38 @@ impl Probe {
 
     /// Sends one request. The error says why it failed.
     pub async fn attempt(&self) -> Result<(), ProbeError> {
-        self.attempt_at(&self.next_address().0).await
+        self.attempt_at(self.next_entrance()).await
     }
 
-    /// Sends one request to each address.
+    /// Sends one request to each entrance.
     pub async fn attempt_all(&self) -> Result<(), ProbeError> {
-        let attempts = self.addresses.iter().map(|(address, _)| self.attempt_at(address));
+        let attempts = self.entrances.iter().map(|entrance| self.attempt_at(entrance));
         futures::future::try_join_all(attempts).await.map(drop)
     }
 
-    fn next_address(&self) -> &(String, Option<usize>) {
-        &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()]
+    fn next_entrance(&self) -> &Entrance {
+        &self.entrances[self.turn.fetch_add(1, Ordering::Relaxed) % self.entrances.len()]
     }
 
-    async fn attempt_at(&self, address: &str) -> Result<(), ProbeError> {
-        match timeout(self.time_limit, self.get(address)).await {
+    async fn attempt_at(&self, entrance: &Entrance) -> Result<(), ProbeError> {
+        match timeout(self.time_limit, self.get(entrance)).await {
             Ok(answer) => answer.map_err(|error| ProbeError::Failed {
-                address: address.to_owned(),
+                address: entrance.to_string(),
                 error,
             }),
             Err(_) => Err(ProbeError::TimedOut {
-                address: address.to_owned(),
+                address: entrance.to_string(),
                 time_limit: self.time_limit,
             }),
         }
     }
 
-    async fn get(&self, address: &str) -> anyhow::Result<()> {
+    async fn get(&self, entrance: &Entrance) -> anyhow::Result<()> {
         let authority = self.url.authority().context("the probe's URL has no host")?;
-        let mut stream = TokioNetwork.connect(address).await?;
+        let mut stream = entrance.connect().await?;
+        if self.url.scheme_str() == Some("tcp") {
+            return Ok(());
+        }
         if let Some(tls) = &self.tls {
             stream = tls.connect(&format!("{}:443", authority.host()), stream).await?;
         }
@@ -133,39 +145,9 @@ impl fmt::Display for Probe {
     }
 }
 
-/// Returns the `address:nodePort` of a Service's port for every node.
-async fn on_nodes(
-    cluster: &dyn Cluster,
-    namespace: &str,
-    name: &str,
-    port: u16,
-) -> anyhow::Result<Vec<(String, Option<usize>)>> {
-    let services = kube::Api::<Service>::namespaced(cluster.access()?.client, namespace);
-    let service = requests::bounded(services.get_opt(name)).await?;
-    let service = service.with_context(|| format!("no Service `{name}` in namespace `{namespace}`"))?;
-    let ports = service.spec.and_then(|spec| spec.ports).unwrap_or_default();
-    let found = ports.iter().find(|found| {
-        found.port == i32::from(port) && matches!(found.protocol.as_deref(), None | Some("TCP"))
-    });
-    let Some(node_port) = found.and_then(|found| found.node_port) else {
-        bail!(
-            "Service `{name}` has no node port for TCP port {port}; the Service must have that port, and type NodePort or LoadBalancer"
-        );
-    };
-    let inventory = cluster.inventory();
-    // Servers get requests only in a cluster without workers.
-    let has_workers = inventory.nodes().any(|node| node.api.is_none());
-    let hosts = inventory.hosts.iter().enumerate();
-    let nodes = hosts.filter(|(_, host)| host.runtime.is_some() && host.api.is_none() == has_workers);
-    let addresses =
-        Vec::from_iter(nodes.map(|(index, node)| (format!("{}:{node_port}", node.address), Some(index))));
-    ensure!(!addresses.is_empty(), "the cluster has no node");
-    Ok(addresses)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{AtomicUsize, Duration, Probe};
+    use super::{AtomicUsize, Duration, Entrance, Probe};
     use crate::cli::url::Url;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
@@ -177,6 +159,8 @@ mod tests {
             "web",
             "ftp://web/",
             "http://",
+            "tcp://db",
+            "tcp://db:5432/path",
             "http://me:secret@web/",
             "http://web:99999/",
         ] {
@@ -185,6 +169,7 @@ mod tests {
         for (text, service) in [
             ("http://web.shop.svc:8080/healthz", Some(("web", "shop"))),
             ("https://web.shop.svc.cluster.local", Some(("web", "shop"))),
+            ("tcp://db.shop.svc:5432", Some(("db", "shop"))),
             ("http://[fd00:200::b]:30080/", None),
         ] {
             assert_eq!(text.parse::<Url>().unwrap().service(), service);
@@ -196,7 +181,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let probe = Probe {
             url: "http://web/healthz".parse().unwrap(),
-            addresses: vec![(listener.local_addr().unwrap().to_string(), None)],
+            entrances: vec![Entrance::direct(listener.local_addr().unwrap().to_string())],
+            backends: None,
             turn: AtomicUsize::new(0),
             tls: None,
             time_limit: Duration::from_secs(30),

@@ -4,33 +4,33 @@
 //!   writable, the cluster is healthy and does its work, and the probes succeed.
 //! - A run holds the cluster's lock, so no other command changes the cluster meanwhile.
 
-use super::check::{self, Check};
+mod application;
+mod planning;
+mod shrinking;
+
 use super::machines::Machines;
 use super::oracles::Oracles;
-use super::probe::Probe;
-use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
+use super::pod_logs::{self, PodLogs};
+use super::readiness::Readiness;
+use super::reports::{self, FAILED_SCENARIO};
 use super::work::Work;
 use super::writes::{LABEL, Writes};
-use super::{namespaces, problems, say};
+use super::{drain, namespaces, problems, say};
 use crate::cli::Run;
 use crate::cluster::Cluster;
 use crate::interrupts::Interrupts;
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail};
+use application::Application;
 use chaos_engine::{
-    Draw, Durability, Ending, Fault, Journal, Kind, Layout, Machines as _, Overlap, Plan, Report, Setting,
-    Source, Step, Tempo, Verdict, conduct, shrink,
+    Durability, Ending, Fault, Journal, Machines as _, Plan, Report, Setting, Step, Timings, Verdict, conduct,
 };
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
-use support::Random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::requests;
 
-const DURATION: Duration = Duration::from_secs(10 * 60);
 /// How long to wait for the cluster and the application before the first fault.
 /// They may have just been deployed.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,17 +38,24 @@ const START_TIMEOUT: Duration = Duration::from_secs(15);
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between progress lines, which show how many writes, probes and checks have succeeded.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
 
 /// Locks and opens the cluster. A reset may have replaced it since the last call.
 pub type Open<'a> = &'a dyn Fn() -> anyhow::Result<Box<dyn Cluster>>;
 
+/// What a run and its repetitions have in common.
+struct Test<'a> {
+    options: &'a Run,
+    cluster: String,
+    timings: Timings,
+}
+
 /// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
 pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdict>> {
     let cluster = open()?;
     let name = cluster.inventory().name.clone();
-    let (plan, source) = plan(options, &cluster.inventory().layout)?;
+    let timings = planning::timings(&*cluster).await?;
+    let (plan, source) = planning::plan(options, &cluster.inventory().layout, timings)?;
     let count = plan.steps.len();
     let seconds = plan.duration.as_secs();
     let faults = if count == 1 { "fault" } else { "faults" };
@@ -60,8 +67,14 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
         return Ok(None);
     }
     reports::remove(&options.report, &REPORTS)?;
+    pod_logs::remove(&options.report)?;
+    let test = Test {
+        options,
+        cluster: name,
+        timings,
+    };
     let mut interrupts = Interrupts::catch()?;
-    let report = execute(options, &*cluster, &plan, source, &mut interrupts, START_TIMEOUT).await?;
+    let (report, logs) = execute(&test, &*cluster, &plan, source, &mut interrupts, START_TIMEOUT).await?;
     for (file, text) in REPORTS
         .into_iter()
         .zip([report.html(), report.json(), report.junit()])
@@ -69,6 +82,21 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
         reports::write(&options.report, file, &text)?;
     }
     say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));
+    if report.verdict != Verdict::Passed && !interrupts.has_come() {
+        tokio::select! {
+            () = logs.fetch(report.roster()) => {}
+            _ = interrupts.next() => {}
+        }
+        match logs.save(&options.report) {
+            Ok(0) => {}
+            Ok(_) => say(&format!(
+                "logs of pods: {}",
+                options.report.join(pod_logs::DIRECTORY).display()
+            )),
+            Err(error) => say(&format!("failed to save the logs of pods: {}", explain(&error))),
+        }
+    }
+    drop(logs);
     // The command of `--reset` may need the lock.
     drop(cluster);
     let (replay, _) = report.replay();
@@ -79,117 +107,73 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
             &replay.scenario(),
             options.scenario.as_deref(),
         );
-        if options.shrink
-            && !interrupts.has_come()
-            && let Err(error) = reduce(options, &name, open, &report, &mut interrupts).await
-        {
-            say(&format!("failed to shrink the run: {}", explain(&error)));
+        if !options.shrink || interrupts.has_come() {
+            say("no run has confirmed that this scenario fails again; --shrink does that");
+        } else if let Err(error) = shrinking::reduce(&test, open, &report, &mut interrupts).await {
+            say(&format!(
+                "failed to shrink and confirm the scenario: {}",
+                explain(&error)
+            ));
         }
     }
     Ok(Some(report.verdict))
 }
 
-/// Repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
-async fn reduce(
-    options: &Run,
-    name: &str,
-    open: Open<'_>,
-    failed: &Report,
-    interrupts: &mut Interrupts,
-) -> anyhow::Result<()> {
-    let (plan, blamed) = failed.replay();
-    let broken = failed.broken();
-    let save = |kept: &[usize]| {
-        reports::save_scenario(
-            &options.report,
-            SHRUNK_SCENARIO,
-            &plan.keeping(kept).scenario(),
-            options.scenario.as_deref(),
-        );
-    };
-    let kept = shrink(plan.steps.len(), blamed, async |kept: &[usize]| {
-        let fewer = plan.keeping(kept);
-        say(&format!(
-            "\nshrinking: trying {} of {} faults",
-            kept.len(),
-            plan.steps.len()
-        ));
-        if let Some(command) = &options.reset {
-            let mut shell = check::shell(command);
-            shell.env("TRIREME_PROFILE", name);
-            tokio::select! {
-                reset = check::run(shell, RESET_TIMEOUT) => {
-                    reset.map_err(|error| anyhow!("--reset has failed: {error}"))?
-                }
-                _ = interrupts.next() => bail!("it was interrupted"),
-            }
-        }
-        let cluster = open()?;
-        let report = execute(
-            options,
-            &*cluster,
-            &fewer,
-            "shrinking".to_owned(),
-            interrupts,
-            options.max_recovery,
-        )
-        .await;
-        let report = report.context("the next run can't begin; --reset can repair the application first")?;
-        ensure!(!interrupts.has_come(), "it was interrupted");
-        let fails = report.broken().iter().any(|promise| broken.contains(promise));
-        if fails {
-            save(kept);
-        }
-        Ok(fails)
-    });
-    let kept = kept.await?;
-    say(&format!(
-        "\n{} of {} faults matter:",
-        kept.len(),
-        plan.steps.len()
-    ));
-    plan.keeping(&kept).lines().iter().for_each(|line| say(line));
-    save(&kept);
-    Ok(())
-}
-
 /// Runs the plan once, and prints its report. The cluster and the application get `time_limit` to be ready
 /// for it.
 async fn execute(
-    options: &Run,
+    test: &Test<'_>,
     cluster: &dyn Cluster,
     plan: &Plan,
     source: String,
     interrupts: &mut Interrupts,
     time_limit: Duration,
-) -> anyhow::Result<Report> {
+) -> anyhow::Result<(Report, PodLogs)> {
+    let options = test.options;
     let layout = &cluster.inventory().layout;
-    let machines = Machines::new(cluster)?;
+    let machines = Machines::new(cluster, plan)?;
     let preparing = async {
         ensure_healthy(cluster, &machines, time_limit).await?;
         let application = Application::find(cluster, options, time_limit).await?;
         ensure_pods(plan, &machines, time_limit).await?;
+        let mut readiness = Readiness::read(cluster.access()?.client)
+            .await
+            .context("failed to list the workloads")?;
         let writes = Writes::prepare(cluster).await?;
         let namespace = namespaces::create(&cluster.access()?.client, LABEL).await?;
         let work = Work::prepare(cluster, &namespace).await?;
         machines.work.get_or_init(|| work);
-        anyhow::Ok((application, writes, namespace))
+        readiness
+            .confirm()
+            .await
+            .context("failed to list the workloads")?;
+        anyhow::Ok((application, readiness, writes, namespace))
     };
-    let (application, writes, namespace) = tokio::select! {
+    let (application, readiness, writes, namespace) = tokio::select! {
         prepared = preparing => prepared?,
         _ = interrupts.next() => bail!("the run was interrupted"),
     };
 
-    let setting = setting(cluster, options, source);
+    let setting = setting(cluster, test, source);
     let journal = Journal::new(Instant::now(), say);
     let shifts_clocks = plan
         .steps
         .iter()
         .any(|step| matches!(step.fault, Fault::Clock(_)));
-    let oracles = Oracles::start(cluster, &namespace, &journal, plan.duration, shifts_clocks).await?;
+    let logs = PodLogs::new(cluster.access()?.client);
+    let oracles = Oracles::start(
+        cluster,
+        &namespace,
+        &journal,
+        logs.clone(),
+        plan.duration,
+        shifts_clocks,
+    )
+    .await?;
     let mut observers = JoinSet::new();
     writes.start(&journal, &mut observers);
     application.start(&journal, &mut observers);
+    observers.spawn(readiness.watch(journal.clone()));
     observers.spawn(show_progress(journal.clone()));
     observers.spawn(machines.watch_leaders()?);
     observers.spawn(problems::watch(cluster.access()?.client, journal.clone()));
@@ -242,78 +226,24 @@ async fn execute(
     {
         say(&explain(&error));
     }
-    Ok(report)
+    Ok((report, logs))
 }
 
-/// Returns the plan and a short description of its source: the scenario file or the seed.
-fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
-    if let Some(file) = &options.scenario {
-        let plan = Plan::from_scenario(files::read(file)?.as_bytes(), options.duration, layout);
-        let plan = plan.with_context(|| format!("in {}", file.display()))?;
-        return Ok((plan, format!("scenario {}", file.display())));
-    }
-    let mut kinds = options.faults.clone();
-    let targets = &options.targets;
-    if kinds.is_empty() {
-        // By default, leave out the kinds of faults that stop the whole control plane, lose synced data,
-        // depend on the number of machines, or invalidate tokens.
-        let usual = Kind::ALL
-            .into_iter()
-            .filter(|kind| !matches!(kind, Kind::KillAll | Kind::Wipe | Kind::Roll | Kind::Clock));
-        for kind in usual {
-            match kind.check(layout, targets) {
-                Ok(()) => kinds.push(kind),
-                Err(reason) if targets.is_empty() && kind != Kind::Dns => say(&reason.to_string()),
-                Err(_) => {}
-            }
-        }
-    }
-    for target in targets {
-        let checked = kinds.iter().chain(kinds.is_empty().then_some(&Kind::Kill));
-        let checked = checked.map(|kind| kind.check(layout, std::slice::from_ref(target)));
-        checked
-            .reduce(Result::or)
-            .transpose()
-            .with_context(|| format!("no fault can hit {target}"))?;
-    }
-    let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
-    let overlap = if options.no_overlap {
-        Overlap::Never
-    } else {
-        Overlap::Pairs
-    };
-    let draw = Draw {
-        seed: options
-            .seed
-            .unwrap_or_else(|| Random::from_os().below(1..1_000_000)),
-        duration: options.duration.unwrap_or(DURATION),
-        kinds,
-        targets: targets.clone(),
-        tempo: Tempo {
-            overlap,
-            ..Tempo::USUAL
-        },
-    };
-    let mut flags = format!("--seed {} --faults {}", draw.seed, names.join(","));
-    flags.extend(targets.iter().map(|target| format!(" --target '{target}'")));
-    flags.extend(options.no_overlap.then_some(" --no-overlap"));
-    Ok((Plan::from_seed(&draw, layout)?, flags))
-}
-
-fn setting(cluster: &dyn Cluster, options: &Run, plan: String) -> Setting {
+fn setting(cluster: &dyn Cluster, test: &Test<'_>, plan: String) -> Setting {
     let inventory = cluster.inventory();
     Setting {
         cluster: inventory.name.clone(),
         topology: inventory.topology.clone(),
         plan,
         started: format!("{:.0}", jiff::Timestamp::now()),
-        rules: options.rules(),
+        rules: test.options.rules(),
+        timings: test.timings,
     }
 }
 
 /// Refuses a plan with a target that matches no pod, which is most likely a mistake.
 async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration) -> anyhow::Result<()> {
-    for wanted in BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods)) {
+    for wanted in BTreeSet::from_iter(plan.steps.iter().flat_map(Step::pods)) {
         let found = requests::wait_for(time_limit, || async {
             let pods = machines.pods(wanted).await?.unwrap_or_default();
             Ok(pods
@@ -329,7 +259,7 @@ async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration)
 /// Looks the plan's pods up again and again, so that a fault can hit them while another one keeps
 /// the API away.
 async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
-    let targets = BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods));
+    let targets = BTreeSet::from_iter(plan.steps.iter().flat_map(Step::pods));
     loop {
         sleep(Duration::from_secs(2)).await;
         for wanted in &targets {
@@ -352,7 +282,11 @@ async fn ensure_healthy(
     }
     requests::wait_for(time_limit, || async { Ok(machines.health().await) })
         .await
-        .with_context(|| format!("the cluster isn't healthy; {advice}"))
+        .with_context(|| format!("the cluster isn't healthy; {advice}"))?;
+    if let Some(node) = drain::drained(&cluster.access()?.client).await?.first() {
+        bail!("the cluster has a fault already: {node} is drained; {advice}");
+    }
+    Ok(())
 }
 
 async fn show_progress(journal: Journal) {
@@ -360,55 +294,5 @@ async fn show_progress(journal: Journal) {
         let since = journal.now();
         sleep(PROGRESS_INTERVAL).await;
         journal.tell(&format!("  succeeded: {}", journal.summary(since)));
-    }
-}
-
-/// The probes, checks and invariants that monitor the user's application.
-struct Application {
-    probes: Vec<Arc<Probe>>,
-    checks: Vec<Check>,
-}
-
-impl Application {
-    /// Creates the probes and checks, and waits until each has succeeded once.
-    async fn find(cluster: &dyn Cluster, options: &Run, time_limit: Duration) -> anyhow::Result<Self> {
-        let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
-        let mut probes = Vec::new();
-        let mut checks = Vec::new();
-        for url in &options.probes {
-            let probe = Probe::new(cluster, url, options.max_outage).await?;
-            let answered = requests::wait_for(time_limit, || async { Ok(probe.attempt().await) });
-            answered.await.with_context(|| failing(&probe))?;
-            probes.push(Arc::new(probe));
-        }
-        let profile = &cluster.inventory().name;
-        let given = options
-            .checks
-            .iter()
-            .map(|command| Check::new(profile, command, options.max_outage));
-        for check in given.chain(
-            options
-                .invariants
-                .iter()
-                .map(|command| Check::invariant(profile, command)),
-        ) {
-            check
-                .await_success(time_limit)
-                .await
-                .with_context(|| failing(&check))?;
-            checks.push(check);
-        }
-        Ok(Self { probes, checks })
-    }
-
-    fn start(self, journal: &Journal, observers: &mut JoinSet<()>) {
-        for probe in self.probes {
-            let series = journal.add_series(&probe.to_string(), Source::Application);
-            observers.spawn(probe.repeat(journal.clone(), series));
-        }
-        for check in self.checks {
-            let series = journal.add_series(&check.to_string(), check.source);
-            observers.spawn(check.repeat(journal.clone(), series));
-        }
     }
 }

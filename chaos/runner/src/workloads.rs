@@ -1,7 +1,8 @@
 //! Finds the pods that a target names, and gives them their faults.
 
 use crate::cluster::Inventory;
-use crate::pod_faults::{self, Ranges, Sandbox};
+use crate::pod_faults::{self, Pressure, Ranges, Sandbox};
+use crate::rollout;
 use anyhow::Context as _;
 use chaos_engine::{Choice, PodEffect, Pods};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -11,6 +12,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use trireme_host::requests;
 
 pub struct Workloads<'a> {
@@ -18,6 +20,11 @@ pub struct Workloads<'a> {
     client: kube::Client,
     /// The sandboxes that were ever found. Their indexes are the engine's ids.
     sandboxes: RefCell<Vec<Sandbox>>,
+    /// The addresses of each of those.
+    addresses: RefCell<BTreeMap<usize, Vec<IpAddr>>>,
+    pressures: RefCell<BTreeMap<(usize, PodEffect), Pressure>>,
+    /// The annotation of the active rollout. Pods of one workload share it, so that it restarts once.
+    rollout: RefCell<Option<String>>,
     /// The API's last answer for each target.
     known: RefCell<BTreeMap<Pods, Vec<Pod>>>,
     ranges: RefCell<Ranges>,
@@ -31,6 +38,9 @@ impl<'a> Workloads<'a> {
             inventory,
             client,
             sandboxes: RefCell::default(),
+            addresses: RefCell::default(),
+            pressures: RefCell::default(),
+            rollout: RefCell::default(),
             known: RefCell::default(),
             ranges: RefCell::default(),
             missed: RefCell::default(),
@@ -45,8 +55,18 @@ impl<'a> Workloads<'a> {
         };
         let mut found = Vec::new();
         for pod in &pods {
-            found
-                .extend(sandbox_of(self.inventory, pod)?.map(|(node, sandbox)| self.register(node, sandbox)));
+            if let Some((node, sandbox)) = sandbox_of(self.inventory, pod)? {
+                let registered = self.register(node, sandbox);
+                let addresses = pod
+                    .status
+                    .iter()
+                    .flat_map(|status| status.pod_ips.iter().flatten());
+                let addresses = addresses.filter_map(|address| address.ip.parse().ok());
+                self.addresses
+                    .borrow_mut()
+                    .insert(registered.id, addresses.collect());
+                found.push(registered);
+            }
         }
         self.known.borrow_mut().insert(wanted.clone(), pods);
         Ok(found)
@@ -114,6 +134,7 @@ impl<'a> Workloads<'a> {
                 .filter_map(|range| range.spec?.cidrs)
                 .flatten()
                 .collect(),
+            peer: Vec::new(),
         })
     }
 
@@ -132,17 +153,33 @@ impl<'a> Workloads<'a> {
 
     pub async fn begin(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
         let sandbox = self.sandboxes.borrow()[pod].clone();
-        let begun = pod_faults::begin(
-            &self.inventory.run_directory,
-            &sandbox,
-            effect,
-            &self.ranges.borrow(),
-        );
-        let mut missed = begun.with_context(|| format!("failed to give pod {} its fault", sandbox.name))?;
-        if effect == PodEffect::Delete {
-            let deleted = delete(&self.client, &sandbox, DeleteParams::default()).await;
-            missed = deleted.err().map(|_| "couldn't be deleted");
-        }
+        let failed = || format!("failed to give pod {} its fault", sandbox.name);
+        let missed = match effect {
+            PodEffect::Delete => {
+                let deleted = delete(&self.client, &sandbox, DeleteParams::default()).await;
+                deleted.err().map(|_| "couldn't be deleted")
+            }
+            PodEffect::Rollout => {
+                let now = || jiff::Timestamp::now().to_string();
+                let stamp = self.rollout.borrow_mut().get_or_insert_with(now).clone();
+                let restarted = rollout::restart(&self.client, &sandbox.name, &stamp).await;
+                restarted.unwrap_or(Some("has a workload that couldn't be restarted"))
+            }
+            PodEffect::Cpu | PodEffect::Memory => {
+                let pressure = Pressure::begin(&sandbox, effect).await.with_context(failed)?;
+                pressure
+                    .map(|pressure| self.pressures.borrow_mut().insert((pod, effect), pressure))
+                    .err()
+            }
+            _ => {
+                let mut ranges = self.ranges.borrow().clone();
+                if let PodEffect::Apart(peer) = effect {
+                    ranges.peer = self.addresses.borrow().get(&peer).cloned().unwrap_or_default();
+                }
+                pod_faults::begin(&self.inventory.run_directory, &sandbox, effect, &ranges)
+                    .with_context(failed)?
+            }
+        };
         self.missed
             .borrow_mut()
             .extend(missed.map(|reason| ((pod, effect), reason)));
@@ -151,11 +188,20 @@ impl<'a> Workloads<'a> {
 
     pub fn end(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
         self.missed.borrow_mut().remove(&(pod, effect));
+        self.pressures.borrow_mut().remove(&(pod, effect));
+        if effect == PodEffect::Rollout {
+            self.rollout.take();
+        }
         pod_faults::end(
             &self.inventory.run_directory,
             &self.sandboxes.borrow()[pod],
             effect,
         )
+    }
+
+    /// Ends the faults that only this process knows of.
+    pub(crate) fn end_pressures(&self) {
+        self.pressures.borrow_mut().clear();
     }
 
     /// Says why an effect couldn't begin, if so.
@@ -166,7 +212,13 @@ impl<'a> Workloads<'a> {
     pub fn idleness(&self, pod: usize, effect: PodEffect) -> Option<String> {
         let sandbox = &self.sandboxes.borrow()[pod];
         let untouched = match effect {
-            PodEffect::Kill | PodEffect::Delete | PodEffect::Pause => None,
+            PodEffect::Kill
+            | PodEffect::Delete
+            | PodEffect::Pause
+            | PodEffect::Rollout
+            | PodEffect::Cpu
+            | PodEffect::Memory => None,
+            PodEffect::Apart(_) => Some("got no packet from the other side"),
             PodEffect::Dns => Some("sent no DNS query"),
             PodEffect::Partition => Some("talked to no pod or Service"),
             PodEffect::Cut | PodEffect::Delay(_) | PodEffect::Loss(_) => Some("had no packet that was hit"),

@@ -115,6 +115,11 @@ pub const BUILT_IN: &[BuiltIn] = &[
         "every node forwards Services",
     ),
     built_in(
+        "service-failover",
+        Switch::Of(Part::ServiceFailover),
+        "Services avoid the endpoints of a node that doesn't answer probes",
+    ),
+    built_in(
         "dns",
         Switch::Of(Part::Dns),
         "every node answers the cluster's DNS address",

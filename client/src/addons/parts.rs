@@ -72,6 +72,9 @@ fn consequence(part: Part) -> &'static str {
         Part::Dns => "pods need another DNS server, such as the add-on `coredns`",
         Part::DefaultStorageClass => "new claims need another StorageClass; existing volumes stay",
         Part::Metrics => "`kubectl top` needs metrics-server",
+        Part::ServiceFailover => {
+            "Services use the endpoints of a dead node for as long as they count as ready"
+        }
     }
 }
 

@@ -164,6 +164,10 @@ pub struct Up {
     /// Let `trireme chaos operator` inject faults into the API of a new cluster
     #[arg(long)]
     pub api_faults: bool,
+    /// Make a new cluster as slow as stock Kubernetes to notice a lost node, to avoid its endpoints and to replace
+    /// its pods
+    #[arg(long)]
+    pub upstream_timings: bool,
     /// Pod network of a new cluster: `bridge`, which is built in, `none`, or the manifest of a CNI plugin to
     /// install
     #[arg(long, value_name = "bridge|none|MANIFEST", value_parser = minikube::cni)]
@@ -179,7 +183,7 @@ pub struct Up {
     #[arg(long, value_name = "NAME,NAME,...", value_delimiter = ',')]
     pub addons: Vec<String>,
     /// Turn built-in parts off: load-balancer, network-policy, service-proxy, dns,
-    /// default-storage-class, metrics
+    /// default-storage-class, metrics, service-failover
     #[arg(long, value_name = "PART,PART,...", value_delimiter = ',')]
     pub disable: Vec<Part>,
     /// Give pods and Services of a new cluster IPv6 addresses as well
@@ -195,13 +199,25 @@ impl Up {
     /// # Errors
     /// When the flag would change that setting.
     pub fn has_api_faults(&self, known: Option<bool>) -> anyhow::Result<bool> {
+        self.fixed_switch("--api-faults", self.api_faults, known)
+    }
+
+    /// Like [`Self::has_api_faults`], for `--upstream-timings`.
+    ///
+    /// # Errors
+    /// When the flag would change that setting.
+    pub fn has_upstream_timings(&self, known: Option<bool>) -> anyhow::Result<bool> {
+        self.fixed_switch("--upstream-timings", self.upstream_timings, known)
+    }
+
+    fn fixed_switch(&self, flag: &str, is_given: bool, known: Option<bool>) -> anyhow::Result<bool> {
         let name = &self.selected.profile;
         anyhow::ensure!(
-            !self.api_faults || known != Some(false),
-            "cluster `{name}` exists, without --api-faults; {}",
+            !is_given || known != Some(false),
+            "cluster `{name}` exists, without {flag}; {}",
             profile::ways_out(name)
         );
-        Ok(known.unwrap_or(self.api_faults))
+        Ok(known.unwrap_or(is_given))
     }
 
     /// Replaces `--ha` by the flags that it stands for.

@@ -27,6 +27,8 @@ pub use images::remove_images;
 pub use removal::remove_node;
 pub use single_node::{start_node, stop_node};
 
+pub(crate) use command_line::{UPSTREAM_NODE_TIMINGS, UPSTREAM_SERVER_TIMINGS};
+
 use crate::cli::Up;
 use crate::cli::minikube::Network;
 use crate::cluster::command_line::Source;
@@ -460,6 +462,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     }
     profile.node_size = options.limits.size((!is_new).then_some(profile.node_size));
     profile.api_faults = options.has_api_faults((!is_new).then_some(profile.api_faults))?;
+    profile.upstream_timings = options.has_upstream_timings((!is_new).then_some(profile.upstream_timings))?;
     plan_machines(&mut profile, options)?;
     if let Some(count) = options.simulated_nodes {
         profile.simulate(count, is_new)?;

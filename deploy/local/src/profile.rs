@@ -48,7 +48,7 @@ const FOUNDED: u32 = 2;
 const PLACED: u32 = 3;
 /// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
 const SIMULATING: u32 = 4;
-/// The format version of profiles with API faults, volume disks or a size for their nodes.
+/// The format version of profiles with API faults, upstream's timings, volume disks or a size for their nodes.
 /// Earlier releases would drop them.
 const FORMAT: u32 = 5;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
@@ -104,6 +104,9 @@ pub struct Profile {
     /// The API servers let administrators inject faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub api_faults: bool,
+    /// The machines were set up with upstream's timings for lost nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upstream_timings: bool,
     #[serde(default, skip_serializing_if = "Size::is_unlimited")]
     pub node_size: Size,
 }
@@ -209,6 +212,7 @@ impl Profile {
             simulated_nodes: None,
             large_pod_range: false,
             api_faults: false,
+            upstream_timings: false,
             node_size: Size::default(),
         };
         files::private_directory(&profile.directory())?;
@@ -224,7 +228,11 @@ impl Profile {
         if !self.simulators.is_empty() || self.large_pod_range {
             stored.version = SIMULATING;
         }
-        if self.api_faults || self.volume_disk_mib.is_some() || !self.node_size.is_unlimited() {
+        if self.api_faults
+            || self.upstream_timings
+            || self.volume_disk_mib.is_some()
+            || !self.node_size.is_unlimited()
+        {
             stored.version = FORMAT;
         }
         Ok(state::file(&self.name).save(&stored)?)
@@ -336,6 +344,7 @@ mod tests {
             simulated_nodes: None,
             large_pod_range: false,
             api_faults: false,
+            upstream_timings: false,
             node_size: Size::default(),
         }
     }

@@ -6,6 +6,7 @@
 use crate::cli::Up;
 use crate::cli::minikube::Driver;
 use crate::cluster::Cluster;
+use crate::cluster::{UPSTREAM_NODE_TIMINGS, UPSTREAM_SERVER_TIMINGS};
 use crate::machine::DIRECTORIES;
 use crate::profile::{self, Profile, Topology, regions};
 use anyhow::{Context as _, bail, ensure};
@@ -190,6 +191,11 @@ fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<St
             name: machine.name.clone(),
             ..listed.clone()
         }));
+    }
+    if profile.upstream_timings {
+        let flag = |(key, value): (&str, &str)| (key.to_owned(), vec![format!("--{key}={value}")]);
+        twin.servers.extend(UPSTREAM_SERVER_TIMINGS.map(flag));
+        twin.nodes.extend(UPSTREAM_NODE_TIMINGS.map(flag));
     }
     if profile.api_faults {
         twin.servers

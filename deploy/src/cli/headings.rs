@@ -30,7 +30,7 @@ pub(super) const HEADINGS: &[Heading] = &[
     Heading { title: "Add-ons and containers", commands: UP, flags: &[
         "addons", "disable", "registry-mirror", "runtime-handler",
     ] },
-    Heading { title: "Fault injection", commands: UP, flags: &["store-disk", "volume-disk", "api-faults"] },
+    Heading { title: "Fault injection", commands: UP, flags: &["store-disk", "volume-disk", "api-faults", "upstream-timings"] },
     Heading { title: "Restoring a backup", commands: UP, flags: &["restore", "key-file"] },
     Heading { title: "Compatibility with minikube", commands: UP, flags: &[
         "kubernetes-version", "container-runtime",

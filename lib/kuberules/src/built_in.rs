@@ -25,6 +25,7 @@ pub enum Part {
     Dns,
     DefaultStorageClass,
     Metrics,
+    ServiceFailover,
 }
 
 /// The parts that are turned off.
@@ -36,13 +37,14 @@ pub struct Disabled(u8);
 pub struct UnknownPart(String);
 
 impl Part {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::LoadBalancer,
         Self::NetworkPolicy,
         Self::ServiceProxy,
         Self::Dns,
         Self::DefaultStorageClass,
         Self::Metrics,
+        Self::ServiceFailover,
     ];
 
     pub fn name(self) -> &'static str {
@@ -53,6 +55,7 @@ impl Part {
             Self::Dns => "dns",
             Self::DefaultStorageClass => "default-storage-class",
             Self::Metrics => "metrics",
+            Self::ServiceFailover => "service-failover",
         }
     }
 

@@ -100,7 +100,7 @@ async fn faults_follow_the_leader_and_wait_for_recovery() {
     fake.recovers_at = Duration::from_secs(40);
     assert_eq!(fake.run(1000).await, Ok(Ending::Finished));
     let calls = "5 begin Kill(0), 7 begin Pause(1), 10 end Pause(1), 15 end Kill(0), \
-                 40 begin Kill(3), 41 end Kill(3), 41 heal";
+                 40 begin Kill(3), 41 end Kill(3), 46 heal";
     assert_eq!(fake.calls.borrow().join(", "), calls);
     let record = fake.journal.record();
     assert_eq!(
@@ -174,7 +174,66 @@ async fn the_next_fault_waits_until_the_application_is_steady() {
 #[tokio::test(start_paused = true)]
 async fn no_fault_follows_a_failed_invariant_and_the_run_can_be_replayed() {
     let (ending, record) = observed(Source::Invariant, |attempt| attempt == 80).await;
-    let (plan, numbers) = record.replay();
+    let (plan, numbers) = record.replay(&[]);
     assert_eq!((ending, numbers), (Ending::Broken, vec![1, 2]));
     assert_eq!(plan.lines()[1], "00:07.0 pause of leader:store for 3.0 s");
+}
+
+/// Runs one fault from second 10 to 12, with the default tail. The cluster is healthy at second 20.
+/// `says` gets the second, and returns whether an attempt succeeds, or `None` if it can't tell.
+async fn concluded(source: Source, start_time: u64, says: fn(u64) -> Option<bool>) -> (Ending, Record) {
+    let mut fake = Fake::new();
+    fake.recovers_at = Duration::from_secs(20);
+    let journal = &fake.journal;
+    let series = journal.add_series("db", source);
+    journal.allow_start_time(Duration::from_secs(start_time));
+    let observing = async {
+        loop {
+            let from = journal.now();
+            sleep(Duration::from_millis(500)).await;
+            match says(from.as_secs()) {
+                Some(holds) => journal.note(series, from, (!holds).then(|| "lost".to_owned())),
+                None => journal.note_inconclusive(series, from, "no primary".to_owned()),
+            }
+        }
+    };
+    let layout = Layout::stacked(3);
+    let plan =
+        Plan::from_scenario(b"faults: [{fault: pause, target: node, for: 2s}]", None, &layout).unwrap();
+    let limit = Duration::from_secs(60);
+    tokio::select! {
+        ending = conduct(&plan, &layout, &fake, journal, limit, std::future::pending()) => {
+            (ending.unwrap(), journal.record())
+        }
+        () = observing => unreachable!(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tail_counts_from_the_recovery_and_ends_with_a_conclusive_check() {
+    let (ending, _) = concluded(Source::Invariant, 0, |second| Some(second < 48)).await;
+    assert_eq!(ending, Ending::Broken);
+    let (ending, _) = concluded(Source::Invariant, 0, |second| (second > 90).then_some(false)).await;
+    assert_eq!(ending, Ending::Broken);
+    let (ending, record) = concluded(Source::Invariant, 0, |second| (second < 40).then_some(true)).await;
+    assert_eq!((ending, record.end.as_secs()), (Ending::Finished, 110));
+    assert!(!record.series[0].has_told_since(record.watched_until.unwrap()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn workloads_must_become_ready_in_time_and_be_so_at_the_end() {
+    let stays_unready = async |start_time, says| {
+        concluded(Source::Workloads, start_time, says)
+            .await
+            .1
+            .stays_unready
+    };
+    assert!(!stays_unready(0, |second| Some(second > 60)).await);
+    assert!(stays_unready(0, |second| Some(second > 90)).await);
+    assert!(!stays_unready(30, |second| Some(second > 90)).await);
+    // A crashing container is ready for a moment after each start.
+    assert!(stays_unready(0, |second| Some(second % 10 < 2)).await);
+    assert!(stays_unready(0, |second| Some(second % 30 < 20)).await);
+    assert!(stays_unready(0, |second| Some(second < 40)).await);
+    assert!(!stays_unready(0, |_| None).await);
 }

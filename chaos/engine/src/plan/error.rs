@@ -64,6 +64,8 @@ pub enum EntryError {
     TargetOrGroups,
     #[error("`target` is missing")]
     NoTarget,
+    #[error("`run` needs a `command`, and takes no `target`")]
+    Command,
 }
 
 /// Why a step can't run in a cluster.
@@ -75,7 +77,7 @@ pub enum StepError {
     Effect(#[from] EffectError),
     #[error("no running pod matches {0}")]
     NoPod(Pods),
-    #[error("`groups` takes only machines")]
+    #[error("`groups` takes either pods or machines, and no `node-of:`")]
     PodsInGroups,
     #[error("`{kind}` isn't possible here: {reason}")]
     Unsupported { kind: Kind, reason: String },
@@ -97,4 +99,6 @@ pub enum Obstacle {
     TooFewMachines,
     #[error("it needs a --target with pods")]
     NoPodTarget,
+    #[error("it needs a scenario with a command")]
+    NoCommand,
 }

@@ -1,6 +1,6 @@
 //! Plans that users write in YAML, and that a failed run leaves behind.
 
-use super::{EntryError, Pace, Plan, PlanError, Start, Step};
+use super::{EntryError, Pace, Plan, PlanError, Start, Step, TAIL};
 use crate::fault::Fault;
 use crate::kind::Kind;
 use crate::layout::Layout;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
-/// The default pause before each fault and after the last one.
+/// The default pause before each fault.
 pub(super) const REST_PERIOD: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(100);
 /// The delay is limited because delayed packets are buffered in memory.
@@ -45,6 +45,7 @@ struct Entry {
     /// A duration that may be negative.
     shift: Option<String>,
     turn: Option<u16>,
+    command: Option<String>,
 }
 
 fn percentage(text: &str) -> Option<u8> {
@@ -72,6 +73,7 @@ impl Plan {
     ) -> Result<Self, PlanError> {
         let scenario: Scenario = yaml::from_slice_strict(text)?;
         let rest = optional(scenario.rest.as_deref()).map_err(PlanError::Rest)?;
+        let tail = rest.unwrap_or_default().max(TAIL);
         let rest = rest.unwrap_or(REST_PERIOD);
         let mut round = Vec::new();
         let mut pace = Pace::default();
@@ -102,6 +104,7 @@ impl Plan {
         Ok(Self {
             steps: in_turns(steps),
             duration,
+            tail,
             is_drawn: false,
         })
     }
@@ -112,7 +115,12 @@ impl Plan {
             .steps
             .iter()
             .map(|step| format!("- {{{}}}\n", keys(step).join(", ")));
-        format!("faults:\n{}", lines.collect::<String>())
+        let rest = (self.tail != TAIL).then(|| format!("rest: {}\n", written(self.tail)));
+        format!(
+            "{}faults:\n{}",
+            rest.unwrap_or_default(),
+            lines.collect::<String>()
+        )
     }
 }
 
@@ -123,13 +131,12 @@ fn keys(step: &Step) -> Vec<String> {
         .iter()
         .map(|group| Vec::from_iter(group.iter().map(Target::to_string)));
     let target = match &Vec::from_iter(groups)[..] {
+        [] => format!("command: {}", json!(step.command)),
         [group] if group.len() == 1 => format!("target: {}", json!(group[0])),
         groups => format!("groups: {}", json!(groups)),
     };
     let mut keys = vec![format!("fault: {}", step.fault.kind()), target];
-    let is_one_of_many = step
-        .pods()
-        .is_some_and(|pods| matches!(pods.choice, Choice::One(_)));
+    let is_one_of_many = step.pods().any(|pods| matches!(pods.choice, Choice::One(_)));
     keys.extend(is_one_of_many.then(|| format!("turn: {}", step.turn)));
     keys.extend(match step.fault {
         Fault::Delay(delay) => Some(format!("delay: {}", written(delay))),
@@ -178,6 +185,10 @@ impl Entry {
         let fault = self.fault(kind)?;
         let targets = match kind {
             Kind::KillAll | Kind::Roll if self.target.is_some() => return Err(EntryError::OwnTargets(kind)),
+            Kind::Run if self.target.is_some() || self.command.as_deref().is_none_or(str::is_empty) => {
+                return Err(EntryError::Command);
+            }
+            Kind::Run => vec![Vec::new()],
             Kind::KillAll => vec![vec![vec![Target::ControlPlane]]],
             Kind::Roll => {
                 let machines = layout
@@ -195,6 +206,7 @@ impl Entry {
             groups,
             turn: 0,
             lasts,
+            command: self.command.clone(),
         };
         Ok(targets.into_iter().map(step).collect())
     }
@@ -206,6 +218,7 @@ impl Entry {
             ("iops", self.iops.is_some(), Kind::SlowDisk),
             ("shift", self.shift.is_some(), Kind::Clock),
             ("groups", self.groups.is_some(), Kind::Partition),
+            ("command", self.command.is_some(), Kind::Run),
         ] {
             if is_given && kind != owner {
                 return Err(EntryError::ForeignKey { key, owner, kind });
@@ -224,6 +237,11 @@ impl Entry {
             Kind::PowerCut => Ok(Fault::PowerCut),
             Kind::HungDisk => Ok(Fault::HungDisk),
             Kind::Dns => Ok(Fault::Dns),
+            Kind::Drain => Ok(Fault::Drain),
+            Kind::Rollout => Ok(Fault::Rollout),
+            Kind::Cpu => Ok(Fault::Cpu),
+            Kind::Memory => Ok(Fault::Memory),
+            Kind::Run => Ok(Fault::Run),
             Kind::Clock => self
                 .shift
                 .as_deref()
@@ -322,12 +340,24 @@ faults:
 - {fault: clock, target: leader, shift: -90s, overlap: 1s, for: 20s}
 - {fault: partition, groups: [[machine:server-1, node], [follower]], rest: 1s, for: 4s}
 - {fault: loss, target: 'node-of:lease:shop/leader', percent: 7, for: 4s}
+- {fault: partition, groups: [['pod:app=db'], ['pods:app=db', 'pods:app=web']], turn: 1, for: 4s}
+- {fault: run, command: 'echo "a: b"', for: 4s}
+- {fault: drain, target: node, for: 4s}
 "#;
         let plan = read(text, None).unwrap();
         assert_eq!(read(&plan.scenario(), None).unwrap(), plan);
         let alone = plan.keeping(&[1]);
         assert_eq!(alone.lines(), ["00:10.0 clock -90 s of leader:store for 20.0 s"]);
         assert_eq!(read(&alone.scenario(), None).unwrap(), alone);
+    }
+
+    #[test]
+    fn only_a_long_rest_of_the_file_changes_the_tail_and_a_written_scenario_keeps_it() {
+        for (rest, seconds) in [("", 30), ("rest: 0s,", 30), ("rest: 2m,", 120)] {
+            let text = format!("{{{rest} faults: [{{fault: kill, target: node, rest: 1s, for: 1s}}]}}");
+            let written = read(&text, None).unwrap().keeping(&[0]).scenario();
+            assert_eq!(read(&written, None).unwrap().tail.as_secs(), seconds);
+        }
     }
 
     #[test]
@@ -404,8 +434,15 @@ faults:
             ("fault: power-cut, target: node, for: 1s", "no disk of its own"),
             (
                 "fault: partition, groups: [['pod:a=b'], [node]], for: 1s",
-                "only machines",
+                "either pods or machines",
             ),
+            ("fault: run, for: 1s", "needs a `command`"),
+            (
+                "fault: kill, target: node, command: 'true', for: 1s",
+                "belongs to the fault `run`",
+            ),
+            ("fault: memory, target: node, for: 1s", "`memory` hits pods"),
+            ("fault: drain, target: 'pod:a=b', for: 1s", "node-of:"),
             ("fault: partition, groups: [[node], []], for: 1s", "each group"),
             (
                 "fault: slow-disk, target: node, for: 1s",

@@ -3,11 +3,12 @@
 //! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used.
 //! So even a short run is varied.
 
-use super::{Obstacle, Pace, Plan, PlanError, Start, Step, StepError};
+use super::{Obstacle, Pace, Plan, PlanError, Start, Step, StepError, TAIL};
 use crate::fault::Fault;
 use crate::kind::Kind;
 use crate::layout::{Duty, Layout};
 use crate::target::{Target, in_turn};
+use crate::timings::Timings;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -41,6 +42,10 @@ pub struct Tempo {
     /// With [`Overlap::Always`], it is measured from the start of the earlier fault instead.
     pub between: Range<Duration>,
     pub overlap: Overlap,
+    /// As [`Plan::tail`].
+    pub tail: Duration,
+    /// If the cluster is slow to replace a lost node's pods, faults of nodes last longer than `lasts`.
+    pub timings: Timings,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +64,22 @@ impl Tempo {
         lasts: Duration::from_secs(10)..Duration::from_secs(35),
         between: Duration::from_secs(5)..Duration::from_secs(10),
         overlap: Overlap::Pairs,
+        tail: TAIL,
+        timings: Timings::TRIREME,
     };
+
+    /// Returns what may be added to the length of the fault that takes a node away for the `count`th time, from 0.
+    /// Of three such faults, one outlasts the detection and one the eviction. The longest choice comes first.
+    fn extensions(&self, count: usize) -> Vec<Duration> {
+        let Timings { detection, .. } = self.timings;
+        let eviction = self.timings.eviction();
+        match count % 3 {
+            _ if eviction <= Timings::TRIREME.eviction() => Vec::new(),
+            0 => vec![detection],
+            1 => vec![eviction, detection],
+            _ => Vec::new(),
+        }
+    }
 }
 
 impl Kind {
@@ -72,6 +92,7 @@ impl Kind {
             (Some(reason), _) => Obstacle::Unsupported {
                 reason: reason.clone(),
             },
+            (None, Self::Run) => Obstacle::NoCommand,
             (None, Self::KillAll | Self::Roll) if !targets.is_empty() => Obstacle::OwnTargets,
             (None, _) if !targets.is_empty() => {
                 let checked = targets.iter().map(|target| self.check_target(layout, target));
@@ -82,7 +103,8 @@ impl Kind {
             }
             (None, Self::Bridge | Self::Wipe) if layout.stores().len() < 3 => Obstacle::TooFewMembers,
             (None, Self::Partition | Self::OneWay) if layout.machines.len() < 2 => Obstacle::TooFewMachines,
-            (None, Self::Dns) => Obstacle::NoPodTarget,
+            (None, Self::Dns | Self::Rollout | Self::Cpu | Self::Memory) => Obstacle::NoPodTarget,
+            (None, Self::Drain) => return self.check(layout, &[Target::Node]),
             _ => return Ok(()),
         };
         Err(PlanError::Impossible { kind: self, reason })
@@ -96,6 +118,7 @@ impl Kind {
             groups: vec![vec![target.clone()]],
             turn: 0,
             lasts: Duration::ZERO,
+            command: None,
         };
         step.check(layout)
     }
@@ -120,13 +143,18 @@ impl Kind {
                 Fault::Clock(random.below(SHIFT_SECONDS) as i32 * [-1, 1][random.below(0..2) as usize])
             }
             Self::Dns => Fault::Dns,
+            Self::Drain => Fault::Drain,
+            Self::Rollout => Fault::Rollout,
+            Self::Cpu => Fault::Cpu,
+            Self::Memory => Fault::Memory,
+            Self::Run => Fault::Run,
         }
     }
 }
 
 impl Plan {
     /// Generates the plan for a seed. With the same seed, a longer run begins with the faults of
-    /// a shorter one.
+    /// a shorter one. Only the faults of nodes may be shorter where their extension doesn't fit.
     ///
     /// # Errors
     /// Fails if a kind of fault isn't possible in this cluster, or the run is too short for even one fault.
@@ -138,8 +166,8 @@ impl Plan {
         let mut pace = Pace::default();
         let mut steps = Vec::new();
         let pairing = Random::seeded(!draw.seed);
-        // The cluster is watched for a while after the last fault.
-        let tail = draw.tempo.between.start;
+        let margin = draw.tempo.between.start;
+        let mut lost_nodes = 0;
         'dealing: while let Some(next) = dealer.next(steps.len()) {
             for mut step in next {
                 if let Some(previous) = steps.last()
@@ -149,11 +177,19 @@ impl Plan {
                 {
                     step.start = Start::Overlap(within(&pairing, &(Duration::ZERO..previous.lasts / 2)));
                 }
+                if takes_node_away(&step) {
+                    let end = { pace }.add(&step) + step.lasts + margin;
+                    let mut extensions = draw.tempo.extensions(lost_nodes).into_iter();
+                    step.lasts += extensions
+                        .find(|more| end + *more <= draw.duration)
+                        .unwrap_or_default();
+                    lost_nodes += 1;
+                }
                 pace.add(&step);
-                if pace.last_end + tail <= draw.duration {
+                if pace.last_end + margin <= draw.duration {
                     steps.push(step);
                 } else if steps.is_empty() {
-                    return Err(PlanError::TooShort(pace.last_end + tail));
+                    return Err(PlanError::TooShort(pace.last_end + margin));
                 } else {
                     break 'dealing;
                 }
@@ -162,9 +198,24 @@ impl Plan {
         Ok(Self {
             steps,
             duration: draw.duration,
+            tail: draw.tempo.tail,
             is_drawn: true,
         })
     }
+}
+
+fn takes_node_away(step: &Step) -> bool {
+    let is_node = |target: &Target| {
+        matches!(
+            target,
+            Target::Node | Target::NodeOf(_) | Target::Region(_) | Target::Machine(_)
+        )
+    };
+    let silences = matches!(
+        step.fault,
+        Fault::Kill | Fault::PowerCut | Fault::Pause | Fault::Cut | Fault::Partition | Fault::OneWay
+    );
+    silences && step.groups.iter().flatten().all(is_node)
 }
 
 /// Whether an application that survives the loss of one node or pod has to survive both faults at once.
@@ -179,7 +230,9 @@ fn may_overlap(first: &Step, second: &Step) -> bool {
         })
     };
     let of_node = |step| hits(step, |target| *target == Target::Node);
-    let is_harmless = |step: &Step| step.fault.is_mild() && !matches!(step.fault, Fault::Loss(_));
+    let is_harmless = |step: &Step| {
+        step.fault.is_mild() && !matches!(step.fault, Fault::Loss(_) | Fault::Cpu | Fault::Memory)
+    };
     let are_apart = (of_plane(first) && of_node(second)) || (of_node(first) && of_plane(second));
     matches!(first.start, Start::Rest(_))
         && [first, second]
@@ -279,6 +332,7 @@ impl<'a> Dealer<'a> {
         let target = match kind {
             Kind::Roll => return Some(self.roll()),
             Kind::KillAll => Target::ControlPlane,
+            Kind::Drain => Target::Node,
             Kind::Bridge => Target::Leader(Duty::Store),
             Kind::Wipe | Kind::SlowDisk | Kind::FullDisk | Kind::HungDisk | Kind::PowerCut => {
                 // Only the nodes may have disks of their own.
@@ -308,6 +362,7 @@ impl<'a> Dealer<'a> {
             groups: vec![vec![Target::Machine(self.layout.name(machine).to_owned())]],
             turn: 0,
             lasts: Duration::ZERO,
+            command: None,
         };
         in_turn(&machines, first).map(restart).collect()
     }
@@ -331,6 +386,7 @@ impl<'a> Dealer<'a> {
             groups: vec![vec![target]],
             turn: *turn,
             lasts: within(random, &self.tempo.lasts),
+            command: None,
         }
     }
 }
@@ -343,7 +399,7 @@ fn within(random: &Random, range: &Range<Duration>) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Draw, Fault, Kind, Layout, Overlap, Plan, Start, Step, Target, Tempo};
+    use crate::{Draw, Fault, Kind, Layout, Overlap, Plan, Start, Step, Target, Tempo, Timings};
     use std::collections::BTreeSet;
     use std::time::Duration;
 
@@ -353,7 +409,7 @@ mod tests {
             duration: Duration::from_secs(60 * minutes),
             kinds: Kind::ALL
                 .into_iter()
-                .filter(|kind| !matches!(kind, Kind::Roll | Kind::Dns))
+                .filter(|kind| *kind < Kind::Dns && *kind != Kind::Roll)
                 .collect(),
             targets: Vec::new(),
             tempo: Tempo::USUAL,
@@ -427,6 +483,28 @@ mod tests {
             .map(|step| format!("{} {}", step.fault.kind(), &step.target()[..3]));
         let pairs = Vec::from_iter(BTreeSet::from_iter(pairs));
         assert_eq!(pairs, ["clock nod", "dns pod", "kill nod", "kill pod"]);
+    }
+
+    #[test]
+    fn faults_of_nodes_outlast_the_detection_and_the_eviction_of_the_cluster() {
+        for seed in 0..50 {
+            let lengths = |timings, minutes| {
+                let mut draw = draw(seed, minutes);
+                draw.kinds.retain(|kind| kind.is_usual());
+                draw.tempo.timings = timings;
+                let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
+                Vec::from_iter(steps.iter().map(|step| step.lasts.as_secs()))
+            };
+            assert!(lengths(Timings::TRIREME, 20).iter().all(|length| *length < 35));
+            let upstream = lengths(Timings::UPSTREAM, 22);
+            for range in [10..35, 60..85, 360..385] {
+                assert!(
+                    upstream.iter().any(|length| range.contains(length)),
+                    "seed {seed}: {upstream:?}"
+                );
+            }
+            assert!(lengths(Timings::UPSTREAM, 5).len() > 2, "seed {seed}");
+        }
     }
 
     #[test]

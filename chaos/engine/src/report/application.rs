@@ -177,8 +177,8 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
 
 pub(super) fn never_fails(record: &Record, series: &Series) -> Promise {
     let name = format!("{} never fails", series.name);
-    if series.samples.is_empty() {
-        return Promise::unchecked(&name, "no attempt has ended");
+    if let Some(reason) = why_inconclusive(record, series).filter(|_| series.failed().next().is_none()) {
+        return Promise::unchecked(&name, &reason);
     }
     let violation = series.failed().next().map(|first| {
         let what = format!(
@@ -197,11 +197,51 @@ pub(super) fn never_fails(record: &Record, series: &Series) -> Promise {
         }
     });
     let detail = format!(
-        "{} of {} runs failed",
+        "{} of {} runs failed, and {} more couldn't tell",
         series.failed().count(),
-        series.samples.len()
+        series.samples.len(),
+        series.inconclusive.len()
     );
     Promise::checked(&name, detail, violation.into_iter().collect())
+}
+
+pub(super) fn is_as_ready(rules: &Rules, record: &Record, series: &Series) -> Promise {
+    let name = format!("{} are as ready as before", series.name);
+    let limit = shown(rules.max_recovery + record.start_time);
+    let Some(last) = series.failed().next_back().filter(|_| record.stays_unready) else {
+        return match why_inconclusive(record, series) {
+            Some(reason) => Promise::unchecked(&name, &reason),
+            None => Promise::checked(&name, "after each fault, and at the end".to_owned(), Vec::new()),
+        };
+    };
+    let settled = record.incidents.last().and_then(|incident| incident.settled);
+    let faults = Vec::from_iter(
+        record
+            .incidents
+            .iter()
+            .filter(|incident| incident.settled == settled),
+    );
+    let from = faults.first().map_or(Duration::ZERO, |first| first.at);
+    let violation = Violation {
+        evidence: circumstances(record, Period { from, ..last.period }),
+        ..Violation::new(last.error.as_deref().unwrap_or_default(), "after", &faults)
+    };
+    Promise::checked(&name, format!("not within {limit}"), vec![violation])
+}
+
+/// Says why no conclusive attempt has begun after the tail, if that is so.
+fn why_inconclusive(record: &Record, series: &Series) -> Option<String> {
+    let Some(end) = record.watched_until else {
+        return Some("the run ended before its last check".to_owned());
+    };
+    let has_succeeded = series.successes().any(|sample| sample.period.from >= end);
+    let last = series.inconclusive.last().and_then(|last| last.error.as_deref());
+    (!has_succeeded).then(|| {
+        format!(
+            "it couldn't tell at the end ({})",
+            last.unwrap_or("no attempt has ended")
+        )
+    })
 }
 
 /// Returns the most frequent errors of a period, and what happened in the cluster meanwhile.

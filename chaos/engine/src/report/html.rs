@@ -1,6 +1,6 @@
 //! The HTML report: a self-contained page without scripts.
 
-use super::promises::Violation;
+use super::promises::{Subject, Violation};
 use super::text::COLUMNS;
 use super::{Report, escaped, timeline};
 use crate::time::{clock, shown};
@@ -21,7 +21,8 @@ impl Report {
             setting.started,
             shown(self.duration)
         ));
-        let promises = self.promise_table();
+        let remarks = escaped(&self.remarks().join(" "));
+        let promises = Subject::ALL.map(|subject| self.promise_table(subject)).join("\n");
         let timeline = timeline::svg(self);
         let faults = self.fault_table();
         let observers = self.observer_table();
@@ -40,11 +41,11 @@ impl Report {
 <body>
 <h1><span class="verdict {verdict}">{verdict}</span> Chaos test of {cluster}</h1>
 <p class="note">{about}</p>
-<h2>Promises</h2>
+<p class="note">{remarks}</p>
 {promises}
 <h2>Timeline</h2>
 <p class="note">Blue bars show the slowest success at that time, on a logarithmic scale. Red ticks are failed attempts, and red
-areas are outages. Point at a fault, a leader or an outage for its details.</p>
+areas are outages. Point at a fault, a leader, a pod or an outage for its details.</p>
 {timeline}
 <h2>Faults</h2>
 <p class="note">The write gap is the longest time without an acknowledged write. The outage is the longest one of a probe or
@@ -60,14 +61,15 @@ check, in its full length. Both count for a fault until the next one begins.</p>
         )
     }
 
-    fn promise_table(&self) -> String {
-        let rows = self.promises.iter().map(|promise| {
+    fn promise_table(&self, subject: Subject) -> String {
+        let rows = self.promises_about(subject).map(|promise| {
             let lines = promise.violations.iter().flat_map(Violation::lines);
             let detail = Vec::from_iter(std::iter::once(promise.detail.clone()).chain(lines)).join("\n");
             let outcome = promise.outcome.word();
             row(outcome, &[outcome.to_owned(), promise.name.clone(), detail])
         });
-        table(&["outcome", "promise", "detail"], rows)
+        let table = table(&["outcome", "promise", "detail"], rows);
+        format!("<h2>Promises about the {}</h2>\n{table}", subject.name())
     }
 
     fn fault_table(&self) -> String {

@@ -9,12 +9,13 @@ impl Report {
     /// The report as JUnit XML.
     pub fn junit(&self) -> String {
         let setting = &self.setting;
-        suite(
+        suite_with_output(
             &setting.cluster,
-            &setting.plan,
+            &format!("{}, {} timings", setting.plan, setting.timings.name()),
             &setting.started,
             self.duration,
             &self.promises,
+            &self.remarks(),
         )
     }
 }
@@ -25,6 +26,17 @@ pub(crate) fn suite(
     started: &str,
     duration: Duration,
     promises: &[Promise],
+) -> String {
+    suite_with_output(cluster, plan, started, duration, promises, &[])
+}
+
+fn suite_with_output(
+    cluster: &str,
+    plan: &str,
+    started: &str,
+    duration: Duration,
+    promises: &[Promise],
+    output: &[String],
 ) -> String {
     let count = |outcome| {
         promises
@@ -41,13 +53,17 @@ pub(crate) fn suite(
     );
     let class = format!("chaos.{}", escaped(cluster));
     let cases: String = promises.iter().map(|promise| case(&class, promise)).collect();
+    let output = match output {
+        [] => String::new(),
+        lines => format!("    <system-out>{}</system-out>\n", escaped(&lines.join("\n"))),
+    };
     let plan = escaped(plan);
     let started = escaped(started);
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites {totals}>
   <testsuite name="trireme chaos: {plan}" timestamp="{started}" {totals}>
-{cases}  </testsuite>
+{cases}{output}  </testsuite>
 </testsuites>
 "#
     )
@@ -70,5 +86,9 @@ fn case(class: &str, promise: &Promise) -> String {
         (_, None) => format!("<system-out>{detail}</system-out>"),
     };
     let name = escaped(&promise.name);
-    format!("    <testcase classname=\"{class}\" name=\"{name}\">{body}</testcase>\n")
+    let subject = promise
+        .subject
+        .map(|subject| format!(".{}", subject.name()))
+        .unwrap_or_default();
+    format!("    <testcase classname=\"{class}{subject}\" name=\"{name}\">{body}</testcase>\n")
 }

@@ -1,6 +1,6 @@
 //! The guarantees ("promises") that a run checks, and the attribution of violations to faults.
 
-use super::{Durability, Rules, application};
+use super::{Durability, Rules, Setting, application, losses};
 use crate::journal::{Finding, Incident, Judgement, Record};
 use crate::layout::Layout;
 use crate::quorum;
@@ -12,6 +12,9 @@ use std::time::Duration;
 #[derive(Debug, Serialize)]
 pub struct Promise {
     pub name: String,
+    /// Only the test of an application has promises about several subjects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<Subject>,
     pub outcome: Outcome,
     /// The measurement that was evaluated, or the reason why this guarantee wasn't checked.
     pub detail: String,
@@ -26,6 +29,27 @@ pub enum Outcome {
     Unchecked,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    Application,
+    Cluster,
+    /// The test itself.
+    Run,
+}
+
+impl Subject {
+    pub(super) const ALL: [Self; 3] = [Self::Application, Self::Cluster, Self::Run];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Application => "application",
+            Self::Cluster => "cluster",
+            Self::Run => "run",
+        }
+    }
+}
+
 #[derive(Debug, Serialize)]
 pub struct Violation {
     /// Says what happened, and names the faults.
@@ -37,27 +61,51 @@ pub struct Violation {
 }
 
 pub fn evaluate(
-    rules: &Rules,
+    setting: &Setting,
     layout: &Layout,
     record: &Record,
     durability: &Durability,
     cut_short: Option<&str>,
 ) -> Vec<Promise> {
-    let mut promises = vec![writes_are_kept(record, durability)];
+    let rules = &setting.rules;
+    let mut of_cluster = vec![writes_are_kept(record, durability)];
+    let mut of_application = Vec::new();
     for series in &record.series {
         match series.source {
-            Source::Writes => promises.push(is_available(rules, layout, record, series)),
-            Source::Application => promises.extend([
-                is_available(rules, layout, record, series),
-                application::mostly_succeeds(rules, record, series),
-                application::recovers(rules, record, series),
-            ]),
-            Source::Invariant => promises.push(application::never_fails(record, series)),
+            Source::Writes => of_cluster.push(is_available(rules, layout, record, series)),
+            Source::Application => {
+                of_application.extend([
+                    is_available(rules, layout, record, series),
+                    application::mostly_succeeds(rules, record, series),
+                    application::recovers(rules, record, series),
+                ]);
+                if rules.min_success.is_none() {
+                    of_application.extend(losses::none_in_orderly_faults(rules, record, series));
+                    of_application.extend(losses::end_after_detection(
+                        rules,
+                        setting.timings,
+                        layout,
+                        record,
+                        series,
+                    ));
+                }
+            }
+            Source::Invariant => of_application.push(application::never_fails(record, series)),
+            Source::Workloads => of_application.push(application::is_as_ready(rules, record, series)),
         }
     }
-    promises.extend(record.findings.iter().map(from_finding));
-    promises.extend([recovers(rules, record), is_complete(record, cut_short)]);
-    promises
+    of_cluster.extend(record.findings.iter().map(from_finding));
+    of_cluster.push(recovers(rules, record));
+    let about = |subject, promises: Vec<Promise>| {
+        promises.into_iter().map(move |promise| Promise {
+            subject: Some(subject),
+            ..promise
+        })
+    };
+    about(Subject::Cluster, of_cluster)
+        .chain(about(Subject::Application, of_application))
+        .chain(about(Subject::Run, vec![is_complete(record, cut_short)]))
+        .collect()
 }
 
 fn from_finding(Finding { promise, result }: &Finding) -> Promise {
@@ -79,6 +127,7 @@ impl Promise {
     pub(crate) fn checked(name: &str, detail: String, violations: Vec<Violation>) -> Self {
         Self {
             name: name.to_owned(),
+            subject: None,
             outcome: if violations.is_empty() {
                 Outcome::Kept
             } else {
@@ -174,7 +223,10 @@ fn writes_are_kept(record: &Record, durability: &Durability) -> Promise {
                 ),
             }
         });
-    let detail = format!("{} of {acknowledged} are lost", lost.len());
+    let detail = format!(
+        "{} of {acknowledged} writes to Trireme's own store are lost",
+        lost.len()
+    );
     Promise::checked(NAME, detail, violation.into_iter().collect())
 }
 
@@ -189,7 +241,7 @@ fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series
             let name = format!("{} go on while a majority is connected", series.name);
             (name, rules.max_stall, stalls)
         }
-        Source::Application | Source::Invariant => {
+        Source::Application | Source::Invariant | Source::Workloads => {
             let name = format!("{} stays available", series.name);
             (name, rules.max_outage, series.outages(record.end))
         }

@@ -1,5 +1,6 @@
 use crate::{
-    Durability, Incident, Layout, LostWrite, Problem, Record, Report, Rules, Series, Setting, Source, Verdict,
+    Durability, Effect, Fault, Incident, Layout, LostWrite, Phase, PodEffect, Problem, Record, Report, Rules,
+    Series, Setting, Source, Timings, Verdict,
 };
 use std::time::Duration;
 
@@ -38,7 +39,9 @@ fn evaluate(record: Record, durability: &Durability, cut_short: Option<&str>) ->
             max_stall: limit,
             max_recovery: limit,
             min_success: None,
+            expects_outage: false,
         },
+        timings: Timings::TRIREME,
     };
     Report::new(setting, &Layout::stacked(3), record, durability, cut_short)
 }
@@ -273,5 +276,95 @@ fn a_fault_without_an_effect_is_not_counted_as_survived() {
                 .contains("fault 1 had no effect: it sent no query"),
             "{report}"
         );
+    }
+}
+
+#[test]
+fn an_invariant_is_kept_only_if_it_could_tell_after_the_tail() {
+    for (watched_until, verdict) in [
+        (Some(9), Verdict::Passed),
+        (Some(10), Verdict::Incomplete),
+        (None, Verdict::Incomplete),
+    ] {
+        let mut record = one_fault(WELL, true);
+        record
+            .series
+            .push(Series::sketch(Source::Invariant, ".........."));
+        record.watched_until = watched_until.map(Duration::from_secs);
+        let report = evaluate(record, &KEPT, None);
+        assert_eq!(report.verdict, verdict, "{report}");
+        assert_eq!(
+            report.to_string().contains("INCONCLUSIVE"),
+            verdict != Verdict::Passed
+        );
+    }
+}
+
+#[test]
+fn a_workload_that_stays_unready_fails_although_the_probes_succeed() {
+    let mut record = one_fault(WELL, true);
+    record.series.push(Series::sketch(
+        Source::Workloads,
+        "..xxxxxxxxxxxxxxxxxxxxxxxxxxxx",
+    ));
+    record.stays_unready = true;
+    let report = evaluate(record, &KEPT, None);
+    assert!(violations(&report)[0].contains("after fault 1,"), "{report}");
+    let text = report.to_string();
+    let (cluster, application) = text.split_once("about the application:").unwrap();
+    assert!(cluster.contains("Trireme's own store") && application.contains("BROKEN     web are as ready"));
+    for output in [text, report.html(), report.json(), report.junit()] {
+        assert!(output.contains("carry over to stock Kubernetes"), "{output}");
+    }
+}
+
+/// Like [`one_fault`], but the fault hits the first of these ready pods.
+fn fault_of_pod(fault: Fault, probes: &str, pods: &[&str], labels: &str) -> Record {
+    let mut record = one_fault(probes, true);
+    let incident = &mut record.incidents[0];
+    (incident.fault, incident.machines) = (fault, Vec::new());
+    incident.victims = vec![vec![format!("default/{}", pods[0])]];
+    incident.effects = [Effect::Pod(0, PodEffect::Pause)].into();
+    for pod in pods {
+        record.roster.sketch(0, pod, Phase::Ready, "n", labels);
+    }
+    record
+}
+
+#[test]
+fn an_orderly_fault_loses_nothing_and_a_hasty_shutdown_is_named() {
+    for (probes, sibling, verdict, is_hasty) in [
+        ("..............................", "web-b", Verdict::Passed, false),
+        ("..x...........................", "web-b", Verdict::Failed, true),
+        ("........x.....................", "web-b", Verdict::Failed, false),
+        ("..x...........................", "db-a", Verdict::Failed, false),
+    ] {
+        let mut record = fault_of_pod(Fault::Restart, probes, &["web-a", sibling], "");
+        record.roster.sketch(2, "web-a", Phase::Terminating, "n", "");
+        let report = evaluate(record, &KEPT, None);
+        assert_eq!(report.verdict, verdict, "{report}");
+        assert_eq!(report.to_string().contains("preStop"), is_hasty, "{report}");
+        assert!(
+            report
+                .html()
+                .contains("pod default/web-a is terminating on n from 00:02.0")
+        );
+    }
+}
+
+#[test]
+fn failures_must_end_once_the_probes_of_a_pod_can_have_noticed_its_fault() {
+    for (probes, labels, verdict) in [
+        ("..x..x..x..x..x..x..x.........", "", Verdict::Failed),
+        ("..x..x..x..x..x...............", "", Verdict::Failed),
+        ("..x..x..x..x..x...............", "probed=yes", Verdict::Passed),
+        ("..x..x..x..x..x..xx.x.........", "probed=yes", Verdict::Failed),
+    ] {
+        let report = evaluate(
+            fault_of_pod(Fault::Pause, probes, &["web-a"], labels),
+            &KEPT,
+            None,
+        );
+        assert_eq!(report.verdict, verdict, "{report}");
     }
 }

@@ -1,8 +1,9 @@
 //! The report for the terminal.
 
-use super::promises::{Outcome, Promise, Violation};
+use super::promises::{Outcome, Promise, Subject, Violation};
 use super::{FaultFigures, Report, Verdict};
 use crate::journal::Problem;
+use crate::series::Source;
 use crate::time::{clock, shown};
 use std::fmt;
 
@@ -39,6 +40,18 @@ impl FaultFigures {
     }
 }
 
+impl Report {
+    /// What the verdict doesn't say.
+    pub(super) fn remarks(&self) -> Vec<String> {
+        let has_invariant = self.record.series_from(Source::Invariant).next().is_some();
+        let data =
+            (!has_invariant).then(|| "No --invariant has checked the application's own data.".to_owned());
+        data.into_iter()
+            .chain([self.setting.timings.to_string()])
+            .collect()
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = vec![COLUMNS.map(str::to_owned)];
@@ -69,7 +82,16 @@ impl fmt::Display for Report {
             }
             writeln!(f)?;
         }
-        self.promises.iter().try_for_each(|promise| promise.fmt(f))?;
+        // The application comes last, next to the verdict.
+        for subject in Subject::ALL.into_iter().rev() {
+            writeln!(f, "about the {}:", subject.name())?;
+            self.promises_about(subject)
+                .try_for_each(|promise| promise.fmt(f))?;
+            writeln!(f)?;
+        }
+        self.remarks()
+            .iter()
+            .try_for_each(|remark| writeln!(f, "{remark}"))?;
         write!(f, "\n{} after {}", self.verdict.word(), shown(self.duration))
     }
 }
@@ -97,7 +119,7 @@ impl Verdict {
         match self {
             Self::Passed => "PASSED",
             Self::Failed => "FAILED",
-            Self::Incomplete => "INCOMPLETE",
+            Self::Incomplete => "INCONCLUSIVE",
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Draws faults, leaders, latencies and outages over one time axis, as SVG.
+//! Draws faults, leaders, pods, latencies and outages over one time axis, as SVG.
 
 use super::{Observer, Report, escaped};
 use crate::layout::Duty;
+use crate::roster::{Life, Phase};
 use crate::series::Series;
 use crate::time::{Period, clock, shown};
 use std::time::Duration;
@@ -17,6 +18,9 @@ const COLUMNS: usize = 540;
 const CHARACTER: f64 = 7.0;
 /// The page has this many colors for leaders.
 const COLORS: usize = 6;
+const MAX_PODS: usize = 60;
+/// The end of a pod's name tells it from its siblings, and this much of it fits beside the plot.
+const NAME_LENGTH: usize = 17;
 
 pub fn svg(report: &Report) -> String {
     let mut canvas = Canvas {
@@ -27,6 +31,9 @@ pub fn svg(report: &Report) -> String {
     canvas.faults(report);
     for duty in Duty::ALL {
         canvas.leaders(report, duty);
+    }
+    for life in report.record.roster.notable(MAX_PODS) {
+        canvas.pod(life, report.duration);
     }
     for (series, observer) in report.record.series.iter().zip(&report.observers) {
         canvas.chart(series, observer);
@@ -107,6 +114,40 @@ impl Canvas {
             let to = clock(term.period.to);
             let title = format!("{} leads from {from} to {to}", term.machine);
             self.bar(&class, term.period, self.top, &labels, &title);
+        }
+        self.top += LANE;
+    }
+
+    fn pod(&mut self, life: &Life, end: Duration) {
+        let name = &life.pod.name;
+        let short = name.get(name.len().saturating_sub(NAME_LENGTH)..);
+        self.text("", 0.0, self.top + 14.0, short.unwrap_or(name));
+        let ends = life.states.iter().skip(1).map(|(at, _)| *at).chain([end]);
+        for ((from, state), to) in life.states.iter().zip(ends) {
+            let (class, words) = match state.phase {
+                Phase::Pending => ("pending", "pending"),
+                Phase::Ready => ("ready", "ready"),
+                Phase::NotReady => ("unready", "not ready"),
+                Phase::Terminating => ("terminating", "terminating"),
+                Phase::Gone => continue,
+            };
+            let place = match &*state.node {
+                "" => words.to_owned(),
+                node => format!("{words} on {node}"),
+            };
+            let title = format!(
+                "pod {} is {place} from {} to {}",
+                life.pod.full_name(),
+                clock(*from),
+                clock(to)
+            );
+            self.bar(
+                class,
+                Period { from: *from, to },
+                self.top,
+                &[place, words.to_owned()],
+                &title,
+            );
         }
         self.top += LANE;
     }

@@ -3,7 +3,7 @@
 use http::Uri;
 use std::str::FromStr;
 
-/// An `http` or `https` URL with a host and without a password.
+/// An `http`, `https` or `tcp` URL with a host and without a password.
 #[derive(Debug, Clone)]
 pub struct Url(pub(crate) Uri);
 
@@ -11,7 +11,7 @@ pub struct Url(pub(crate) Uri);
 pub enum UrlError {
     #[error(transparent)]
     Syntax(#[from] http::uri::InvalidUri),
-    #[error("expected http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH")]
+    #[error("expected http://HOST[:PORT]/PATH, https://HOST[:PORT]/PATH or tcp://HOST:PORT")]
     Scheme,
     #[error("a probe's URL can't contain a password; use --check")]
     Password,
@@ -24,7 +24,9 @@ impl FromStr for Url {
 
     fn from_str(text: &str) -> Result<Self, UrlError> {
         let uri: Uri = text.parse()?;
-        let (Some("http" | "https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
+        let (Some(scheme @ ("http" | "https" | "tcp")), Some(authority)) =
+            (uri.scheme_str(), uri.authority())
+        else {
             return Err(UrlError::Scheme);
         };
         if authority.as_str().contains('@') {
@@ -34,6 +36,9 @@ impl FromStr for Url {
             || (authority.port().is_none() && authority.as_str() != authority.host())
         {
             return Err(UrlError::Authority);
+        }
+        if scheme == "tcp" && (authority.port().is_none() || uri.path().len() > 1) {
+            return Err(UrlError::Scheme);
         }
         Ok(Self(uri))
     }

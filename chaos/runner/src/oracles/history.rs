@@ -1,5 +1,6 @@
 //! The store's history, reduced to what the oracles read, so that a long run fits into memory.
 
+use super::lives::Lives;
 use super::observations::{ENDPOINT_SLICES, Observations};
 use chaos_oracles::fields::items;
 use chaos_oracles::writers::Writers;
@@ -29,6 +30,7 @@ pub struct History {
     digests: Vec<u64>,
     current: BTreeMap<String, Value>,
     observations: Observations,
+    pub lives: Option<Lives>,
     takeovers: usize,
     pub writers: Arc<Mutex<Writers>>,
     pub changes: Vec<Change>,
@@ -121,6 +123,9 @@ impl History {
             return None;
         };
         let observed = self.observations.note(&key, object.as_ref());
+        if let Some(lives) = self.lives.as_mut().filter(|_| key.starts_with(PODS)) {
+            lives.note(&key, object.as_ref());
+        }
         if let Some(object) = &object {
             self.writers.lock().note(&key, object);
         }

@@ -1,5 +1,6 @@
 //! Tells what happens to pods, endpoints and nodes, as evidence for why an application has failed.
 
+use crate::namespaces;
 use chaos_oracles::fields::{conditions, has_condition, is_terminating, items, number, text};
 use chaos_oracles::{NODES, PODS};
 use serde_json::Value;
@@ -7,8 +8,6 @@ use std::collections::BTreeMap;
 use trireme_host::output::printable;
 
 pub const ENDPOINT_SLICES: &str = "/registry/discovery.k8s.io/endpointslices/";
-/// The namespaces of the test itself.
-const OWN: &str = "trireme-chaos-";
 
 /// The subject and the last state of each key.
 #[derive(Default)]
@@ -26,7 +25,7 @@ impl Observations {
         let namespace = text(object, "/metadata/namespace");
         let name = text(object, "/metadata/name");
         let now = match key {
-            _ if namespace.starts_with(OWN) => return None,
+            _ if namespaces::is_own(namespace) => return None,
             _ if key.starts_with(PODS) => (format!("pod {namespace}/{name}"), describe_pod(object)?),
             _ if key.starts_with(NODES) => (
                 format!("node {name}"),

@@ -13,11 +13,13 @@ pub(super) const DELAY: &str = "delay";
 const DELAYED: u32 = 0x7472;
 
 /// The address ranges of the cluster, in CIDR notation.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Ranges {
     /// Those of each node's pods.
     pub pods: Vec<String>,
     pub services: Vec<String>,
+    /// The addresses of the pod on the other side of a partition between groups.
+    pub peer: Vec<IpAddr>,
 }
 
 pub(super) fn begin(sandbox: &Sandbox, effect: PodEffect, ranges: &Ranges) -> anyhow::Result<()> {
@@ -32,7 +34,7 @@ pub(super) fn begin(sandbox: &Sandbox, effect: PodEffect, ranges: &Ranges) -> an
     }
     let rules = format!(
         "table {} {{\ncounter met {{}}\n{}}}\n",
-        table(name(effect)),
+        table(&name(effect)),
         chains(effect, ranges)
     );
     inside(sandbox, &["nft", "-f", "-"], &rules).map(drop)
@@ -103,7 +105,22 @@ fn chains(effect: PodEffect, ranges: &Ranges) -> String {
             chain("outgoing", "egress device \"eth0\"", &divert)
                 + &chain("delayed", &format!("ingress device \"{PORT}\""), &resume)
         }
-        PodEffect::Kill | PodEffect::Delete | PodEffect::Pause => String::new(),
+        // A Service keeps the sender's address, so this also drops what comes through one.
+        PodEffect::Apart(_) => {
+            let family = |address: &IpAddr| if address.is_ipv4() { "ip" } else { "ip6" };
+            let rule = |address| format!("{} saddr {address} counter name met drop\n", family(address));
+            chain(
+                "incoming",
+                "input",
+                &String::from_iter(ranges.peer.iter().map(rule)),
+            )
+        }
+        PodEffect::Kill
+        | PodEffect::Delete
+        | PodEffect::Pause
+        | PodEffect::Rollout
+        | PodEffect::Cpu
+        | PodEffect::Memory => String::new(),
     }
 }
 

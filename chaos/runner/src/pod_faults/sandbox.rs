@@ -89,6 +89,13 @@ impl Sandbox {
         Self::processes_of(&[self]).concat()
     }
 
+    /// The first process of each container, and those that the runtime has executed in one.
+    pub(super) fn containers(&self) -> Vec<Identity> {
+        let mut processes = self.processes();
+        processes.retain(|process| process.parent() == Some(self.shim));
+        processes
+    }
+
     /// Like [`Self::processes`] for several pods, at one moment.
     pub fn processes_of(sandboxes: &[&Self]) -> Vec<Vec<Identity>> {
         let mut families =

@@ -50,7 +50,7 @@ pub struct ApiSettings {
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
     pub disable_admission_plugins: Vec<Plugin>,
     /// Built-in parts that a new cluster starts without: load-balancer, network-policy, service-proxy, dns,
-    /// default-storage-class, metrics. `trireme addons` changes the list later
+    /// default-storage-class, metrics, service-failover. `trireme addons` changes the list later
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
     pub disable: Vec<Part>,

@@ -1,4 +1,4 @@
-//! The subcommands of `trireme fault`: one for each [`chaos_engine::Kind`], and `heal`.
+//! The subcommands of `trireme fault`: one for each [`chaos_engine::Kind`] that outlasts a command, and `heal`.
 
 use crate::cli::Selected;
 use chaos_engine::{Target, parse_shift};
@@ -6,16 +6,16 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Kill all processes of machines at once
-    Kill(Machines),
+    /// Kill all processes of machines or pods at once
+    Kill(Victims),
     /// Kill the whole control plane at once
     KillAll(Selected),
-    /// Stop the components of machines gracefully until `heal`; their pods keep running
-    Restart(Machines),
+    /// Stop the components of machines gracefully until `heal`; their pods keep running. Or delete pods
+    Restart(Victims),
     /// Restart the machines of the control plane, one after the other
     Roll(Selected),
-    /// Make all processes of machines hang
-    Pause(Machines),
+    /// Make all processes of machines or pods hang
+    Pause(Victims),
     /// Disconnect a machine from all others, or two machines from each other
     Cut(Links),
     /// Separate a group of machines from the others; clients still reach all
@@ -43,6 +43,8 @@ pub enum Command {
     Clock(Clock),
     /// Leave the DNS queries of running pods unanswered
     Dns(Dns),
+    /// Cordon nodes until `heal`, and evict their pods as their disruption budgets allow
+    Drain(Machines),
     /// End the faults of the given machines, or all faults, and start what was killed
     Heal(Healed),
 }
@@ -54,6 +56,15 @@ pub struct Machines {
     /// Names as in `trireme status`; the cluster name prefix is optional
     #[arg(value_name = "MACHINE", required = true)]
     pub machines: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Victims {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Machines as in `trireme status`, or pods such as `pod:app=db` and `pods:NAMESPACE/SELECTOR`
+    #[arg(value_name = "MACHINE|PODS", required = true)]
+    pub names: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -128,9 +139,8 @@ pub struct Dns {
 impl Command {
     pub fn selected(&self) -> &Selected {
         match self {
-            Self::Kill(machines)
-            | Self::Restart(machines)
-            | Self::Pause(machines)
+            Self::Kill(victims) | Self::Restart(victims) | Self::Pause(victims) => &victims.selected,
+            Self::Drain(machines)
             | Self::Partition(machines)
             | Self::OneWay(machines)
             | Self::Bridge(machines)
@@ -164,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_subcommands_have_the_names_of_the_engines_faults() {
-        let mut offered = BTreeSet::from([Kind::Wipe]);
+        let mut offered = BTreeSet::from([Kind::Wipe, Kind::Rollout, Kind::Cpu, Kind::Memory, Kind::Run]);
         for command in program()
             .get_subcommands()
             .filter(|command| command.get_name() != "heal")

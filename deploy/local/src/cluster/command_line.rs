@@ -8,6 +8,18 @@ use crate::profile::{Machine, Profile, Role};
 use std::fmt::Display;
 use std::path::PathBuf;
 
+/// The settings of `--upstream-timings` for servers. Tolerations of 300 s also turn early replacements off.
+pub const UPSTREAM_SERVER_TIMINGS: [(&str, &str); 4] = [
+    ("default-not-ready-toleration-seconds", "300"),
+    ("default-unreachable-toleration-seconds", "300"),
+    ("node-monitor-period", "5s"),
+    ("node-monitor-grace-period", "50s"),
+];
+pub const UPSTREAM_NODE_TIMINGS: [(&str, &str); 2] = [
+    ("node-lease-duration-seconds", "40"),
+    ("node-status-update-frequency", "10s"),
+];
+
 /// The backup from which a new cluster's first server is restored.
 #[derive(Debug, Clone)]
 pub struct Source {
@@ -96,6 +108,16 @@ pub fn machine_args(profile: &Profile, machine: &Machine, start: Start<'_>) -> V
     if profile.api_faults && is_first && !matches!(start, Start::Bootstrap(Some(_))) {
         args.word("--api-faults");
     }
+    if profile.upstream_timings {
+        let of_server = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
+        let of_node = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());
+        for (key, value) in of_server
+            .chain(of_node)
+            .filter(|_| !matches!(start, Start::Bootstrap(Some(_))))
+        {
+            args.word(format!("--{key}={value}"));
+        }
+    }
     if machine.has_runtime() {
         args.words(profile.node_size.flags());
         for mirror in &profile.registry_mirrors {
@@ -167,6 +189,14 @@ mod tests {
         let have = |flags: &str| Vec::from_iter(lines.iter().map(|line| line.contains(flags)));
         assert_eq!(have(" --api-faults"), [true, false]);
         assert_eq!(have(" --node-cpus=2 --node-memory-mib=1024"), [false, true]);
+    }
+
+    #[test]
+    fn upstream_timings_go_to_the_server_and_to_the_nodes() {
+        let lines = lines(r#""version":5,"upstream_timings":true"#);
+        let have = |flag: &str| Vec::from_iter(lines.iter().map(|line| line.contains(flag)));
+        assert_eq!(have(" --node-monitor-grace-period=50s"), [true, false]);
+        assert_eq!(have(" --node-lease-duration-seconds=40"), [false, true]);
     }
 
     #[test]

@@ -149,7 +149,7 @@ mod tests {
     fn the_files_mean_the_same_as_the_flags_and_keep_the_users_keys() {
         let profile = r#"{"version":5,"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}],
             "registry_mirrors":["a=http://m","b=http://m","c=http://m"],"runtime_handlers":["crun"],
-            "api_faults":true,"dual_stack":true,"cni":"none","node_size":{"cpus":2}}"#;
+            "api_faults":true,"upstream_timings":true,"dual_stack":true,"cni":"none","node_size":{"cpus":2}}"#;
         let profile = Profile::parse(profile).unwrap();
         for (machine, part) in profile.all_machines().zip([Part::Server, Part::Agent]) {
             let file = tempfile::NamedTempFile::new().unwrap();

@@ -9,6 +9,7 @@ use crate::cluster::{self, CONTROL_PLANE, Cluster};
 use crate::profile::{self, Profile};
 use crate::{context, preflight, sandbox, snapshot, twin};
 use anyhow::bail;
+use kuberules::built_in::Part;
 use trireme_client::addons;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::kubeconfig::{self, Destination};
@@ -112,7 +113,9 @@ async fn up(options: &Up, file: Option<&ClusterFile>) -> anyhow::Result<()> {
     }
     let connect = || Cluster::open(&options.selected.profile)?.client();
     let names = context::names(&Which::Local(options.selected.profile.clone()));
-    addons::after_up(connect, &names, &wanted, &options.disable).await?;
+    let mut disabled = options.disable.clone();
+    disabled.extend(options.upstream_timings.then_some(Part::ServiceFailover));
+    addons::after_up(connect, &names, &wanted, &disabled).await?;
     if is_for_person() {
         let flag = match &*options.selected.profile {
             DEFAULT_PROFILE => String::new(),

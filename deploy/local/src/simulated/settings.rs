@@ -71,6 +71,7 @@ fn refuse_flags(options: &Up) -> anyhow::Result<()> {
         (options.region_rtt.is_some(), "--region-rtt", MACHINES),
         (options.store_disk.is_some(), "--store-disk", MACHINES),
         (options.volume_disk.is_some(), "--volume-disk", MACHINES),
+        (options.upstream_timings, "--upstream-timings", MACHINES),
         (options.cni.is_some(), "--cni", NETWORK),
         (options.dual_stack, "--dual-stack", NETWORK),
         (!options.addons.is_empty(), "--addons", CONTAINERS),

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::Store;
+use kuberules::built_in::Part;
 use nodeagent_core::paths::{Endpoints, Paths, ROUND};
 use nodeagent_core::{OVERLAY_ANNOTATION, OverlayPeers};
 use nodeagent_server_runtime::context::Context;
@@ -98,7 +99,10 @@ impl Prober<'_> {
             sockets.send(&paths.probes(&endpoints, health.has_no_policies.load(Ordering::Relaxed)))?;
             sleep(ROUND).await;
             paths.record(&sockets.answers());
-            self.avoid(paths.avoided());
+            self.avoid(match self.context.switches.runs(Part::ServiceFailover) {
+                Some(false) => Vec::new(),
+                Some(true) | None => paths.avoided(),
+            });
             is_judged |= paths.is_judged();
             if is_judged {
                 *failing_since = None;

@@ -4,17 +4,21 @@ use crate::cluster::disk::{Disk, Throttle};
 use crate::cluster::{CONTROL_PLANE, Cluster, fault};
 use crate::profile::{Guard, Machine, Profile, Role};
 use anyhow::{Context as _, bail};
-use chaos_engine::{Effect, Kind, Layout};
+use chaos_engine::{Effect, Kind, Layout, Timings};
 use chaos_runner::cluster::{self as chaos, Channel, Connector, Host, Inventory, Operation};
 use chaos_runner::links::{HOST, Links};
 use clap::ValueEnum as _;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use trireme_client::diagnosis;
 use trireme_config::api;
+use trireme_config::machine::{Part, config};
 use trireme_config::members::CLIENT_PORT;
+use trireme_config::saved::read_server;
 use trireme_host::output::printable;
 use trireme_machines::access::Access;
 use trireme_machines::overview::Overview;
@@ -65,6 +69,26 @@ impl chaos::Cluster for Adapter {
         Ok(Arc::new(move |endpoint| members.channel(endpoint)))
     }
 
+    fn timings(&self) -> anyhow::Result<Timings> {
+        let profile = &self.cluster.profile;
+        let directory = profile
+            .servers
+            .first()
+            .map_or_else(|| profile.pki(), |first| profile.config_directory(first));
+        // A server that an earlier release has started has no file, and so no settings of its own.
+        if !config(&directory, Part::Server).try_exists()? {
+            return Ok(Timings::TRIREME);
+        }
+        let server = read_server(&directory)?;
+        let seconds = |seconds: i64| Duration::from_secs(seconds.unsigned_abs());
+        Ok(Timings {
+            detection: server.monitoring.node_monitor_grace_period,
+            unreachable_toleration: seconds(server.tolerations.default_unreachable_toleration_seconds),
+            not_ready_toleration: seconds(server.tolerations.default_not_ready_toleration_seconds),
+            ..Timings::TRIREME
+        })
+    }
+
     fn begin(&self, effect: Effect) -> Operation<'_> {
         let cluster = &self.cluster;
         let profile = &cluster.profile;
@@ -85,7 +109,12 @@ impl chaos::Cluster for Adapter {
                 }
                 Effect::Clock(machine, seconds) => fault::shift_clock(profile, self.name(machine), seconds)?,
                 Effect::Wipe(_) => bail!("local clusters don't support wiping a disk"),
-                Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) | Effect::Pod(..) => {}
+                Effect::Drop(_)
+                | Effect::Delay(..)
+                | Effect::Loss(..)
+                | Effect::Pod(..)
+                | Effect::Drain(_)
+                | Effect::Run(_) => {}
             }
             Ok(())
         })
@@ -103,7 +132,12 @@ impl chaos::Cluster for Adapter {
             Effect::HungDisk(machine) => self.disks(machine)?.iter().try_for_each(Disk::thaw),
             Effect::SlowDisk(machine, _) => fault::store_disk(profile, self.name(machine))?.speed_up(),
             Effect::Clock(machine, _) => fault::shift_clock(profile, self.name(machine), 0),
-            Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) | Effect::Pod(..) => Ok(()),
+            Effect::Drop(_)
+            | Effect::Delay(..)
+            | Effect::Loss(..)
+            | Effect::Pod(..)
+            | Effect::Drain(_)
+            | Effect::Run(_) => Ok(()),
         }
     }
 
@@ -211,6 +245,7 @@ pub fn inventory(profile: &Profile) -> Inventory {
             store: profile
                 .has_member(machine)
                 .then(|| format!("{address}:{CLIENT_PORT}")),
+            network: Path::new("/run/netns").join(profile.namespace_of(machine)),
             runtime: machine
                 .has_runtime()
                 .then(|| profile.run_directory_of(machine).join("containerd")),

@@ -5,8 +5,9 @@ use crate::cli::fault::{self as cli, Command};
 use crate::cluster::START_TIMEOUT;
 use crate::cluster::{Cluster, fault};
 use anyhow::{Context as _, bail, ensure};
-use chaos_engine::{Choice, Effect, EffectError, Fault, PodEffect, Target};
+use chaos_engine::{Choice, Effect, Fault, PodEffect, Target};
 use chaos_runner::cluster::Cluster as _;
+use chaos_runner::drain;
 use chaos_runner::links::{Delay, Link, Links};
 use chaos_runner::workloads::Workloads;
 use std::collections::BTreeSet;
@@ -23,10 +24,11 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     let adapter = &Adapter::new(cluster, Some(guard));
     let cluster = &adapter.cluster;
     let (fault, machines) = match command {
-        Command::Kill(which) => (Fault::Kill, which.machines),
+        Command::Kill(which) => return hit(adapter, Fault::Kill, which.names).await,
         Command::KillAll(_) => (Fault::Kill, control_plane(cluster)),
-        Command::Restart(which) => (Fault::Restart, which.machines),
-        Command::Pause(which) => (Fault::Pause, which.machines),
+        Command::Restart(which) => return hit(adapter, Fault::Restart, which.names).await,
+        Command::Pause(which) => return hit(adapter, Fault::Pause, which.names).await,
+        Command::Drain(which) => return drain_nodes(cluster, &which.machines).await,
         Command::Partition(which) => (Fault::Partition, which.machines),
         Command::OneWay(which) => (Fault::OneWay, which.machines),
         Command::Bridge(which) => (Fault::Bridge, which.machines),
@@ -49,11 +51,25 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             })
             .await;
         }
-        Command::Dns(dns) => return drop_dns(adapter, &dns.pods).await,
+        Command::Dns(dns) => return hit_pods(adapter, Fault::Dns, &[dns.pods]).await,
         Command::Roll(_) => return roll(adapter).await,
         Command::Heal(which) => return heal(cluster, &which.machines).await,
     };
     inject(adapter, fault, &resolve(cluster, &machines)?).await
+}
+
+/// Gives a fault to machines and pods. Only the target of pods has a colon.
+async fn hit(adapter: &Adapter, fault: Fault, names: Vec<String>) -> anyhow::Result<()> {
+    let (pods, machines): (Vec<String>, Vec<String>) = names.into_iter().partition(|name| name.contains(':'));
+    let machines = resolve(&adapter.cluster, &machines)?;
+    if !pods.is_empty() {
+        let targets: Result<Vec<Target>, _> = pods.iter().map(|target| target.parse()).collect();
+        hit_pods(adapter, fault, &targets?).await?;
+    }
+    if !machines.is_empty() {
+        inject(adapter, fault, &machines).await?;
+    }
+    Ok(())
 }
 
 async fn inject(adapter: &Adapter, fault: Fault, machines: &[String]) -> anyhow::Result<()> {
@@ -104,23 +120,60 @@ fn announce(adapter: &Adapter, effect: Effect) {
     }
 }
 
-async fn drop_dns(adapter: &Adapter, target: &Target) -> anyhow::Result<()> {
-    let Target::Pods(wanted) = target else {
-        bail!(EffectError::HitsPods)
-    };
+async fn hit_pods(adapter: &Adapter, fault: Fault, targets: &[Target]) -> anyhow::Result<()> {
+    let effect = fault.pod_effect()?;
     let workloads = Workloads::new(adapter.inventory(), adapter.cluster.client()?);
-    let mut pods = workloads.find(wanted).await?;
-    ensure!(!pods.is_empty(), "no running pod matches {wanted}");
-    if let Choice::One(_) = wanted.choice {
-        pods.truncate(1);
-    }
-    for pod in pods {
-        workloads.end(pod.id, PodEffect::Dns)?;
-        workloads.begin(pod.id, PodEffect::Dns).await?;
-        match workloads.why_missed(pod.id, PodEffect::Dns) {
-            Some(reason) => eprintln!("warning: pod {} {reason}, and is left out", pod.name),
-            None => println!("pod {} gets no DNS responses", pod.name),
+    let mut victims = Vec::new();
+    for target in targets {
+        let Target::Pods(wanted) = target else {
+            bail!("`{target}` doesn't name pods; give a target such as `pods:app=web`")
+        };
+        let mut pods = workloads.find(wanted).await?;
+        ensure!(!pods.is_empty(), "no running pod matches {wanted}");
+        if let Choice::One(_) = wanted.choice {
+            pods.truncate(1);
         }
+        victims.extend(pods);
+    }
+    let outcome = match effect {
+        PodEffect::Kill => "is killed",
+        PodEffect::Delete => "is being deleted",
+        PodEffect::Pause => "hangs",
+        _ => "gets no DNS responses",
+    };
+    for pod in victims {
+        workloads.end(pod.id, effect)?;
+        workloads.begin(pod.id, effect).await?;
+        match workloads.why_missed(pod.id, effect) {
+            Some(reason) => eprintln!("warning: pod {} {reason}, and is left out", pod.name),
+            None => println!("pod {} {outcome}", pod.name),
+        }
+    }
+    Ok(())
+}
+
+async fn drain_nodes(cluster: &Cluster, machines: &[String]) -> anyhow::Result<()> {
+    let client = cluster.client()?;
+    let nodes = resolve(cluster, machines)?;
+    for node in &nodes {
+        drain::cordon(&client, node).await?;
+    }
+    for node in &nodes {
+        let emptied = api::wait_for(START_TIMEOUT, || async {
+            let drain::Progress { left, refused, .. } = drain::evict_pods(&client, node).await?;
+            if left == 0 {
+                return Ok(Ok(()));
+            }
+            tokio::time::sleep(drain::RETRY_DELAY).await;
+            Ok(Err(match refused.first() {
+                Some(pod) => format!("the eviction of pod {pod} is refused; see its PodDisruptionBudget"),
+                None => format!("{left} pods haven't ended"),
+            }))
+        });
+        emptied
+            .await
+            .with_context(|| format!("failed to drain {node}, which stays cordoned until `heal`"))?;
+        println!("{node} is drained");
     }
     Ok(())
 }
@@ -164,13 +217,28 @@ async fn heal(cluster: &Cluster, machines: &[String]) -> anyhow::Result<()> {
     if machines.is_empty() {
         fault::end_all(cluster).await?;
         println!("all faults have ended");
-        return cluster.recover().await;
+        cluster.recover().await?;
+        let client = cluster.client()?;
+        for node in drain::drained(&client).await? {
+            drain::uncordon(&client, &node).await?;
+            println!("{node} is uncordoned");
+        }
+        return Ok(());
     }
     let machines = resolve(cluster, machines)?;
     change_links(cluster, |links| links.heal(&machines)).await?;
     for machine in machines {
         fault::heal_machine(&cluster.profile, &machine).await?;
         cluster.start_again(&machine)?;
+        // Other faults may keep the API away, and most machines aren't drained.
+        if cluster.profile.with_runtime().any(|node| node.name == machine)
+            && let Err(error) = drain::uncordon(&cluster.client()?, &machine).await
+        {
+            eprintln!(
+                "warning: if {machine} was drained, it stays so: {}",
+                explain(&error)
+            );
+        }
         println!("{machine} works again");
     }
     Ok(())

@@ -1,0 +1,190 @@
+//! Which attempts of a probe or check may fail during a fault. `--min-success` replaces these two promises.
+
+use super::application::evidence;
+use super::promises::{Promise, Violation};
+use super::{Rules, Timings};
+use crate::fault::{Effect, Fault};
+use crate::journal::{Incident, Record};
+use crate::layout::Layout;
+use crate::roster::Phase;
+use crate::series::{Sample, Series};
+use crate::time::{Period, clock, shown};
+use std::time::Duration;
+
+/// An attempt that fails this soon after a pod's deletion, or as long before it is seen, has met a hasty shutdown.
+const HASTE: Duration = Duration::from_secs(2);
+const HASTY: &str = "The first failed as a pod was deleted. A pod gets requests until all nodes know that, so it must \
+                     keep serving, as with a `preStop` sleep, and then finish its requests.";
+/// The time from the end of a node's grace period until its pods have left their Services.
+const NODE_REACTION: Duration = Duration::from_secs(10);
+/// The pods of a silent node stay ready for this long, unless its peers find it dead.
+const SILENT_NODE_PATIENCE: Duration = Duration::from_secs(55);
+/// Fewer late failures may have another cause, such as a replacement that takes over.
+const MIN_LATE_FAILURES: usize = 3;
+
+/// No attempt may fail from an orderly fault until the recovery.
+pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Series) -> Option<Promise> {
+    let together = record
+        .incidents
+        .chunk_by(|this, next| this.settled == next.settled);
+    let orderly = Vec::from_iter(together.filter(|faults| faults.iter().all(Incident::is_orderly)));
+    let outages = series.outages(record.end);
+    let violation = |faults: &&[Incident]| {
+        let period = Period {
+            from: faults[0].at,
+            to: faults[0].settled.unwrap_or(record.end),
+        };
+        let allowed = outages
+            .iter()
+            .filter(|outage| rules.expects_outage && outage.within(period).is_some())
+            .max_by_key(|outage| outage.length());
+        let is_lost = |sample: &&Sample| {
+            let from = sample.period.from;
+            sample.period.to >= period.from
+                && from <= period.to
+                && !allowed.is_some_and(|outage| (outage.from..=outage.to).contains(&from))
+        };
+        let lost = Vec::from_iter(series.failed().filter(is_lost));
+        let Period { from: first, to } = lost.first()?.period;
+        let what = format!("{} attempts failed, from {}", lost.len(), clock(first));
+        let from = first.min(period.from);
+        let mut evidence = evidence(record, series, Period { from, ..period });
+        evidence.extend(follows_deletion(record, to).then(|| HASTY.to_owned()));
+        Some(Violation {
+            evidence,
+            ..Violation::new(&what, "during", &Vec::from_iter(*faults))
+        })
+    };
+    let violations = Vec::from_iter(orderly.iter().filter_map(violation));
+    let name = format!("{} loses nothing in an orderly fault", series.name);
+    let detail = format!(
+        "{} of {} such faults lost attempts",
+        violations.len(),
+        orderly.len()
+    );
+    (!orderly.is_empty()).then(|| Promise::checked(&name, detail, violations))
+}
+
+/// Whether a pod was deleted at about this time, while another one of its workload was ready.
+fn follows_deletion(record: &Record, time: Duration) -> bool {
+    let lives = || record.roster.lives();
+    lives().any(|life| {
+        let Some(at) = life.deleted_at().filter(|at| at.abs_diff(time) <= HASTE) else {
+            return false;
+        };
+        let mut others = lives().filter(|other| other.pod.workload == life.pod.workload);
+        others.any(|other| other.state(at).is_some_and(|state| state.phase == Phase::Ready))
+    })
+}
+
+/// While a fault lasts, attempts may fail only until it can have been detected.
+pub(super) fn end_after_detection(
+    rules: &Rules,
+    timings: Timings,
+    layout: &Layout,
+    record: &Record,
+    series: &Series,
+) -> Option<Promise> {
+    let limits = record.incidents.iter().map(|incident| {
+        let limit = detection_time(incident, timings, layout, record);
+        (incident, limit.map(|limit| limit + rules.max_outage))
+    });
+    let limits = Vec::from_iter(limits);
+    let mut judged = 0;
+    let mut violations = Vec::new();
+    for (incident, limit) in &limits {
+        let Some(limit) = *limit else { continue };
+        let until = incident.until.unwrap_or(record.end);
+        // Another fault may be the cause, or may have held up the detection.
+        let overlapping = limits.iter().filter(|(other, _)| {
+            other.number != incident.number
+                && other.at < until
+                && other.until.is_none_or(|end| end > incident.at)
+        });
+        let alone_from = overlapping
+            .map(|(other, _)| other.until.unwrap_or(record.end))
+            .max();
+        let period = Period {
+            from: alone_from.unwrap_or(incident.at) + limit,
+            to: until,
+        };
+        judged += usize::from(period.from < period.to);
+        let is_late = |sample: &&Sample| {
+            // A load balancer would skip a node that is down or cut off.
+            let is_skipped = sample
+                .entrance
+                .is_some_and(|node| incident.machines.contains(&node));
+            (period.from..period.to).contains(&sample.period.from) && !is_skipped
+        };
+        let late = series.failed().filter(is_late).count();
+        if late >= MIN_LATE_FAILURES {
+            let attempts = series.samples.iter().filter(is_late).count();
+            let what = format!(
+                "{late} of {attempts} attempts still failed after {}",
+                shown(limit)
+            );
+            violations.push(Violation {
+                evidence: evidence(
+                    record,
+                    series,
+                    Period {
+                        from: incident.at,
+                        ..period
+                    },
+                ),
+                ..Violation::new(&what, "during", &[incident])
+            });
+        }
+    }
+    let name = format!("{} stops failing once a fault is detected", series.name);
+    let detail = format!("{judged} of the faults outlasted their detection");
+    (judged > 0).then(|| Promise::checked(&name, detail, violations))
+}
+
+/// Returns how long the victims of a fault may go on getting requests, or `None` if nothing has to detect it.
+fn detection_time(
+    incident: &Incident,
+    timings: Timings,
+    layout: &Layout,
+    record: &Record,
+) -> Option<Duration> {
+    if incident.is_orderly() || incident.fault.is_mild() || matches!(incident.fault, Fault::Dns | Fault::Run)
+    {
+        return None;
+    }
+    let victims = incident.victims.concat();
+    let running = record.roster.running(incident.at);
+    let hit = running.iter().filter(|(pod, state)| {
+        !pod.is_of_system() && victims.contains(&state.node) || victims.contains(&pod.full_name())
+    });
+    let of_pods = hit.map(|(pod, _)| pod.detection).max().unwrap_or_default();
+    if incident
+        .effects
+        .iter()
+        .all(|effect| matches!(effect, Effect::Pod(..)))
+    {
+        return Some(of_pods);
+    }
+    // Without a control plane, no pod leaves its Service.
+    let is_lost = |machines: Vec<usize>, needed: usize| {
+        machines
+            .iter()
+            .filter(|machine| !incident.machines.contains(machine))
+            .count()
+            < needed
+    };
+    if is_lost(layout.apis(), 1) || is_lost(layout.stores(), layout.stores().len() / 2 + 1) {
+        return None;
+    }
+    // A server's loss may also take an election, and the last nodes have no peers that report them.
+    let has_witness = !is_lost(layout.nodes(), incident.machines.len())
+        && incident
+            .machines
+            .iter()
+            .all(|machine| layout.machines[*machine].node);
+    let of_nodes = match incident.fault {
+        Fault::Kill | Fault::PowerCut | Fault::Cut if has_witness => timings.detection,
+        _ => timings.detection.max(SILENT_NODE_PATIENCE),
+    };
+    Some(of_pods.max(of_nodes + NODE_REACTION))
+}

@@ -1,0 +1,92 @@
+//! `--shrink`: repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
+
+use super::{Open, Test, execute};
+use crate::interrupts::Interrupts;
+use crate::reports::{self, SHRUNK_SCENARIO};
+use crate::{check, say};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use chaos_engine::{Plan, Report, shrink};
+use std::time::Duration;
+
+const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// A scenario counts once it has failed this often in a row, so that one that fails by luck isn't kept.
+const CONFIRMATIONS: usize = 2;
+
+/// Saves only a scenario that has failed in runs of its own.
+pub async fn reduce(
+    test: &Test<'_>,
+    open: Open<'_>,
+    failed: &Report,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<()> {
+    let (plan, blamed) = failed.replay();
+    let count = plan.steps.len();
+    let broken = failed.broken();
+    let options = test.options;
+    let mut fails = async |kept: &[usize]| {
+        let fewer = plan.keeping(kept);
+        for run in 1..=CONFIRMATIONS {
+            let size = kept.len();
+            say(&format!(
+                "\nshrinking: trying {size} of {count} faults, run {run} of {CONFIRMATIONS}"
+            ));
+            let report = repeat(test, open, &fewer, interrupts).await?;
+            if !report.broken().iter().any(|promise| broken.contains(promise)) {
+                return Ok(false);
+            }
+        }
+        reports::save_scenario(
+            &options.report,
+            SHRUNK_SCENARIO,
+            &fewer.scenario(),
+            options.scenario.as_deref(),
+        );
+        anyhow::Ok(true)
+    };
+    let kept = shrink(count, blamed, &mut fails).await?;
+    // Only a smaller set has run already.
+    if kept.len() == count && !fails(&kept).await? {
+        say(
+            "\nthe saved scenario doesn't fail each time, so it isn't fit for a regression test; no shrunk one was saved",
+        );
+        return Ok(());
+    }
+    say(&format!(
+        "\n{} of {count} faults matter, and have failed again:",
+        kept.len()
+    ));
+    plan.keeping(&kept).lines().iter().for_each(|line| say(line));
+    Ok(())
+}
+
+async fn repeat(
+    test: &Test<'_>,
+    open: Open<'_>,
+    plan: &Plan,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<Report> {
+    if let Some(command) = &test.options.reset {
+        let mut shell = check::shell(command);
+        shell.env("TRIREME_PROFILE", &test.cluster);
+        tokio::select! {
+            reset = check::run(shell, RESET_TIMEOUT) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
+            _ = interrupts.next() => bail!("it was interrupted"),
+        }
+    }
+    let cluster = open()?;
+    let source = "shrinking".to_owned();
+    let executed = execute(
+        test,
+        &*cluster,
+        plan,
+        source,
+        interrupts,
+        test.options.max_recovery,
+    )
+    .await;
+    let (report, _) =
+        executed.context("the next run can't begin; --reset can repair the application first")?;
+    ensure!(!interrupts.has_come(), "it was interrupted");
+    Ok(report)
+}
