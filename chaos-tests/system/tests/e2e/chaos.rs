@@ -1,6 +1,7 @@
 //! `trireme chaos run` on a cluster in three regions.
 //! One cluster serves all checks, because starting it takes longest.
 
+mod everyday;
 mod workloads;
 
 use crate::world::{World, succeed, text, wait};
@@ -29,6 +30,15 @@ mod long {
     }
 }
 
+fn blocks() -> impl Iterator<Item = &'static str> {
+    let starts = PAGE.split("```yaml\n").skip(1);
+    starts.filter_map(|rest| rest.split("```").next())
+}
+
+fn application() -> &'static str {
+    blocks().next().expect("the application")
+}
+
 fn in_three_regions() {
     let round_trip = format!("{ROUND_TRIP_MS}ms");
     let layout = [
@@ -42,11 +52,7 @@ fn in_three_regions() {
     let world = World::topology("chaos", "ha-stacked", &layout);
     let taints = world.kubectl(&["get", "nodes", "-o", "jsonpath={.items[*].spec.taints[*].key}"]);
     assert_eq!(taints.matches("control-plane").count(), 3, "{taints}");
-    let mut blocks = PAGE
-        .split("```yaml\n")
-        .skip(1)
-        .filter_map(|rest| rest.split("```").next());
-    world.apply(blocks.next().expect("the application"), &[]);
+    world.apply(application(), &[]);
     world.kubectl(&[
         "create",
         "deployment",
@@ -55,7 +61,7 @@ fn in_three_regions() {
         "--port=80",
     ]);
     world.kubectl(&["expose", "deployment", "solo", "--type=NodePort"]);
-    for scenario in blocks {
+    for scenario in blocks().filter(|block| block.contains("faults:")) {
         succeed(chaos(&world, scenario, &["--dry-run"]));
     }
     for name in ["deployment/web", "deployment/solo"] {
@@ -91,6 +97,19 @@ fn bugs_of_an_operator_are_found_and_shrunk() {
         said.contains("blue-1: expected absent, found present") && said.contains("it gets 410"),
         "{said}"
     );
+
+    // A scenario passes only if each fault has had an effect, and the test itself has left no trace.
+    let scenario = fleets.reports().join("requests.yaml");
+    let faults = "faults:
+- {fault: failed-write, step: 1, write: 1, error: reset}
+- {fault: failed-read, step: 2, resource: boats.fleet.example.com, error: 503}
+- {fault: conflict, step: 2, write: 1}";
+    std::fs::write(&scenario, faults).expect("written");
+    let (code, said, _) = fleets.test(
+        "",
+        &[&flags[..], &["--scenario", &scenario.to_string_lossy()]].concat(),
+    );
+    assert_eq!(code, Some(0), "{said}");
 }
 
 fn a_single_replica_fails(world: &World) {

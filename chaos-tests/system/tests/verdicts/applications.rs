@@ -1,6 +1,7 @@
 //! Applications with a mistake that people make.
 
 use crate::case::{Application, Case, PROBE, SERVE};
+use serde_json::json;
 
 const POD: &str = "pod:app=app";
 const NODE: &str = "node-of:pod:app=app";
@@ -127,7 +128,7 @@ fn a_write_that_is_not_synced_is_lost_in_a_power_cut() {
     );
     let write = format!("id=$(date +%s%N); {get}?$id && echo $id >> acknowledged");
     let verify = format!(
-        "sort acknowledged > wanted; {get} > stored || exit 0; \
+        "sort acknowledged > wanted; {get} > stored || exit 75; \
          ! sort stored | comm -23 wanted - | grep --quiet . || {{ echo writes are lost >&2; exit 1; }}"
     );
     let flags = ["--check", &write, "--invariant", &verify, "--max-outage", "90s"];
@@ -218,4 +219,159 @@ fn a_forced_deletion_runs_a_pod_of_a_stateful_set_twice() {
         ["cut,partition", NODE],
         &["--check", &waiting, "--max-outage", "30s"],
     );
+}
+
+#[test]
+fn a_replica_that_crashes_for_good_fails_although_the_others_serve() {
+    let case = Case::new("lock", &[]);
+    let flags = [&PROBE[..], &["--max-recovery", "30s"]].concat();
+    case.deploy(&Application::new(
+        3,
+        &format!("mkdir /www/lock || exit 1; {SERVE}"),
+    ));
+    case.fails(
+        &format!("fault: kill, target: '{POD}', for: 3s"),
+        &flags,
+        "workloads are as ready as before",
+        &["2 ready pods instead of 3"],
+    );
+    case.deploy(&Application::new(3, SERVE));
+    case.passes(["kill", POD], &flags);
+}
+
+#[test]
+fn a_server_that_exits_at_once_drops_its_requests_in_a_rollout() {
+    let case = Case::new("hasty", &[]);
+    let probe = ["--probe", "http://app.default.svc/cgi-bin/run"];
+    let slow = handler("sleep 1");
+    let hasty = format!("trap exit TERM; {} & wait", slow.replace("exec httpd", "httpd"));
+    case.deploy(&Application::new(3, &hasty));
+    case.fails(
+        &format!("fault: rollout, target: '{POD}', for: 5s"),
+        &probe,
+        "loses nothing in an orderly fault",
+        &["preStop"],
+    );
+    case.deploy(&Application::new(3, &slow));
+    case.passes(["rollout,restart", POD], &probe);
+}
+
+#[test]
+fn a_drain_takes_all_replicas_of_a_node_unless_a_budget_keeps_one() {
+    let case = Case::new("budget", &["-n", "2"]);
+    let world = &case.0;
+    let [first, second] = [1, 2].map(|number| format!("{}-{number}", world.profile));
+    let labels = json!({"app": "app"});
+    let container = json!({"name": "app", "image": "trireme/hello:1",
+        "readinessProbe": {"tcpSocket": {"port": 80}, "initialDelaySeconds": 20, "periodSeconds": 1}});
+    let deploy_together = || {
+        world.kubectl(&["delete", "deployment", "--all", "--cascade=foreground"]);
+        world.kubectl(&["cordon", &second]);
+        case.apply(&[
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "app"},
+            "spec": {"replicas": 2, "selector": {"matchLabels": labels},
+                "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}}}}),
+        ]);
+        world.kubectl(&["rollout", "status", "deployment/app"]);
+        world.kubectl(&["uncordon", &second]);
+    };
+    let budget = |count: u8| {
+        case.apply(&[
+            json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "app"},
+            "spec": {"minAvailable": count, "selector": {"matchLabels": labels}}}),
+        ]);
+    };
+    let fault = format!("fault: drain, target: 'machine:{first}', for: 30s");
+    deploy_together();
+    world.kubectl(&["expose", "deployment", "app", "--port=80"]);
+    case.fails(&fault, &PROBE, "loses nothing", &["fault 1, drain"]);
+
+    deploy_together();
+    let scenario = world.file("drain.yaml", &format!("faults: [{{{fault}}}]"));
+    let drain = || case.run(&[&PROBE[..], &["--scenario", &scenario.to_string_lossy()]].concat());
+    budget(2);
+    let (code, said) = drain();
+    assert!(code == Some(2) && said.contains("see its PodDisruptionBudget"));
+    budget(1);
+    assert_eq!(drain().0, Some(0));
+}
+
+#[test]
+fn a_request_that_needs_much_memory_fails_under_pressure() {
+    let case = Case::new("memory", &[]);
+    let probe = ["--probe", "http://app.default.svc/cgi-bin/run"];
+    let needing = |block: &str| Application {
+        memory: Some("256Mi"),
+        ..Application::new(
+            1,
+            &handler(&format!("dd if=/dev/zero of=/dev/null bs={block} count=1")),
+        )
+    };
+    let flags = [&probe[..], &["--min-success", "100"]].concat();
+    case.deploy(&needing("40M"));
+    case.fails(
+        &format!("fault: memory, target: '{POD}', for: 10s"),
+        &flags,
+        "succeeds often enough",
+        &["fault 1, memory"],
+    );
+    case.deploy(&needing("4k"));
+    case.passes(["memory,cpu", POD], &flags);
+}
+
+#[test]
+fn a_partition_between_groups_parts_only_those() {
+    let case = Case::new("groups", &[]);
+    let reach = "for peer in 0 1 2; do timeout 1 wget -q -O /dev/null http://app-$peer.peers.default.svc.cluster.local/ \
+                 || [ ! -e /shared/begun ] || touch /shared/missed-$HOSTNAME-$peer; done";
+    case.deploy(&Application::new(
+        3,
+        &format!("while sleep 1; do {reach}; done & {SERVE}"),
+    ));
+    let pod = |index| format!("['pod:apps.kubernetes.io/pod-index={index}']");
+    let scenario = format!(
+        "faults:\n- {{fault: run, command: 'touch begun', for: 1s}}\n- {{fault: partition, groups: [{}, {}], for: 10s}}",
+        pod(0),
+        pod(2)
+    );
+    let scenario = case.0.file("groups.yaml", &scenario);
+    assert_eq!(case.run(&["--scenario", &scenario.to_string_lossy()]).0, Some(0));
+    let files = std::fs::read_dir(case.shared()).unwrap();
+    let mut missed = Vec::from_iter(files.map(|file| file.unwrap().file_name().into_string().unwrap()));
+    missed.retain(|name| name.starts_with("missed-"));
+    missed.sort();
+    assert_eq!(missed, ["missed-app-0-2", "missed-app-2-0"]);
+}
+
+#[test]
+fn a_shrunk_scenario_follows_a_pod_to_its_next_node() {
+    let case = Case::new("moved", &["-n", "2"]);
+    let world = &case.0;
+    world.kubectl(&[
+        "create",
+        "deployment",
+        "app",
+        "--image=trireme/hello:1",
+        "--port=80",
+    ]);
+    world.kubectl(&["expose", "deployment", "app"]);
+    let scenario =
+        "{rest: 2s, faults: [{fault: kill, target: node, for: 25s}, {fault: kill, target: node, for: 25s}]}";
+    let scenario = world.file("nodes.yaml", scenario);
+    let run = |flags: &[&str]| case.run(&[&PROBE[..], flags].concat()).0;
+    assert_eq!(
+        run(&["--scenario", &scenario.to_string_lossy(), "--shrink"]),
+        Some(1)
+    );
+    for _ in 0..5 {
+        assert_eq!(
+            run(&[
+                "--scenario",
+                "chaos-report/shrunk-scenario.yaml",
+                "--report",
+                "again"
+            ]),
+            Some(1)
+        );
+    }
 }

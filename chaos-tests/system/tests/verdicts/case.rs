@@ -20,6 +20,8 @@ pub struct Application {
     pub is_probed: bool,
     /// `/data` is a persistent volume.
     pub has_volume: bool,
+    /// The container's memory limit.
+    pub memory: Option<&'static str>,
 }
 
 impl Application {
@@ -29,6 +31,7 @@ impl Application {
             script: script.to_owned(),
             is_probed: true,
             has_volume: false,
+            memory: None,
         }
     }
 }
@@ -72,10 +75,11 @@ impl Case {
             "selector": {"matchLabels": labels},
             "volumeClaimTemplates": Vec::from_iter(application.has_volume.then_some(claim)),
             "template": {"metadata": {"labels": labels}, "spec": {
-                "terminationGracePeriodSeconds": 1, "topologySpreadConstraints": [spread],
+                "terminationGracePeriodSeconds": 3, "topologySpreadConstraints": [spread],
                 "volumes": [{"name": "www", "emptyDir": {}}, {"name": "shared", "hostPath": {"path": self.shared()}}],
                 "containers": [{"name": "app", "image": BUSYBOX, "command": ["sh", "-c", application.script],
-                    "readinessProbe": application.is_probed.then_some(probe), "volumeMounts": mounts}]}}}});
+                    "readinessProbe": application.is_probed.then_some(probe), "volumeMounts": mounts,
+                    "resources": application.memory.map(|limit| json!({"limits": {"memory": limit}}))}]}}}});
         let service = |name: &str, mut spec: Value| {
             (spec["selector"], spec["ports"]) = (labels.clone(), json!([{"port": 80}]));
             json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})
