@@ -12,6 +12,8 @@ const DERIVED: [&str; 4] = [
     "endpoints",
     "endpointslices.discovery.k8s.io",
 ];
+/// The labels with the hash of a pod's template, which differs if the template names the namespace.
+const HASH_LABELS: [&str; 2] = ["pod-template-hash", "controller-revision-hash"];
 /// The exit code after SIGKILL, which the test itself sends.
 const KILLED: i64 = 137;
 
@@ -46,6 +48,8 @@ pub struct History {
     moments: BTreeMap<Moment, u64>,
     /// Each crash of a container, with the namespace and the name of its pod's ServiceAccount.
     crashes: Vec<((String, String), String)>,
+    /// The hash of each template that has had a pod, with its namespace. A status may name it for longer.
+    hashes: BTreeSet<(String, String)>,
     changes: u64,
 }
 
@@ -86,6 +90,7 @@ impl ObjectId {
 
 impl History {
     pub fn begin_trial(&mut self, namespace: &str) {
+        self.hashes.retain(|(own, _)| *own != self.namespace);
         namespace.clone_into(&mut self.namespace);
         self.step = 0;
         self.deleted.clear();
@@ -134,6 +139,12 @@ impl History {
             metadata.remove("managedFields");
         }
         let id = ObjectId::of(resource, &object);
+        let labels = HASH_LABELS.iter().filter(|_| resource == "pods");
+        let hashes =
+            labels.filter_map(|label| object["metadata"]["labels"][label].as_str()?.rsplit('-').next());
+        let hashes = hashes.filter(|hash| hash.len() > 5);
+        self.hashes
+            .extend(hashes.map(|hash| (id.namespace.clone(), hash.to_owned())));
         let known = self.objects.get(&id).map(|life| &life.last);
         let before = known.filter(|known| uid(known) == uid(&object));
         if is_terminating(&object)
@@ -197,6 +208,10 @@ impl History {
     pub fn take_crash(&mut self, account: &(String, String)) -> Option<String> {
         let mut crashes = self.crashes.drain(..);
         crashes.find(|(own, _)| own == account).map(|(_, crash)| crash)
+    }
+
+    pub(super) fn hashes(&self) -> impl Iterator<Item = &str> {
+        self.hashes.iter().map(|(_, hash)| hash.as_str())
     }
 
     pub(super) fn namespace(&self) -> &str {
@@ -299,6 +314,19 @@ mod tests {
             Vec::from_iter(found.iter().map(|(id, _)| &*id.name)),
             ["web", "grandchild"]
         );
+    }
+
+    #[test]
+    fn a_hash_is_known_after_its_last_pod_until_the_next_trial() {
+        let mut history = history();
+        let mut pod = object("ns", "db-0", None);
+        pod["metadata"]["labels"] = json!({"controller-revision-hash": "db-66b685886d"});
+        history.put("pods", pod.clone());
+        history.delete("pods", &pod);
+        history.mark();
+        assert_eq!(Vec::from_iter(history.hashes()), ["66b685886d"]);
+        history.begin_trial("next");
+        assert_eq!(history.hashes().count(), 0);
     }
 
     #[test]

@@ -9,8 +9,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SECRETS: &str = "secrets";
-/// The labels with the hash of a pod's template, which differs if the template names the namespace.
-const HASH_LABELS: [&str; 2] = ["pod-template-hash", "controller-revision-hash"];
 
 /// A resource and a name. Generated names end with `*`, so several objects can have one.
 pub(super) type Name = (String, String);
@@ -39,7 +37,7 @@ impl State {
     /// Fields at or below the paths in `ignored` are left out.
     pub fn new(history: &History, written: &BTreeSet<ObjectId>, ignored: &[String]) -> Self {
         let lives = history.of_trial(written);
-        let names = incidental_names(history.namespace(), &lives);
+        let names = incidental_names(history, &lives);
         let general = |text: &str| {
             let replace = |text: String, (name, general): &(String, String)| match text.contains(name) {
                 true => text.replace(name, general),
@@ -88,9 +86,8 @@ impl State {
 }
 
 /// Returns the texts that differ in each trial, with their replacements, in the order in which to replace them.
-fn incidental_names(namespace: &str, lives: &[(&ObjectId, &Life)]) -> Vec<(String, String)> {
+fn incidental_names(history: &History, lives: &[(&ObjectId, &Life)]) -> Vec<(String, String)> {
     let mut names = BTreeSet::new();
-    let mut hashes = BTreeSet::new();
     for (id, life) in lives {
         let metadata = &life.last["metadata"];
         // A StatefulSet's pods have a `generateName` too, but end with their ordinals.
@@ -98,15 +95,11 @@ fn incidental_names(namespace: &str, lives: &[(&ObjectId, &Life)]) -> Vec<(Strin
             .as_str()
             .filter(|base| id.name.len() == base.len() + 5);
         names.extend(base.map(|base| (id.name.clone(), format!("{base}*"))));
-        let of_pod = HASH_LABELS.iter().filter(|_| id.resource == "pods");
-        let labels = of_pod.filter_map(|label| metadata["labels"][label].as_str()?.rsplit('-').next());
-        hashes.extend(
-            labels
-                .filter(|hash| hash.len() > 5)
-                .map(|hash| (hash.to_owned(), "<hash>".to_owned())),
-        );
     }
-    let namespace = (namespace.to_owned(), "<namespace>".to_owned());
+    let hashes = history
+        .hashes()
+        .map(|hash| (hash.to_owned(), "<hash>".to_owned()));
+    let namespace = (history.namespace().to_owned(), "<namespace>".to_owned());
     // A generated name may begin with another one.
     names.into_iter().rev().chain(hashes).chain([namespace]).collect()
 }
