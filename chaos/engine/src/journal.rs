@@ -2,6 +2,7 @@
 
 use crate::fault::{Effect, Fault};
 use crate::layout::{Duty, Leaders};
+use crate::patience::Patience;
 use crate::plan::{Plan, Step};
 use crate::roles::{Backends, by_role};
 use crate::roster::{PodIdentity, PodState, Roster};
@@ -92,8 +93,7 @@ pub struct Record {
     pub roster: Roster,
     /// The pods behind the series with this name.
     pub(crate) backends: Vec<(String, Backends)>,
-    /// How long the workloads that were last found unready may take to start, by their own specs.
-    pub(crate) start_time: Duration,
+    pub(crate) patience: Patience,
     /// Whether a workload still wasn't ready when the recovery timeout expired.
     pub(crate) stays_unready: bool,
     /// As [`Plan::is_drawn`].
@@ -196,9 +196,9 @@ impl Journal {
         });
     }
 
-    /// Gives the workloads this much time to start, beyond the time for recovery.
-    pub fn allow_start_time(&self, time: Duration) {
-        self.with(|record| record.start_time = time);
+    /// Records how many pods the workloads lack, and the longest time that one of those declares for its start.
+    pub fn note_missing_pods(&self, count: u64, start_time: Option<Duration>) {
+        self.with(|record| record.patience.note(self.now(), count, start_time));
     }
 
     pub fn note_pod(&self, pod: PodIdentity, state: PodState) {

@@ -20,6 +20,7 @@ mod journal;
 mod kind;
 mod layout;
 pub mod operator;
+mod patience;
 mod plan;
 mod pods;
 mod quorum;

@@ -217,7 +217,16 @@ impl Report {
         broken.map(|promise| promise.name.clone()).collect()
     }
 
-    /// Returns a plan that repeats this run's faults, and for each violation the indexes of the
+    /// The broken promises that a repetition must break again. A broken invariant outranks the outages beside it.
+    pub fn gravest(&self) -> Vec<String> {
+        let broken = self.broken();
+        let invariants = Vec::from_iter(self.record.series_from(Source::Invariant));
+        let is_invariant = |name: &&String| invariants.iter().any(|series| name.starts_with(&series.name));
+        let gravest = Vec::from_iter(broken.iter().filter(is_invariant).cloned());
+        if gravest.is_empty() { broken } else { gravest }
+    }
+
+    /// Returns a plan that repeats this run's faults, and for each of its gravest violations the indexes of the
     /// steps that it blames.
     pub fn replay(&self) -> (Plan, Vec<Vec<usize>>) {
         let broken = self
@@ -226,7 +235,12 @@ impl Report {
         let (plan, numbers) = self
             .record
             .replay(&Vec::from_iter(broken.map(|promise| &*promise.name)));
-        let violations = self.promises.iter().flat_map(|promise| &promise.violations);
+        let gravest = self.gravest();
+        let promises = self
+            .promises
+            .iter()
+            .filter(|promise| gravest.contains(&promise.name));
+        let violations = promises.flat_map(|promise| &promise.violations);
         let blamed = violations.map(|violation| {
             let indexes = 0..numbers.len();
             indexes

@@ -25,6 +25,8 @@ pub struct PodIdentity {
 pub struct PodState {
     pub phase: Phase,
     pub node: String,
+    /// The highest restart count of its containers.
+    pub restarts: u32,
     pub labels: Labels,
 }
 
@@ -139,6 +141,7 @@ impl Roster {
         let state = PodState {
             phase,
             node: node.to_owned(),
+            restarts: 0,
             labels: labels
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect(),

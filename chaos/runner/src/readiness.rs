@@ -67,8 +67,9 @@ impl Readiness {
                 match list(&self.client).await {
                     Ok(now) => {
                         let lacks = shortfalls(&self.before, &now);
-                        if let Some(longest) = lacks.iter().map(|lack| lack.start_time).max() {
-                            journal.allow_start_time(longest);
+                        let longest = lacks.iter().map(|lack| lack.start_time).max();
+                        journal.note_missing_pods(lacks.iter().map(|lack| lack.pods).sum(), longest);
+                        if !lacks.is_empty() {
                             let names = lacks.iter().map(|lack| Backends::Workload(lack.workload.clone()));
                             journal.set_backends(series, names);
                         }
@@ -86,6 +87,8 @@ impl Readiness {
 struct Shortfall {
     workload: String,
     message: String,
+    /// How many pods have yet to become ready, or to be replaced.
+    pods: u64,
     start_time: Duration,
 }
 
@@ -103,16 +106,12 @@ fn shortfalls(before: &Workloads, now: &Workloads) -> Vec<Shortfall> {
         } else {
             return None;
         };
-        // A rollout replaces pods one after the other, and a StatefulSet may start them so.
-        let in_turn = if is_rolled || name.starts_with("StatefulSet") {
-            wanted
-        } else {
-            1
-        };
+        let outdated = if is_rolled { now.outdated.max(0) } else { 0 };
         Some(Shortfall {
             workload: name.clone(),
             message,
-            start_time: now.start_time.saturating_mul(in_turn.try_into().unwrap_or(1)),
+            start_time: now.start_time,
+            pods: ((wanted - now.ready).max(0) + outdated).unsigned_abs(),
         })
     };
     now.iter().filter_map(shortfall).collect()
@@ -206,20 +205,20 @@ mod tests {
 
     #[test]
     fn only_pods_that_were_ready_and_are_still_wanted_are_missed() {
-        for (before, now, seconds) in [
-            ([3, 3, 3], web("1", [3, 1, 3], ""), Some(300)),
+        for (before, now, pods) in [
+            ([3, 3, 3], web("1", [3, 1, 3], ""), Some(2)),
             ([3, 1, 3], web("1", [3, 1, 3], ""), None),
             ([3, 3, 3], web("1", [1, 1, 1], ""), None),
             ([3, 3, 3], web("1", [9, 3, 9], ""), None),
             ([3, 3, 3], web("2", [3, 0, 3], ""), None),
             ([3, 3, 3], Workloads::new(), None),
             ([3, 3, 3], web("1", [3, 3, 1], ""), None),
-            ([3, 3, 3], web("1", [3, 3, 1], "now"), Some(900)),
+            ([3, 3, 3], web("1", [3, 3, 1], "now"), Some(2)),
         ] {
             let found = shortfalls(&web("1", before, ""), &now);
             assert_eq!(
-                found.first().map(|lack| lack.start_time.as_secs()),
-                seconds,
+                found.first().map(|lack| (lack.pods, lack.start_time.as_secs())),
+                pods.map(|pods| (pods, 300)),
                 "{now:?}"
             );
         }

@@ -56,7 +56,8 @@ impl<M: Machines> Conductor<'_, M> {
         self.journal.with(|record| record.watched_until = Some(end));
         let deadline = end + self.time_limit;
         self.poll(|record, now| {
-            record.stays_unready = is_unready_after(record, deadline);
+            let ready_by = self.readiness_deadline(record, end);
+            record.stays_unready = is_unready_after(record, ready_by);
             if record.stays_unready || has_broken_invariant(record) {
                 return Some(Ending::Broken);
             }
@@ -68,7 +69,7 @@ impl<M: Machines> Conductor<'_, M> {
                     let period = record.tail.max(STABLE_PERIOD);
                     let is_steady = failed_at.is_none_or(|at| now >= at + period)
                         && series.has_told_since(end.max(failed_at.unwrap_or_default()));
-                    is_steady || now >= deadline + record.start_time + period
+                    is_steady || now >= ready_by + period
                 }
             };
             record.series.iter().all(is_done).then_some(Ending::Finished)
@@ -106,7 +107,7 @@ impl<M: Machines> Conductor<'_, M> {
         self.poll(|record, now| {
             let failed_at = last_failure(record, Source::Application);
             record.stays_broken = failed_at.is_some_and(|at| at > deadline);
-            record.stays_unready = is_unready_after(record, deadline);
+            record.stays_unready = is_unready_after(record, self.readiness_deadline(record, self.last_end));
             if record.stays_broken || record.stays_unready {
                 return Some(false);
             }
@@ -122,6 +123,12 @@ impl<M: Machines> Conductor<'_, M> {
             record.series.iter().all(is_steady).then_some(true)
         })
         .await
+    }
+
+    fn readiness_deadline(&self, record: &Record, since: Duration) -> Duration {
+        record
+            .patience
+            .deadline(&record.roster, self.last_end, since, self.time_limit)
     }
 
     /// Waits until `outcome` returns something. It gets the record and the time.
@@ -143,7 +150,7 @@ fn last_failure(record: &Record, source: Source) -> Option<Duration> {
 }
 
 fn is_unready_after(record: &Record, deadline: Duration) -> bool {
-    last_failure(record, Source::Workloads).is_some_and(|at| at > deadline + record.start_time)
+    last_failure(record, Source::Workloads).is_some_and(|at| at > deadline)
 }
 
 fn has_broken_invariant(record: &Record) -> bool {

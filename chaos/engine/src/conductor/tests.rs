@@ -186,7 +186,7 @@ async fn concluded(source: Source, start_time: u64, says: fn(u64) -> Option<bool
     fake.recovers_at = Duration::from_secs(20);
     let journal = &fake.journal;
     let series = journal.add_series("db", source);
-    journal.allow_start_time(Duration::from_secs(start_time));
+    journal.note_missing_pods(1, Some(Duration::from_secs(start_time)));
     let observing = async {
         loop {
             let from = journal.now();

@@ -277,6 +277,9 @@ struct Dealer<'a> {
     /// The round-robin position of each target. Faults that take down all pods of a machine use a separate
     /// counter, so that every node gets such a fault early in the run.
     turns: BTreeMap<(String, bool), usize>,
+    /// The position at which each kind has last hit a target with pods. Pods differ by their roles, so a kind
+    /// goes through all of them.
+    pod_turns: BTreeMap<(String, Kind), usize>,
 }
 
 impl<'a> Dealer<'a> {
@@ -313,6 +316,7 @@ impl<'a> Dealer<'a> {
             targets_with_disks: Deck::new(with_disks),
             given,
             turns: BTreeMap::new(),
+            pod_turns: BTreeMap::new(),
         }
     }
 
@@ -374,6 +378,13 @@ impl<'a> Dealer<'a> {
         let turn = self.turns.entry((target.to_string(), takes_pods));
         let turn = turn.or_insert_with(|| random.below(0..1 << 16) as usize);
         *turn += 1;
+        let turn = match target.pods() {
+            Some(_) => {
+                let of_kind = self.pod_turns.entry((target.to_string(), kind));
+                *of_kind.and_modify(|last| *last += 1).or_insert(*turn)
+            }
+            None => *turn,
+        };
         let between = within(random, &self.tempo.between);
         Step {
             start: if self.tempo.overlap == Overlap::Always {
@@ -384,7 +395,7 @@ impl<'a> Dealer<'a> {
             fault,
             pattern: kind.pattern(),
             groups: vec![vec![target]],
-            turn: *turn,
+            turn,
             lasts: within(random, &self.tempo.lasts),
             command: None,
         }
@@ -504,6 +515,18 @@ mod tests {
                 );
             }
             assert!(lengths(Timings::UPSTREAM, 5).len() > 2, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn each_kind_goes_through_all_pods_of_a_target() {
+        for seed in 0..50 {
+            let mut draw = draw(seed, 20);
+            draw.targets = vec!["pod:app=db".parse().unwrap()];
+            let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
+            let partitions = steps.iter().filter(|step| step.fault == Fault::Partition);
+            let pods = BTreeSet::from_iter(partitions.take(3).map(|step| step.turn % 3));
+            assert_eq!(pods.len(), 3, "seed {seed}");
         }
     }
 

@@ -205,9 +205,8 @@ pub(super) fn never_fails(record: &Record, series: &Series) -> Promise {
     Promise::checked(&name, detail, violation.into_iter().collect())
 }
 
-pub(super) fn is_as_ready(rules: &Rules, record: &Record, series: &Series) -> Promise {
+pub(super) fn is_as_ready(record: &Record, series: &Series) -> Promise {
     let name = format!("{} are as ready as before", series.name);
-    let limit = shown(rules.max_recovery + record.start_time);
     let Some(last) = series.failed().next_back().filter(|_| record.stays_unready) else {
         return match why_inconclusive(record, series) {
             Some(reason) => Promise::unchecked(&name, &reason),
@@ -226,7 +225,17 @@ pub(super) fn is_as_ready(rules: &Rules, record: &Record, series: &Series) -> Pr
         evidence: circumstances(record, Period { from, ..last.period }),
         ..Violation::new(last.error.as_deref().unwrap_or_default(), "after", &faults)
     };
-    Promise::checked(&name, format!("not within {limit}"), vec![violation])
+    let healed = faults
+        .iter()
+        .filter_map(|fault| fault.until)
+        .max()
+        .unwrap_or(from);
+    let waited = shown(last.period.to.saturating_sub(healed));
+    Promise::checked(
+        &name,
+        format!("not within {waited}; see --max-recovery"),
+        vec![violation],
+    )
 }
 
 /// Says why no conclusive attempt has begun after the tail, if that is so.

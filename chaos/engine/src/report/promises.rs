@@ -91,7 +91,7 @@ pub fn evaluate(
                 }
             }
             Source::Invariant => of_application.push(application::never_fails(record, series)),
-            Source::Workloads => of_application.push(application::is_as_ready(rules, record, series)),
+            Source::Workloads => of_application.push(application::is_as_ready(record, series)),
         }
     }
     of_cluster.extend(record.findings.iter().map(from_finding));

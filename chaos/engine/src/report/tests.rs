@@ -301,6 +301,18 @@ fn an_invariant_is_kept_only_if_it_could_tell_after_the_tail() {
 }
 
 #[test]
+fn a_broken_invariant_outranks_an_outage() {
+    let mut record = one_fault("..xxxxxxxxxxxxxxxxxx..........", true);
+    assert!(evaluate(record.clone(), &KEPT, None).gravest()[0].contains("stays available"));
+    let name = "invariant".to_owned();
+    record.series.push(Series {
+        name,
+        ..Series::sketch(Source::Invariant, "....x")
+    });
+    assert_eq!(evaluate(record, &KEPT, None).gravest(), ["invariant never fails"]);
+}
+
+#[test]
 fn a_workload_that_stays_unready_fails_although_the_probes_succeed() {
     let mut record = one_fault(WELL, true);
     record.series.push(Series::sketch(

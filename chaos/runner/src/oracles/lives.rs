@@ -100,8 +100,13 @@ fn state(pod: &Value) -> PodState {
         _ => Phase::Pending,
     };
     let labels = pod["metadata"]["labels"].as_object().into_iter().flatten();
+    let containers = items(pod, "/status/containerStatuses").iter();
+    let restarts = containers
+        .map(|container| number(container, "/restartCount"))
+        .max();
     PodState {
         phase,
+        restarts: restarts.and_then(|count| count.try_into().ok()).unwrap_or(0),
         node: text(pod, "/spec/nodeName").to_owned(),
         labels: labels
             .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))

@@ -1,4 +1,5 @@
-//! `--shrink`: repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
+//! `--shrink`: repeats a failed run with fewer faults. A repetition counts if it breaks one of the gravest promises
+//! that the run has broken.
 
 use super::{Open, Test, execute};
 use crate::interrupts::Interrupts;
@@ -22,7 +23,7 @@ pub async fn reduce(
 ) -> anyhow::Result<()> {
     let (plan, blamed) = failed.replay();
     let count = plan.steps.len();
-    let broken = failed.broken();
+    let broken = failed.gravest();
     let options = test.options;
     let mut fails = async |kept: &[usize]| {
         let fewer = plan.keeping(kept);
