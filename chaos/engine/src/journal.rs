@@ -232,7 +232,11 @@ impl Journal {
             let (good, all) = recent.fold((0, 0), |(good, all), sample| {
                 (good + usize::from(sample.error.is_none()), all + 1)
             });
-            format!("{} {good}/{all}", series.name)
+            let unsure = series.inconclusive.iter().rev();
+            match unsure.take_while(|sample| sample.period.to > since).count() {
+                0 => format!("{} {good}/{all}", series.name),
+                unsure => format!("{} {good}/{all} ({unsure} couldn't tell)", series.name),
+            }
         };
         self.with(|record| record.series.iter().map(part).collect::<Vec<_>>().join(", "))
     }

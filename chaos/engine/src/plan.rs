@@ -47,6 +47,8 @@ pub struct Step {
     pub groups: Vec<Vec<Target>>,
     /// If several machines match a target, this counter selects one of them round-robin.
     pub turn: usize,
+    /// How many pods the target had to choose from, in the run that this step repeats. Otherwise it is 1.
+    pub peers: usize,
     pub lasts: Duration,
     /// The shell command of [`Fault::Run`], which has no targets.
     pub command: Option<String>,
@@ -92,6 +94,15 @@ impl Plan {
             self.steps[*index].clone().following(follows)
         };
         Self::from_steps(indexes.iter().map(kept).collect(), self.tail)
+    }
+
+    /// Whether it takes nodes away, but none for this long.
+    pub fn returns_nodes_within(&self, time: Duration) -> bool {
+        let losses = self.steps.iter().filter(|step| seed::takes_node_away(step));
+        losses
+            .map(|step| step.lasts)
+            .max()
+            .is_some_and(|longest| longest < time)
     }
 
     /// Returns a plan that lasts as long as a scenario with these steps.
@@ -162,6 +173,7 @@ impl Step {
                 } else {
                     self.turn
                 };
+                pinned.peers = pinned.peers.max(matches[wanted].len());
                 chosen = pods.first().map(|pod| pod.name.clone());
             }
         }

@@ -70,15 +70,15 @@ pub(crate) fn by_role(
         return None;
     }
     let namespace = victim.0.namespace.clone();
-    let mut matching = running
-        .iter()
-        .filter(|(pod, state)| pod.namespace == namespace && selects(&selector, state));
-    let turn = matching.position(|(pod, _)| *pod == victim.0)?;
+    let is_peer = |(pod, state): &&Running<'_>| pod.namespace == namespace && selects(&selector, state);
+    let peers = Vec::from_iter(running.iter().filter(is_peer));
+    let turn = peers.iter().position(|(pod, _)| *pod == victim.0)?;
     let terms = Vec::from_iter(selector.iter().map(|(key, value)| format!("{key}={value}")));
     let choice = Choice::One(terms.join(","));
     Some(Step {
         groups: vec![vec![target(Pods { namespace, choice })]],
         turn,
+        peers: peers.len(),
         ..step.clone()
     })
 }
@@ -105,30 +105,19 @@ fn most_exposed<'a>(node: &str, running: &[Running<'a>], suspects: &[&Backends])
 }
 
 /// Returns the labels of a pod's role, and whether they tell it from other pods of its workload.
-/// Its name counts only if no other label does that.
 fn role(victim: Running<'_>, running: &[Running<'_>]) -> (Labels, bool) {
     let shared = shared_labels(victim);
     let mut siblings = running
         .iter()
         .filter(|(pod, _)| pod.workload == victim.0.workload);
-    if siblings.any(|(_, state)| !selects(&shared, state)) {
-        return (shared, true);
-    }
-    let all = stable_labels(victim.1);
-    let has_name = all != shared;
-    (all, has_name)
+    let is_distinct = siblings.any(|(_, state)| !selects(&shared, state));
+    (shared, is_distinct)
 }
 
-fn stable_labels(state: &PodState) -> Labels {
-    let mut labels = state.labels.clone();
-    labels.retain(|key, _| !VOLATILE_LABELS.contains(&key.as_str()));
-    labels
-}
-
-/// The stable labels, without those that have the pod's name as their value.
+/// The labels that last, without those that have the pod's name as their value.
 fn shared_labels((pod, state): Running<'_>) -> Labels {
-    let mut labels = stable_labels(state);
-    labels.retain(|_, value| *value != pod.name);
+    let mut labels = state.labels.clone();
+    labels.retain(|key, value| *value != pod.name && !VOLATILE_LABELS.contains(&key.as_str()));
     labels
 }
 
@@ -180,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_named_by_its_role_or_else_by_its_stable_name() {
+    fn a_pod_is_named_by_its_role_and_never_by_its_name() {
         let pod = |pods| role("pod:app=db", Some("default/db-1"), pods, "db");
         let roles = [
             ("db-0", 1, "app=db,n=db-0,role=replica"),
@@ -188,7 +177,7 @@ mod tests {
         ];
         assert_eq!(pod(&roles).unwrap(), "pod:default/app=db,role=primary 0");
         let names = [("db-0", 1, "app=db,n=db-0"), ("db-1", 2, "app=db,n=db-1")];
-        assert_eq!(pod(&names).unwrap(), "pod:default/app=db,n=db-1 0");
+        assert_eq!(pod(&names), None);
         assert_eq!(pod(&[("db-0", 1, "app=db"), ("db-1", 2, "app=db")]), None);
     }
 }

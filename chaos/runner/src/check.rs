@@ -100,6 +100,7 @@ impl Check {
         } else {
             INTERVAL
         };
+        let mut has_failed = false;
         loop {
             let from = journal.now();
             let next = Instant::now() + interval;
@@ -107,7 +108,13 @@ impl Check {
                 Err(error) if self.source == Source::Invariant && error.is_inconclusive() => {
                     journal.note_inconclusive(series, from, error.to_string());
                 }
-                result => journal.note(series, from, result.err().map(|error| error.to_string())),
+                Err(error) => {
+                    if self.source == Source::Invariant && !std::mem::replace(&mut has_failed, true) {
+                        journal.tell(&format!("{self} has failed ({error})"));
+                    }
+                    journal.note(series, from, Some(error.to_string()));
+                }
+                Ok(()) => journal.note(series, from, None),
             }
             sleep_until(next).await;
         }

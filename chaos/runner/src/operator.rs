@@ -22,18 +22,22 @@ use accounts::Accounts;
 use anyhow::{Context as _, anyhow, bail};
 use bench::Bench;
 use chaos_engine::operator::{
-    ApiFault, ApiKind, Cause, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario,
+    ApiFault, ApiKind, ApiTarget, Cause, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario,
     write_scenario,
 };
 use chaos_engine::{Verdict, clock, shrink};
 use futures::future::LocalBoxFuture;
 use process::Process;
 use session::Session;
+use std::time::Duration;
 use support::Random;
 use trial::{Goal, Outcome};
 use trireme_host::files;
 use trireme_host::output::explain;
 
+/// The first trial waits at least this long for the operator's next write, and so learns its pace.
+/// Many operators look again after 5 s.
+const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(6);
 const REPORTS: [&str; 3] = ["report.json", "junit.xml", "operator.log"];
 
 /// Runs the test. It connects only once the scenario has been read.
@@ -88,6 +92,15 @@ pub async fn test(
             bench: &bench,
             goals,
         };
+        for fault in scenario.iter().flatten() {
+            if let ApiTarget::Watches(resource) = &fault.target
+                && !reference.watched.contains(resource)
+            {
+                say(&format!(
+                    "warning: the operator doesn't watch `{resource}`; name a resource as in the line above"
+                ));
+            }
+        }
         match scenario {
             Some(faults) => search.replay(&faults, &mut report).await,
             None => {
@@ -160,12 +173,13 @@ fn kinds(
 /// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
 /// Returns `None` if the operator fails even so.
 async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<Option<(Vec<Goal>, Trace)>> {
-    // The second trial waits longer, so that a slow operator shows as a difference now, and not
-    // under a fault.
     let mut references = [Vec::new(), Vec::new()];
     let mut trace = Trace::default();
-    for (times, reference) in (1..).zip(&mut references) {
-        let outcome = trial::reference(bench, times, reference).await?;
+    for (quiet, reference) in [FIRST_QUIET_PERIOD, Duration::ZERO]
+        .into_iter()
+        .zip(&mut references)
+    {
+        let outcome = trial::reference(bench, quiet, reference).await?;
         (report.failure, trace) = (outcome.failure, outcome.trace);
         if report.failure.is_some() {
             return Ok(None);
@@ -209,14 +223,9 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
     }
     let watched = Vec::from_iter(trace.watched.iter().map(String::as_str)).join(", ");
     say(&format!(
-        "{}  without faults, the operator makes {writes} writes, and watches: {watched}",
+        "{}  without faults, the operator watches: {watched}; its writes: {writes}",
         clock(bench.now())
     ));
-    for spot in &report.not_compared {
-        say(&format!(
-            "         not compared, because it differs without faults: {spot}"
-        ));
-    }
     Ok(Some((goals, trace)))
 }
 
@@ -248,12 +257,14 @@ impl Search<'_> {
     }
 
     async fn judge(&self, faults: &[ApiFault], report: &mut OperatorReport) -> anyhow::Result<Trace> {
-        report.trials += 1;
         let Outcome {
             failure,
             trace,
             undecided,
-        } = self.attempt(&format!("trial {}", report.trials), faults).await?;
+        } = self
+            .attempt(&format!("trial {}", report.trials + 1), faults)
+            .await?;
+        report.trials += 1;
         report.undecided = report.undecided.take().or(undecided);
         report.unchecked = failure.as_ref().and_then(Failure::doubt);
         report.failure = failure.filter(|_| report.unchecked.is_none());
@@ -305,6 +316,7 @@ impl Search<'_> {
         };
         let result = match &outcome.failure {
             Some(failure) => format!("step {} FAILED", failure.step),
+            None if outcome.trace.effective.is_empty() => "no effect".to_owned(),
             None => format!("{} had an effect; passed", outcome.trace.effective.len()),
         };
         say(&format!("{}  {title}: {what}: {result}", clock(self.bench.now())));

@@ -1,5 +1,6 @@
 //! Records the cluster's diagnosis during a run.
 
+use crate::namespaces;
 use chaos_engine::{Journal, Problem};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -23,7 +24,9 @@ pub async fn watch(client: kube::Client, journal: Journal) {
                 remedy: problem.remedy,
                 ..Problem::default()
             });
-            journal.note_problems(problems.collect());
+            // The test's own pods suffer from its faults too.
+            let is_own = |problem: &Problem| problem.about.split(' ').any(namespaces::is_own);
+            journal.note_problems(problems.filter(|problem| !is_own(problem)).collect());
         }
         sleep(POLL_INTERVAL).await;
     }

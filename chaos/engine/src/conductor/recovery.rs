@@ -29,7 +29,9 @@ impl<M: Machines> Conductor<'_, M> {
             }
             self.stamp(|incident| &mut incident.recovered, healthy_at);
             if !self.await_application(healthy_at).await {
-                self.journal.tell("the application doesn't recover");
+                if !self.journal.with(|record| has_broken_invariant(record)) {
+                    self.journal.tell("the application doesn't recover");
+                }
                 return Ok(Some(Ending::Broken));
             }
             self.stamp(|incident| &mut incident.settled, self.journal.now());
@@ -100,15 +102,15 @@ impl<M: Machines> Conductor<'_, M> {
         true
     }
 
-    /// Waits until the probes, checks and workloads are steady, and each invariant has run since.
-    /// Returns false if one of the former fails after the time for recovery.
+    /// Waits until the probes, checks and workloads are steady, and each invariant has held since.
+    /// Returns false if an invariant fails, or one of the others does after the time for recovery.
     async fn await_application(&self, healthy_at: Duration) -> bool {
         let deadline = self.last_end + self.time_limit;
         self.poll(|record, now| {
             let failed_at = last_failure(record, Source::Application);
             record.stays_broken = failed_at.is_some_and(|at| at > deadline);
             record.stays_unready = is_unready_after(record, self.readiness_deadline(record, self.last_end));
-            if record.stays_broken || record.stays_unready {
+            if record.stays_broken || record.stays_unready || has_broken_invariant(record) {
                 return Some(false);
             }
             let failed_at = failed_at.max(last_failure(record, Source::Workloads));
@@ -118,7 +120,7 @@ impl<M: Machines> Conductor<'_, M> {
                 Source::Application | Source::Workloads => {
                     series.has_run_since(since) && now >= since + STABLE_PERIOD
                 }
-                Source::Invariant => series.has_run_since(since),
+                Source::Invariant => series.has_told_since(since) || now >= deadline,
             };
             record.series.iter().all(is_steady).then_some(true)
         })

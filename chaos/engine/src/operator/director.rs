@@ -153,6 +153,15 @@ impl Director {
         })
     }
 
+    /// Whether a step of this trial has both restarted the operator and refused its reads. It may exit if it
+    /// can't start.
+    pub fn has_hindered_start(&self) -> bool {
+        let effective = || self.trace.effective.iter().map(|index| &self.faults[*index].0);
+        let refuses = |fault: &&ApiFault| matches!(fault.kind, ApiKind::FailedRead | ApiKind::Throttle);
+        let mut kills = effective().filter(|fault| fault.kind.kills());
+        kills.any(|kill| effective().filter(refuses).any(|fault| fault.step == kill.step))
+    }
+
     /// Whether a fault still keeps the operator from its work.
     pub fn is_disturbing(&self) -> bool {
         self.is_killing

@@ -5,7 +5,7 @@
 //! A failed request is alone in its step, because the retry after another one would repair an ignored error.
 //! Later trials mix kinds, places and lengths.
 
-use super::{ApiFault, ApiKind, ApiTarget, Moment, RequestError, Trace, resource_of};
+use super::{ApiFault, ApiKind, ApiTarget, Entry, Moment, RequestError, Trace, resource_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,6 +70,9 @@ impl Trials {
             let trial = Vec::from_iter(places.values().flat_map(of_step));
             first_round.extend((!trial.is_empty()).then_some(trial));
         }
+        if kinds.contains(&ApiKind::Kill) && kinds.contains(&ApiKind::FailedRead) {
+            first_round.extend(failed_starts(reference));
+        }
         // Trials are taken from the end.
         first_round.sort_by_cached_key(|trial| (Reverse(backoffs(trial[0].kind)), random.u64()));
         Self {
@@ -124,6 +127,38 @@ fn backoffs(kind: ApiKind) -> u8 {
     }
 }
 
+/// Returns trials that restart the operator at its first write, and fail what it reads only when it starts.
+/// The lists that fill its caches share a trial, because one library handles them all.
+fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
+    let of_operator = || reference.entries.iter().filter(|entry| entry.is_of_operator);
+    let Some(first) = of_operator().find(|entry| entry.step > 0 && entry.is_stored_write()) else {
+        return Vec::new();
+    };
+    let fault = |kind: ApiKind, target| ApiFault {
+        kind,
+        step: first.step,
+        target,
+        lasts: kind.default_duration(),
+        error: RequestError::default(),
+    };
+    let mut trials = BTreeMap::<_, Vec<ApiFault>>::new();
+    let at_start = of_operator().filter(|entry| entry.step == 0);
+    for (resource, name) in BTreeSet::from_iter(at_start.filter_map(read_of)) {
+        let is_of_cache = name.is_none() && reference.watched.contains(&resource);
+        let trial = trials.entry((!is_of_cache).then(|| (resource.clone(), name.clone())));
+        let trial = trial.or_insert_with(|| vec![fault(ApiKind::Kill, ApiTarget::Write(1))]);
+        trial.push(fault(ApiKind::FailedRead, ApiTarget::Reads { resource, name }));
+    }
+    trials.into_values().take(MAX_WRITES).collect()
+}
+
+/// The resource of a get or a list, and the name of a get.
+fn read_of(entry: &Entry) -> Option<(String, Option<String>)> {
+    let request = &entry.request;
+    let name = Some(request.name.clone()).filter(|name| !name.is_empty());
+    matches!(&*request.verb, "get" | "list").then(|| (resource_of(request), name))
+}
+
 fn places(reference: &Trace) -> Vec<ApiFault> {
     let stored = || reference.entries.iter().filter(|entry| entry.is_stored_write());
     let changed = BTreeSet::from_iter(stored().map(|entry| (resource_of(&entry.request), entry.step)));
@@ -154,15 +189,9 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
             }
         }
         let mut read = BTreeSet::new();
-        for entry in reference
-            .entries
-            .iter()
-            .filter(|entry| entry.step == step && entry.is_of_operator)
-        {
-            let request = &entry.request;
-            let resource = resource_of(request);
-            let name = Some(request.name.clone()).filter(|name| !name.is_empty());
-            if matches!(&*request.verb, "get" | "list") && read.insert((resource.clone(), name.clone())) {
+        let of_step = |entry: &&Entry| entry.step == step && entry.is_of_operator;
+        for (resource, name) in reference.entries.iter().filter(of_step).filter_map(read_of) {
+            if read.insert((resource.clone(), name.clone())) {
                 add(&[ApiKind::FailedRead], ApiTarget::Reads { resource, name });
             }
         }
@@ -263,6 +292,31 @@ mod tests {
         for error in ["(503)", "(reset)"] {
             assert!(shown.iter().any(|trial| trial.contains(error)), "{shown:?}");
         }
+    }
+
+    #[test]
+    fn what_an_operator_reads_at_its_start_fails_after_a_kill() {
+        let mut reference = reference();
+        for resource in ["boats", "monitors"] {
+            let request = Request {
+                verb: "list".to_owned(),
+                resource: resource.to_owned(),
+                ..Request::default()
+            };
+            reference.entries.insert(
+                0,
+                Entry {
+                    is_of_operator: true,
+                    request,
+                    ..Entry::default()
+                },
+            );
+        }
+        let trials = Trials::new(7, &[ApiKind::Kill, ApiKind::FailedRead], &reference).take(3);
+        let shown = trials.map(|trial| Vec::from_iter(trial.iter().map(ToString::to_string)).join(", "));
+        let shown = Vec::from_iter(shown);
+        let wanted = "kill at write 1 of step 1, failed-read (500) of monitors in step 1 for 1.0 s";
+        assert!(shown.contains(&wanted.to_owned()), "{shown:?}");
     }
 
     #[test]

@@ -174,14 +174,13 @@ impl OperatorReport {
         const STATE: &str = "each step leads to the same state as without faults";
         const FAULTS: &str = "the faults have an effect";
         // After a failure, most kinds haven't been tried.
-        let counts = self
-            .survived
-            .iter()
-            .filter(|(_, count)| self.failure.is_none() || **count > 0);
-        let counts = counts.map(|(kind, count)| format!("{count} {kind}"));
-        let counts = match Vec::from_iter(counts).join(", ") {
-            none if none.is_empty() => "the first trial has failed".to_owned(),
-            counts => format!("survived: {counts}"),
+        let (met, idle): (Vec<_>, Vec<_>) = self.survived.iter().partition(|(_, count)| **count > 0);
+        let met = Vec::from_iter(met.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
+        let idle = Vec::from_iter(idle.iter().map(|(kind, _)| kind.as_str())).join(", ");
+        let counts = match (met.is_empty(), idle.is_empty() || self.failure.is_some()) {
+            (true, _) => "it has ended with its first failure".to_owned(),
+            (false, true) => format!("survived: {met}"),
+            (false, false) => format!("survived: {met}; found nothing to hit: {idle}"),
         };
         let is_idle = self.failure.is_none() && self.survived.values().all(|count| *count == 0);
         let mut promises = vec![self.promise(STATE, Cause::State, None)];
@@ -241,6 +240,15 @@ impl OperatorReport {
 impl fmt::Display for OperatorReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.promises().iter().try_for_each(|promise| promise.fmt(f))?;
+        if !self.not_compared.is_empty() {
+            writeln!(
+                f,
+                "\nnot compared, because it differs without faults; if it shouldn't, raise --settle:"
+            )?;
+            self.not_compared
+                .iter()
+                .try_for_each(|spot| writeln!(f, "  {spot}"))?;
+        }
         write!(f, "\n{} after {}", self.verdict().word(), shown(self.duration))
     }
 }

@@ -38,7 +38,7 @@ pub enum ApiFaultError {
     Rewind,
     #[error("`error` must be 500, 503 or reset")]
     Error,
-    #[error("`for` must be a duration of up to 30s")]
+    #[error("`for` must be a duration with a unit, up to 30s")]
     Duration,
 }
 

@@ -17,6 +17,8 @@ pub enum PlanError {
     Impossible { kind: Kind, reason: Obstacle },
     #[error("invalid value for rest: {0}")]
     Rest(DurationError),
+    #[error("`rounds` must be at least 1")]
+    NoRound,
     #[error("the scenario has no faults")]
     Empty,
     #[error("the run would take longer than 24 hours")]

@@ -19,12 +19,16 @@ const MAX_DELAY: Duration = Duration::from_secs(10);
 const LOSS_PERCENT: u8 = 10;
 const IOPS: u32 = 20;
 const SHIFT_SECONDS: i32 = 600;
+/// A written scenario tries at most so many equal pods.
+const MAX_ROUNDS: usize = 5;
 const MIN_FAULT_DURATION: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Scenario {
     rest: Option<String>,
+    /// The faults come this often, and each round adds one to their turns.
+    rounds: Option<u8>,
     faults: Vec<Entry>,
 }
 
@@ -77,7 +81,13 @@ impl Plan {
         let rest = rest.unwrap_or(REST_PERIOD);
         let mut round = Vec::new();
         let mut pace = Pace::default();
-        for (number, entry) in (1..).zip(&scenario.faults) {
+        let rounds = scenario.rounds.unwrap_or(1);
+        if rounds == 0 {
+            return Err(PlanError::NoRound);
+        }
+        let entries =
+            (0..rounds).flat_map(|shift| (1..).zip(&scenario.faults).map(move |entry| (shift, entry)));
+        for (shift, (number, entry)) in entries {
             let invalid = |reason| PlanError::Step { number, reason };
             for step in entry.steps(rest, layout).map_err(invalid)? {
                 if round.is_empty() && matches!(step.start, Start::Overlap(_)) {
@@ -85,7 +95,7 @@ impl Plan {
                 }
                 step.check(layout).map_err(EntryError::Step).map_err(invalid)?;
                 pace.add(&step);
-                round.push((step, entry.turn));
+                round.push((step, entry.turn.map(|turn| turn.saturating_add(shift.into()))));
             }
         }
         if round.is_empty() {
@@ -109,16 +119,22 @@ impl Plan {
         })
     }
 
-    /// Writes the plan as a scenario.
+    /// Writes the plan as a scenario. No label may tell a leader from its peers, and it may be another pod the
+    /// next time. So the scenario has a round for each pod that a target had to choose from.
     pub fn scenario(&self) -> String {
         let lines = self
             .steps
             .iter()
             .map(|step| format!("- {{{}}}\n", keys(step).join(", ")));
         let rest = (self.tail != TAIL).then(|| format!("rest: {}\n", written(self.tail)));
+        let peers = self.steps.iter().map(|step| step.peers.min(MAX_ROUNDS)).max();
+        let rounds = peers
+            .filter(|peers| *peers > 1)
+            .map(|peers| format!("rounds: {peers}\n"));
         format!(
-            "{}faults:\n{}",
+            "{}{}faults:\n{}",
             rest.unwrap_or_default(),
+            rounds.unwrap_or_default(),
             lines.collect::<String>()
         )
     }
@@ -206,6 +222,7 @@ impl Entry {
             groups,
             turn: 0,
             lasts,
+            peers: 1,
             command: self.command.clone(),
         };
         Ok(targets.into_iter().map(step).collect())
@@ -358,6 +375,22 @@ faults:
             let written = read(&text, None).unwrap().keeping(&[0]).scenario();
             assert_eq!(read(&written, None).unwrap().tail.as_secs(), seconds);
         }
+    }
+
+    #[test]
+    fn a_written_scenario_has_a_round_for_each_of_the_equal_pods() {
+        let mut plan = read(
+            "faults: [{fault: cut, target: 'pod:app=db', turn: 1, for: 1s}]",
+            None,
+        )
+        .unwrap();
+        plan.steps[0].peers = 3;
+        let again = read(&plan.scenario(), None).unwrap();
+        assert_eq!(
+            Vec::from_iter(again.steps.iter().map(|step| step.turn)),
+            [1, 2, 3]
+        );
+        assert!(read("{rounds: 0, faults: [{fault: cut, target: node, for: 1s}]}", None).is_err());
     }
 
     #[test]

@@ -118,6 +118,7 @@ impl Kind {
             groups: vec![vec![target.clone()]],
             turn: 0,
             lasts: Duration::ZERO,
+            peers: 1,
             command: None,
         };
         step.check(layout)
@@ -204,7 +205,7 @@ impl Plan {
     }
 }
 
-fn takes_node_away(step: &Step) -> bool {
+pub(super) fn takes_node_away(step: &Step) -> bool {
     let is_node = |target: &Target| {
         matches!(
             target,
@@ -366,6 +367,7 @@ impl<'a> Dealer<'a> {
             groups: vec![vec![Target::Machine(self.layout.name(machine).to_owned())]],
             turn: 0,
             lasts: Duration::ZERO,
+            peers: 1,
             command: None,
         };
         in_turn(&machines, first).map(restart).collect()
@@ -397,6 +399,7 @@ impl<'a> Dealer<'a> {
             groups: vec![vec![target]],
             turn,
             lasts: within(random, &self.tempo.lasts),
+            peers: 1,
             command: None,
         }
     }

@@ -146,33 +146,26 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
                 .iter()
                 .filter(|other| other.settled == incident.settled),
         );
-        let since = if incident.settled.is_some() {
-            first.period.from
-        } else {
-            together[0].at
-        };
         violations.push(Violation {
             evidence: evidence(
                 record,
                 series,
                 Period {
-                    from: since,
+                    from: first.period.from,
                     to: last.period.to,
                 },
             ),
             ..Violation::new(&what, "after", &together)
         });
     }
-    let detail = if violations.is_empty() {
-        "no attempt fails afterwards"
-    } else {
-        "attempts still fail"
+    let name = format!("{} recovers from every fault", series.name);
+    let is_open = !record.stays_broken && record.incidents.last().is_some_and(|last| last.settled.is_none());
+    let detail = match violations.is_empty() {
+        true if is_open => return Promise::unchecked(&name, "the run ended before the recovery"),
+        true => "no attempt fails afterwards",
+        false => "attempts fail afterwards",
     };
-    Promise::checked(
-        &format!("{} recovers from every fault", series.name),
-        detail.to_owned(),
-        violations,
-    )
+    Promise::checked(&name, detail.to_owned(), violations)
 }
 
 pub(super) fn never_fails(record: &Record, series: &Series) -> Promise {
@@ -270,7 +263,17 @@ pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<
         .iter()
         .take(MAX_ERRORS)
         .map(|(error, count)| format!("{count} times: {error}"));
-    errors.chain(circumstances(record, period)).collect()
+    // The cause may lie well before the first error.
+    let is_open =
+        |fault: &&Incident| fault.at <= period.from && fault.settled.is_none_or(|at| period.from < at);
+    let from = record
+        .incidents
+        .iter()
+        .rfind(is_open)
+        .map_or(period.from, |fault| fault.at);
+    errors
+        .chain(circumstances(record, Period { from, ..period }))
+        .collect()
 }
 
 fn circumstances(record: &Record, period: Period) -> Vec<String> {

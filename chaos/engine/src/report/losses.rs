@@ -49,7 +49,7 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
         let what = format!("{} attempts failed, from {}", lost.len(), clock(first));
         let from = first.min(period.from);
         let mut evidence = evidence(record, series, Period { from, ..period });
-        evidence.extend(follows_deletion(record, to).then(|| HASTY.to_owned()));
+        evidence.extend(advice(record, period.from, to));
         Some(Violation {
             evidence,
             ..Violation::new(&what, "during", &Vec::from_iter(*faults))
@@ -65,16 +65,25 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
     (!orderly.is_empty()).then(|| Promise::checked(&name, detail, violations))
 }
 
-/// Whether a pod was deleted at about this time, while another one of its workload was ready.
-fn follows_deletion(record: &Record, time: Duration) -> bool {
-    let lives = || record.roster.lives();
-    lives().any(|life| {
-        let Some(at) = life.deleted_at().filter(|at| at.abs_diff(time) <= HASTE) else {
-            return false;
-        };
-        let mut others = lives().filter(|other| other.pod.workload == life.pod.workload);
-        others.any(|other| other.state(at).is_some_and(|state| state.phase == Phase::Ready))
-    })
+/// Names the likely cause of a failure at `time`, in an orderly fault that has begun at `begun`.
+fn advice(record: &Record, begun: Duration, time: Duration) -> Option<String> {
+    let lives = || record.roster.lives().filter(|life| !life.pod.is_of_system());
+    let deletions = lives().filter_map(|life| Some((&life.pod.workload, life.deleted_at()?)));
+    let deletions = Vec::from_iter(deletions.filter(|(_, at)| (begun..=time + HASTE).contains(at)));
+    let is_empty = |(workload, at): &&(&String, Duration)| {
+        let mut pods = lives().filter(|life| life.pod.workload == **workload);
+        !pods.any(|life| {
+            life.state(time.max(*at))
+                .is_some_and(|state| state.phase == Phase::Ready)
+        })
+    };
+    if let Some((workload, _)) = deletions.iter().find(is_empty) {
+        return Some(format!(
+            "{workload} had no ready pod left. It needs replicas, and a PodDisruptionBudget and an update strategy that keep one."
+        ));
+    }
+    let is_hasty = deletions.iter().any(|(_, at)| at.abs_diff(time) <= HASTE);
+    is_hasty.then(|| HASTY.to_owned())
 }
 
 /// While a fault lasts, attempts may fail only until it can have been detected.
@@ -124,20 +133,16 @@ pub(super) fn end_after_detection(
                 shown(limit)
             );
             violations.push(Violation {
-                evidence: evidence(
-                    record,
-                    series,
-                    Period {
-                        from: incident.at,
-                        ..period
-                    },
-                ),
+                evidence: evidence(record, series, period),
                 ..Violation::new(&what, "during", &[incident])
             });
         }
     }
     let name = format!("{} stops failing once a fault is detected", series.name);
-    let detail = format!("{judged} of the faults outlasted their detection");
+    let detail = format!(
+        "it went on failing in {} of the {judged} faults that lasted long enough",
+        violations.len()
+    );
     (judged > 0).then(|| Promise::checked(&name, detail, violations))
 }
 

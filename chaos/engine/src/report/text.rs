@@ -16,7 +16,7 @@ pub const COLUMNS: [&str; 10] = [
     "write gap",
     "outage",
     "successes",
-    "recovery",
+    "cluster healthy",
     "machines",
 ];
 

@@ -43,6 +43,8 @@ pub struct Bench<'a> {
     deleted: RefCell<Vec<String>>,
     /// The last trial may have left the operator broken.
     pub has_failed: Cell<bool>,
+    /// The longest time without a change after which a step without faults has still gone on.
+    pub longest_pause: Cell<Duration>,
 }
 
 impl<'a> Bench<'a> {
@@ -65,6 +67,7 @@ impl<'a> Bench<'a> {
             namespace: RefCell::default(),
             deleted: RefCell::default(),
             has_failed: Cell::default(),
+            longest_pause: Cell::default(),
         }
     }
 

@@ -44,11 +44,11 @@ struct Trial<'a> {
     undecided: RefCell<Option<String>>,
 }
 
-/// Runs a trial without faults. `states` gets the state after each step, once that hasn't changed for `times`
-/// the time of `--settle`, and the time until its last change.
+/// Runs a trial without faults. `states` gets the state after each step, once that hasn't changed for at least
+/// `quiet`, and the time until its last change.
 pub async fn reference(
     bench: &Bench<'_>,
-    times: u32,
+    quiet: Duration,
     states: &mut Vec<(Rc<State>, Duration)>,
 ) -> anyhow::Result<Outcome> {
     let trial = Trial::new(bench, &[]);
@@ -56,7 +56,7 @@ pub async fn reference(
         for (number, command) in (1..).zip(&bench.options.steps) {
             let ran = bench.step(command).await?;
             ran.map_err(|error| anyhow!("step {number} fails without any fault: {error}"))?;
-            states.push(trial.await_rest(number, bench.options.settle * times).await?);
+            states.push(trial.await_rest(number, quiet).await?);
             trial.conclude().await?;
         }
         Ok(())
@@ -109,11 +109,23 @@ impl<'a> Trial<'a> {
     }
 
     /// Waits until the state hasn't changed for `quiet`, and the cluster has finished its part.
+    /// The wait grows with the pauses that are seen, because a slow operator or a busy machine would otherwise
+    /// leave a half-finished state as the expected one. A field that ticks ends that after `--max-recovery`.
     async fn await_rest(&self, step: usize, quiet: Duration) -> Result<(Rc<State>, Duration), Stop> {
         let bench = self.bench;
         let began = Instant::now();
         let mut state = bench.state().await?;
         let mut since = began;
+        let mut longest_pause = bench.longest_pause.get();
+        let (mut paused, mut was_unfinished) = (Duration::ZERO, false);
+        let operator_writes = || {
+            let director = bench.session.director.borrow();
+            let entries = director.trace().entries.iter();
+            entries
+                .filter(|entry| entry.is_of_operator && entry.is_stored_write())
+                .count()
+        };
+        let mut writes = operator_writes();
         loop {
             sleep(POLL_INTERVAL).await;
             self.check_crash()?;
@@ -130,9 +142,30 @@ impl<'a> Trial<'a> {
                     &state,
                     &next,
                 )?;
+                // The time in which pods start or end is the cluster's.
+                let pause = if was_unfinished {
+                    Duration::ZERO
+                } else {
+                    since.elapsed()
+                };
+                paused += pause;
+                if std::mem::replace(&mut writes, operator_writes()) < writes {
+                    longest_pause = longest_pause.max(pause);
+                }
                 (state, since) = (next, Instant::now());
             }
+            was_unfinished = unfinished.is_some();
+            let ticks = paused > bench.options.max_recovery;
+            let learned = if ticks {
+                Duration::ZERO
+            } else {
+                quiet.max(longest_pause * 2)
+            };
+            let quiet = learned.max(bench.options.settle * 2);
             if since.elapsed() >= quiet && (unfinished.is_none() || began.elapsed() >= STEP_TIMEOUT) {
+                if !ticks {
+                    bench.longest_pause.set(longest_pause);
+                }
                 if let Some(object) = unfinished {
                     let (resource, name) = (object.resource, object.name);
                     say(&format!(
@@ -249,10 +282,11 @@ impl<'a> Trial<'a> {
             }
             // What goes wrong later still shows in the next step.
             // A repeated write comes only after a backoff.
+            let settle = options.settle.max(self.bench.longest_pause.get());
             let hold = if is_last || has_doubt {
-                options.settle * 2
+                settle * 2
             } else {
-                options.settle / 2
+                settle / 2
             };
             if unsettled.elapsed() >= hold {
                 return Ok(());
@@ -265,7 +299,8 @@ impl<'a> Trial<'a> {
     }
 
     fn check_crash(&self) -> Result<(), Stop> {
-        let crash = self.bench.take_crash();
+        let may_exit = self.bench.session.director.borrow().has_hindered_start();
+        let crash = self.bench.take_crash().filter(|_| !may_exit);
         let error = crash.map(|crash| format!("the operator has crashed ({crash})"));
         error.map_or(Ok(()), |error| {
             Err(Stop::Failed(Cause::Crash, Some(error), Vec::new()))

@@ -11,6 +11,8 @@ use trireme_host::command::run_with_input;
 pub(super) const DELAY: &str = "delay";
 /// Marks a packet that has been delayed.
 const DELAYED: u32 = 0x7472;
+/// The ID of the DNS query that a node's agent sends from its pods. It is no query of the application.
+const AGENT_QUERY: u16 = 0x7472;
 
 /// The address ranges of the cluster, in CIDR notation.
 #[derive(Clone, Default)]
@@ -97,7 +99,10 @@ fn chains(effect: PodEffect, ranges: &Ranges) -> String {
         PodEffect::Dns => chain(
             "incoming",
             "input",
-            "iifname != lo meta l4proto { tcp, udp } th sport 53 counter name met drop",
+            &format!(
+                "udp sport 53 @th,64,16 {AGENT_QUERY} accept\n\
+                 iifname != lo meta l4proto {{ tcp, udp }} th sport 53 counter name met drop"
+            ),
         ),
         PodEffect::Delay(_) => {
             let divert = format!("meta mark != {DELAYED} counter name met fwd to \"{PORT}\"");

@@ -96,7 +96,7 @@ pub fn plan(options: &Run, layout: &Layout, timings: Timings) -> anyhow::Result<
     flags.extend(options.no_overlap.then_some(" --no-overlap"));
     let plan = Plan::from_seed(&draw, layout)?;
     let eviction = timings.eviction();
-    if eviction > draw.tempo.lasts.end && plan.steps.iter().all(|step| step.lasts < eviction) {
+    if eviction > draw.tempo.lasts.end && plan.returns_nodes_within(eviction) {
         say(&format!(
             "no fault of this run outlasts the {} s after which a lost node's pods are replaced",
             eviction.as_secs()

@@ -26,13 +26,13 @@ pub async fn reduce(
     let broken = failed.gravest();
     let options = test.options;
     let mut fails = async |kept: &[usize]| {
-        let fewer = plan.keeping(kept);
+        let scenario = plan.keeping(kept).scenario();
         for run in 1..=CONFIRMATIONS {
             let size = kept.len();
             say(&format!(
                 "\nshrinking: trying {size} of {count} faults, run {run} of {CONFIRMATIONS}"
             ));
-            let report = repeat(test, open, &fewer, interrupts).await?;
+            let report = repeat(test, open, &scenario, interrupts).await?;
             if !report.broken().iter().any(|promise| broken.contains(promise)) {
                 return Ok(false);
             }
@@ -40,7 +40,7 @@ pub async fn reduce(
         reports::save_scenario(
             &options.report,
             SHRUNK_SCENARIO,
-            &fewer.scenario(),
+            &scenario,
             options.scenario.as_deref(),
         );
         anyhow::Ok(true)
@@ -64,7 +64,7 @@ pub async fn reduce(
 async fn repeat(
     test: &Test<'_>,
     open: Open<'_>,
-    plan: &Plan,
+    scenario: &str,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Report> {
     if let Some(command) = &test.options.reset {
@@ -76,11 +76,12 @@ async fn repeat(
         }
     }
     let cluster = open()?;
+    let plan = Plan::from_scenario(scenario.as_bytes(), None, &cluster.inventory().layout)?;
     let source = "shrinking".to_owned();
     let executed = execute(
         test,
         &*cluster,
-        plan,
+        &plan,
         source,
         interrupts,
         test.options.max_recovery,

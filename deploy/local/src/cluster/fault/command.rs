@@ -159,6 +159,10 @@ async fn drain_nodes(cluster: &Cluster, machines: &[String]) -> anyhow::Result<(
         drain::cordon(&client, node).await?;
     }
     for node in &nodes {
+        println!(
+            "evicting the pods of {node}, for up to {} s",
+            START_TIMEOUT.as_secs()
+        );
         let emptied = api::wait_for(START_TIMEOUT, || async {
             let drain::Progress { left, refused, .. } = drain::evict_pods(&client, node).await?;
             if left == 0 {

@@ -91,10 +91,17 @@ pub async fn examine(cluster: &Cluster) -> Report {
     } else {
         State::Unhealthy
     };
+    let mut faults = fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]);
+    if let (Some(_), Ok(()), Ok(client)) = (&overview, &api, cluster.client()) {
+        match chaos_runner::drain::drained(&client).await {
+            Ok(nodes) => faults.extend(nodes.iter().map(|node| format!("{node} is drained"))),
+            Err(error) => eprintln!("warning: a node may be drained: {}", explain(&error)),
+        }
+    }
     Report {
         state,
         components,
-        faults: fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]),
+        faults,
         ..Report::new(&profile.name, &crate::sandbox::api_address(profile), overview)
     }
 }
