@@ -265,7 +265,15 @@ impl Record {
         let suspects = Vec::from_iter(suspects.map(|(_, pods)| pods));
         for (incident, (step, chosen)) in self.incidents.iter().zip(&self.steps) {
             if incident.without_effect.is_none() {
-                let role = by_role(step, chosen.as_deref(), incident, &self.roster, &suspects);
+                let node = incident.victims.iter().flatten().next().map(String::as_str);
+                let role = by_role(
+                    step,
+                    chosen.as_deref(),
+                    node,
+                    incident.at,
+                    &self.roster,
+                    &suspects,
+                );
                 let step = role
                     .filter(|_| !broken.is_empty())
                     .unwrap_or_else(|| step.clone());

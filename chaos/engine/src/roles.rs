@@ -1,11 +1,11 @@
 //! Names the victim of a fault by its role. Pods move and are renamed, so a machine or a position in a list
 //! wouldn't hit the same in a repetition.
 
-use crate::journal::Incident;
 use crate::plan::Step;
 use crate::pods::{Choice, Pods};
 use crate::roster::{Labels, PodIdentity, PodState, Roster};
 use crate::target::Target;
+use std::time::Duration;
 
 /// These labels change with a pod's version, or only repeat its name.
 const VOLATILE_LABELS: [&str; 9] = [
@@ -40,15 +40,17 @@ impl Backends {
 
 /// Returns a step that hits the role which `step` has hit, if a pod's labels tell one.
 ///
-/// `chosen` is the pod that the step's target has taken. `suspects` are the pods whose promises were broken.
+/// `chosen` is the pod that the step's target has taken at the time `at`, and `node` its first victim.
+/// `suspects` are the pods whose promises were broken.
 pub(crate) fn by_role(
     step: &Step,
     chosen: Option<&str>,
-    incident: &Incident,
+    node: Option<&str>,
+    at: Duration,
     roster: &Roster,
     suspects: &[&Backends],
 ) -> Option<Step> {
-    let running = roster.running(incident.at);
+    let running = roster.running(at);
     let named = || {
         running
             .iter()
@@ -59,8 +61,7 @@ pub(crate) fn by_role(
         [Target::Pods(_)] => (named()?, Target::Pods, true),
         [Target::NodeOf(_)] => (named()?, Target::NodeOf, true),
         [Target::Machine(_)] if step.pattern.is_none() => {
-            let node = incident.victims.first()?.first()?;
-            (most_exposed(node, &running, suspects)?, Target::NodeOf, false)
+            (most_exposed(node?, &running, suspects)?, Target::NodeOf, false)
         }
         _ => return None,
     };
@@ -131,7 +132,8 @@ fn selects(selector: &Labels, state: &PodState) -> bool {
 mod tests {
     use super::{Backends, by_role};
     use crate::roster::{Phase, Roster};
-    use crate::{Incident, Layout, Plan};
+    use crate::{Layout, Plan};
+    use std::time::Duration;
 
     /// Returns the role of a kill of the first node, or of the pod `chosen`. Each pod is a name, a node and labels.
     fn role(target: &str, chosen: Option<&str>, pods: &[(&str, u8, &str)], suspect: &str) -> Option<String> {
@@ -144,9 +146,9 @@ mod tests {
             // What a pod has become after the fault doesn't count.
             roster.sketch(6, name, Phase::Ready, "elsewhere", "role=replica");
         }
-        let incident = Incident::kill(&layout, 1, 3, 5..10);
+        let (node, at) = (Some("blue-node-1"), Duration::from_secs(5));
         let suspect = Backends::Workload(suspect.to_owned());
-        let step = by_role(&plan.steps[0], chosen, &incident, &roster, &[&suspect])?;
+        let step = by_role(&plan.steps[0], chosen, node, at, &roster, &[&suspect])?;
         Some(format!("{} {}", step.target(), step.turn))
     }
 
