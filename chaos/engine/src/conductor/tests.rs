@@ -100,7 +100,7 @@ async fn faults_follow_the_leader_and_wait_for_recovery() {
     fake.recovers_at = Duration::from_secs(40);
     assert_eq!(fake.run(1000).await, Ok(Ending::Finished));
     let calls = "5 begin Kill(0), 7 begin Pause(1), 10 end Pause(1), 15 end Kill(0), \
-                 40 begin Kill(3), 41 end Kill(3), 46 heal";
+                 40 begin Kill(3), 41 end Kill(3), 71 heal";
     assert_eq!(fake.calls.borrow().join(", "), calls);
     let record = fake.journal.record();
     assert_eq!(

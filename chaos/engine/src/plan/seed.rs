@@ -526,6 +526,7 @@ mod tests {
         for seed in 0..50 {
             let mut draw = draw(seed, 20);
             draw.targets = vec!["pod:app=db".parse().unwrap()];
+            draw.kinds = vec![Kind::Kill, Kind::Pause, Kind::Partition];
             let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
             let partitions = steps.iter().filter(|step| step.fault == Fault::Partition);
             let pods = BTreeSet::from_iter(partitions.take(3).map(|step| step.turn % 3));

@@ -13,11 +13,12 @@ const KEPT: Durability = Durability::Checked {
 /// Builds the record of a 30-second run. A server is down from second 2 to 10, and a node from 15 to 25.
 fn record(writes: &str, probes: &str) -> Record {
     let layout = Layout::stacked(3);
+    let last = Incident {
+        settled: Some(Duration::from_secs(27)),
+        ..Incident::kill(&layout, 2, 4, 15..25)
+    };
     Record {
-        incidents: vec![
-            Incident::kill(&layout, 1, 0, 2..10),
-            Incident::kill(&layout, 2, 4, 15..25),
-        ],
+        incidents: vec![Incident::kill(&layout, 1, 0, 2..10), last],
         series: vec![
             Series::sketch(Source::Writes, writes),
             Series::sketch(Source::Application, probes),
@@ -163,7 +164,10 @@ fn a_lost_write_and_a_cluster_that_stays_ill_fail() {
 fn what_was_not_checked_does_not_pass() {
     let mut skipped = record(WELL, WELL);
     skipped.skipped.push((3, "no leader".to_owned()));
+    let mut unsettled = record(WELL, WELL);
+    unsettled.incidents[1].settled = None;
     for report in [
+        evaluate(unsettled, &KEPT, None),
         evaluate(
             record(WELL, WELL),
             &Durability::Unchecked("no answer".to_owned()),
