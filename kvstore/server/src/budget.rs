@@ -12,6 +12,14 @@
 //! | less than 1/4 of the reserve | the leader's entries |
 //!
 //! Reads, deletions and compactions are never refused.
+//!
+//! Below the margin, leases and updates of values up to 4 KiB go on. Updates of larger values that add at
+//! most 4 KiB are rationed, and so are new keys up to 4 KiB with a lease. `Status` reports the budget as
+//! `dbSizeQuota`. One full member of three falls behind when its reserve runs out, and the others go on.
+//!
+//! The reserve holds an eighth of the disk, at most 64 MiB. Once it is used up, the member needs a few free
+//! MiB to start. It doesn't help on a file system that can't preallocate, or if root has used up the blocks
+//! that ext4 keeps for it and the member runs as another user.
 
 use kvstore_core::{Demand, MemberId};
 use kvstore_storage::DiskSpace;

@@ -1,4 +1,13 @@
 //! What it means that a member is stalled, and when the others can do without it.
+//!
+//! A member is stalled if work waits and hasn't moved for 3 s, or for twice `--election-timeout` if that is
+//! longer. It reports that in its log, in `Status`, at `/health` and `/readyz`, and with the gauge
+//! `trireme_store_stalled`, whose label `work` is `sync`, `apply` or `replication`. `/livez` still passes.
+//! Lost large packets take about 6 s to find out. If the disk's reads hang too, the member may name no cause.
+//!
+//! If the others do better and are a quorum, it refuses its clients, ends their watches and stays out of
+//! elections. If they are no quorum, it only refuses its clients, and only if one of them has newer data. If
+//! all are equally slow, hung or full, nothing changes.
 
 use crate::election::Voters;
 use kvstore_core::MemberId;

@@ -3,6 +3,9 @@
 //! Both ends of a link see its losses. They are this member's if it has no quorum without lossy links, and
 //! the member at the other end has a steady one. So nothing moves if all links are equally bad.
 //! The member still votes and serves its clients, and it leads if no other does.
+//!
+//! Members probe each other once a second. A link is lossy if 4 of the last 20 responses were late, with
+//! quick ones between them. Delays don't count while the member lacks CPU time or sends much data.
 
 use crate::consensus::{Consensus, Inspection};
 use crate::election::{PROBE_INTERVAL, Quality, Voters};
