@@ -48,11 +48,29 @@ pub enum AnyCommand {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
-    /// Bootstrap a new cluster, with this machine as its first server
+    /// Bootstrap a new cluster, with this machine as its first server.
+    ///
+    /// On a machine that is set up, it applies the flags that differ, and ignores the settings of a cluster
+    /// file. `--endpoint` adds to the list. Without systemd, stop the running command first. It prints new
+    /// tokens each time, unless it has a cluster file and the cluster has a token.
+    ///
+    /// With a cluster file, it runs only on the first server. It refuses if another machine of the file runs,
+    /// the file's bucket has a cluster, or the file has `metadata.uid`.
     Init(Init),
     /// Join this machine to a cluster as a node, a server or a store member
     Join(Join),
-    /// Remove this machine from its cluster, and delete the cluster's data on it
+    /// Remove this machine from its cluster, and delete the cluster's data on it.
+    ///
+    /// It removes a server's store member and Node. On every machine, it removes the units, pods, mounts,
+    /// network rules, pod logs, keys and data. Containers get SIGTERM and 30 s to stop. The kernel's settings
+    /// for forwarding and connection tracking stay until the next boot. If it is interrupted, run it again.
+    ///
+    /// It keeps and lists other files: those with names that Trireme doesn't use, those that were there
+    /// before `init` or `join`, what a restore has set aside, and a `--history-directory`. It also keeps what
+    /// is behind a link or a mount inside its directories, except for the store's Raft log.
+    ///
+    /// `--force` is also needed if the machine's own container runtime doesn't respond, or its configuration
+    /// is missing or damaged.
     Leave(Leave),
     /// Manage join tokens
     #[command(subcommand)]

@@ -13,7 +13,20 @@ use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Apply a cluster file with a rolling restart; a machine that fails to start rolls back
+    /// Apply a cluster file with a rolling restart; a machine that fails to start rolls back.
+    ///
+    /// A machine's own keys replace those of `nodes`; only `node-labels` add to them. Pairs such as
+    /// `node-labels` and `eviction-hard` can be maps. The release and the add-ons follow the settings.
+    ///
+    /// Without a terminal, `--yes` is needed to remove what security, clients or pods depend on, such as
+    /// `hardened`, `virtual-ip`, an add-on, a bucket or old backups. The check refuses implausible values,
+    /// and risks such as `max-pods` below a node's pods. Values that the cluster already has pass. With
+    /// `--force`, machines still refuse what would harm them. A file with another `uid` or `name`, or with no
+    /// machine of this cluster, is refused until its `uid` is this cluster's id.
+    ///
+    /// Keys that describe a machine are ignored: `address`, `external-address`, `region`, `zone`,
+    /// `provider-id`, `no-node`, the directories, the container runtime, `memory-budget`, and the store's
+    /// address and timers. `--export` lacks the flags that a node got only from `init` or `join`.
     Apply(Apply),
     /// List, renew, revoke or rotate certificates, or create the PKI of a cluster that runs without `init`
     Keys(Keys),
@@ -22,13 +35,39 @@ pub enum Command {
     /// Back up a cluster with its keys, or restore it
     #[command(subcommand)]
     Backup(Backup),
-    /// Restore a backup: make this machine the first server of the cluster; others join it
+    /// Restore a backup: make this machine the first server of the cluster; others join it.
+    ///
+    /// Nothing changes until the backup's store has been rebuilt and decrypted. The command refuses if it
+    /// finds that the original cluster would go on working. A store that was on separate machines is restored
+    /// on this server. An upgrade that `trireme apply` had begun doesn't continue.
+    ///
+    /// In a copy, the PVs of other provisioners get the policy `Retain`, so no driver deletes the original's
+    /// disks. On a machine that has the original's volumes, a copy needs `--no-node`. To run its workloads on
+    /// a tainted server, remove the taint `node-role.kubernetes.io/control-plane`.
     Restore(Box<Restore>),
-    /// Migrate from kubeadm: make this machine the first server, with the cluster's etcd data and PKI
+    /// Migrate from kubeadm: make this machine the first server, with the cluster's etcd data and PKI.
+    ///
+    /// The command refuses while etcd has another member, or an external etcd has another API server. It also
+    /// refuses a pod range that contains the server's address. This machine's manifests give the settings of
+    /// all servers. Files that their flags name, such as an audit policy, are used where they are. Other
+    /// static pods, such as kube-vip, keep running. A new pod on a machine that has joined may take 90 s to
+    /// start.
+    ///
+    /// With a snapshot, no manifest is moved, so stop all API servers before you take it.
     Import(Box<Import>),
-    /// Export the cluster as an etcd snapshot for kube-apiserver, or migrate back to kubeadm
+    /// Export the cluster as an etcd snapshot for kube-apiserver, or migrate back to kubeadm.
+    ///
+    /// `--to-kubeadm` refuses if the store has another member, the machine has an agent, or kube-apiserver
+    /// has another CA, signing key or encryption configuration. It sets etcd's old data aside as
+    /// `member.before-TIME`, and runs `kubeadm certs renew all` if a certificate expires within 30 days.
+    ///
+    /// After an export, remove the finalizer `trireme.io/folder` to delete a PV of the default storage class.
     Export(Export),
-    /// Upgrade this machine, or a whole local cluster, to another version
+    /// Upgrade this machine, or a whole local cluster, to another version.
+    ///
+    /// If you run it on all machines at once, servers take turns, and one node tries the release before the
+    /// others. A machine that is down doesn't wait. The previous binary is kept as `trireme.previous`. If
+    /// nothing runs and there is no systemd unit, the binary that runs the command is replaced.
     Upgrade(Upgrade),
 }
 
@@ -122,11 +161,27 @@ pub struct MakeKeys {
 pub enum Backup {
     /// Back up now
     Save(Save),
-    /// Set when and where the cluster is backed up; omitted flags return to their defaults
+    /// Set when and where the cluster is backed up; omitted flags return to their defaults.
+    ///
+    /// The files are read once, and stored for all servers. With `--s3`, add `--folder` to keep backups on
+    /// the servers too. A recovery gives the cluster a new store, and `--keep` doesn't delete the former
+    /// store's objects. To reuse a prefix for another cluster, delete all of its objects.
+    ///
+    /// The bucket's credentials are the first of these: the profile `default` in `--s3-credentials-file`;
+    /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; a web identity in `AWS_WEB_IDENTITY_TOKEN_FILE` and
+    /// `AWS_ROLE_ARN`; a container's role in `AWS_CONTAINER_CREDENTIALS_RELATIVE_URI` or
+    /// `AWS_CONTAINER_CREDENTIALS_FULL_URI`; the instance's role, for Amazon S3 or with
+    /// `AWS_EC2_METADATA_SERVICE_ENDPOINT`.
+    ///
+    /// Every server needs the role, and all must run the same release. Roles are tested only against mocks.
+    /// To renew a key, set the schedule again. Or rewrite the file on any server: the cluster takes the new
+    /// key if its own has a session token, or has stopped working.
     Schedule(Box<Schedule>),
     /// List backups, with their clusters and the times that they restore
     List(Box<ListBackups>),
-    /// Check that a backup restores: rebuild its store and decrypt every value, without changing anything
+    /// Check that a backup restores: rebuild its store and decrypt every value, without changing anything.
+    ///
+    /// The store is rebuilt in `/var/tmp` or `$TMPDIR`. In a folder or a bucket, the newest state is checked.
     Verify(Box<Verify>),
     /// Reveal the passphrase of scheduled backups
     Key(Key),
