@@ -11,7 +11,19 @@ pub enum Command {
     Why(why::Why),
     /// List who changed what, or show one change
     History(history::History),
-    /// Restore a changed or deleted object or namespace from the history, after a preview
+    /// Restore a changed or deleted object or namespace from the history, after a preview.
+    ///
+    /// An object that changes between the preview and the write is left alone. The writes aren't one
+    /// transaction; if the undo of a deletion is interrupted, repeat it.
+    ///
+    /// Objects that have a controller are left to it, except for PVCs and Secrets. Pods and Jobs that had
+    /// ended return only if you name them. So do roles, bindings and tokens that were deleted twice. What the
+    /// garbage collector deleted with an owner, within an hour, returns too. The custom resources of a CRD
+    /// follow after a second preview. The servers' settings and CAs in `kube-system` are left alone.
+    ///
+    /// A Service gets its cluster IP and node ports again, unless they are taken. A PV without its claim
+    /// returns with the reclaim policy `Retain`. If you may not read PVs, a PVC stays pending until an
+    /// administrator repeats the command. Earlier tokens of a recreated service account stay invalid.
     Undo(undo::Undo),
     /// Open the web console, signed in as the user of the kubeconfig
     Dashboard(dashboard::Dashboard),

@@ -4,6 +4,13 @@
 //! that to its files (`journal`), and searches them for requests (`reader`). The rules and the
 //! format are in [`apiserver_core::history`]. `verbs::past` serves the past of one resource, and
 //! `listing` the changes of all.
+//!
+//! The history also begins again when the resources of the `EncryptionConfiguration` change. A new server has
+//! none from before it joined. Writes during a restart get the time of the last renewal of a leader's Lease.
+//!
+//! A write has no user if it went through an API server of an earlier release or without a history, or if the
+//! store was full. Nor do writes of a status, and those of the control plane and the nodes to pods. Then the
+//! field manager comes from the object's `managedFields`.
 
 mod journal;
 mod listing;

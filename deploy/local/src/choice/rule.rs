@@ -3,6 +3,9 @@
 //! - `--kubeconfig` and `--context` come first, then the profile, `--pki`, and the command's default.
 //! - A cluster that a flag names is never replaced by a default, even if it doesn't exist.
 //! - The user is warned of a flag that loses, and of a default that isn't kubectl's current cluster.
+//!
+//! A command that needs a machine's files fails if the flags name a cluster whose files aren't here. One that
+//! can't act on a local cluster refuses `-p`, and ignores `TRIREME_PROFILE`.
 
 use crate::profile;
 use std::path::{Path, PathBuf};
