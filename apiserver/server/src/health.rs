@@ -1,5 +1,9 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
 //!
+//! `/livez` fails if the store doesn't respond or the caches can't follow it. `/healthz` also fails until the
+//! start-up objects exist, and while the audit log hangs. `/readyz` also fails while the caches for
+//! authorization are filled, while the server stops, and while a stored value is unreadable.
+//!
 //! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their
 //! failures show only at their own paths and in verbose output. Such a check fails on all API servers at
 //! once, so load balancers would otherwise cut off the API that is needed for the repair.

@@ -3,6 +3,10 @@
 //! - Until [`TraceExport::start`] is called, a [`Span`] is empty and costs one atomic load.
 //! - A span belongs to the trace that the request names in its `traceparent` header (W3C Trace Context), and
 //!   requests that are made inside a span carry that header themselves.
+//! - A request's trace has its webhook calls and store transactions. An agent traces a pod's sandbox and the
+//!   starts and stops of its containers.
+//! - With upstream's flags, only requests of a sampled trace are traced, unless a sampling rate is set.
+//! - If the collector can't be reached, spans are dropped and requests go on.
 
 mod export;
 

@@ -1,4 +1,9 @@
 //! Whether another program does the work of a built-in part that is off, and that pods can't do without.
+//!
+//! - DNS is replaced by a Service in `kube-system` with port 53 and a ready endpoint. The result is unknown
+//!   with one in another namespace, or with a DaemonSet in the nodes' network that has port 53.
+//! - The service proxy is replaced by a ready pod of kube-proxy. The result is unknown with a DaemonSet in
+//!   the nodes' network that is privileged or has `NET_ADMIN`, as Cilium is.
 
 use super::service::serves;
 use crate::context::{Context, holds, metadata};

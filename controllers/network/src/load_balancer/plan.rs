@@ -1,4 +1,12 @@
 //! Chooses the addresses of a Service and writes its status.
+//!
+//! - A Service keeps its addresses while none of its nodes is ready, until another node can serve it.
+//! - Servers with the control-plane taint are added only while no other node can serve, except with the
+//!   traffic policy `Local`.
+//! - The first address lists the ports that the Service holds. A Service that adds a port of another one
+//!   loses its addresses until the conflict ends. Events name nothing in other namespaces.
+//! - A Service without our class is left to a controller that has emptied its status twice in 10 minutes.
+//!   It gets addresses again if its type is changed and changed back.
 
 use super::ports::{HOST_PORTS, Port, Taken, describe, held_ports, node_ports, service_ports};
 use super::requests::address_request;

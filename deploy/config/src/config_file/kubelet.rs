@@ -1,4 +1,7 @@
 //! Reads a `KubeletConfiguration` as flags. Each field works, or is refused with a reason.
+//!
+//! An empty field is always accepted, and a duration of `0s` has Trireme's default. The fields of flags that
+//! only `trireme run agent` has, such as `cluster-dns`, belong in `agent.yaml`.
 
 mod catalogue;
 #[cfg(test)]
