@@ -24,16 +24,37 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a local cluster; create it if it doesn't exist
+    /// Start a local cluster; create it if it doesn't exist.
+    ///
+    /// The cluster becomes the current context of `~/.kube/config`, or of the first file of `$KUBECONFIG`.
+    /// With sudo, that applies to your file and to root's. Another cluster's context with the same name is
+    /// renamed to `NAME.replaced-N`.
+    ///
+    /// The topology, regions, disks and node size are fixed at the creation. Only `--region-rtt` can change.
+    /// `--regions` takes two to nine regions. A node has at least 512 MiB and at most what this machine has.
+    /// Its limits apply to its pods, less its reserved resources, but not to its agent and runtime.
+    /// `kubectl top node` shows the CPU use of this whole machine.
+    ///
+    /// `--simulated-nodes 0` removes all simulated nodes. The pods of removed nodes are deleted at once, and
+    /// the other containers of their zone restart. The command gives up if no further node becomes ready for
+    /// three minutes.
     Up(Up),
     /// Start a local cluster; the same as `up`
     Start(Up),
-    /// Stop a local cluster and keep its state
+    /// Stop a local cluster and keep its state.
+    ///
+    /// Pods get their `preStop` hooks and grace periods, for at most a minute. A container that ignores
+    /// SIGTERM delays the command that long. After the next start, pods with `restartPolicy: Never` have
+    /// ended with the reason `Terminated`. Others go on. With `OnFailure`, a running container starts again
+    /// even if it has exited with 0 on SIGTERM.
     Stop(Selected),
     /// Show the state of a cluster; exits with 0 if healthy, 3 if stopped, 4 if unhealthy, 5 if
     /// it doesn't exist
     Status(Status),
-    /// Delete a local cluster with all its data
+    /// Delete a local cluster with all its data.
+    ///
+    /// This includes its snapshots and its kubeconfig context. No hooks of pods run, and no other context is
+    /// selected.
     Delete(Selected),
     /// Show the logs of a local cluster
     Logs(Logs),
@@ -48,7 +69,9 @@ pub enum Command {
     /// Save and restore snapshots of a local cluster, including its volumes and images
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Inject faults into a local cluster, to see how it copes
+    /// Inject faults into a local cluster, to see how it copes.
+    ///
+    /// Only one command at a time changes a cluster, so `heal` can't help a command that is waiting.
     #[command(subcommand)]
     Fault(fault::Command),
     /// Run chaos tests against a local cluster and your application or operator
@@ -283,7 +306,10 @@ pub struct Service {
 #[derive(Debug, Subcommand)]
 pub enum Image {
     /// Load an image archive (OCI layout or `docker save`), or an image of Docker or Podman, into
-    /// all nodes of a cluster
+    /// all nodes of a cluster.
+    ///
+    /// An archive may be compressed with gzip or zstd. If no file has the name, the image comes from Docker
+    /// or Podman. An image replaces an earlier one with the same name.
     Load {
         #[command(flatten)]
         target: Target,
@@ -321,11 +347,17 @@ pub enum Node {
         #[command(flatten)]
         selected: Selected,
     },
-    /// Shut a node or a server down, and keep its state
+    /// Shut a node or a server down, and keep its state.
+    ///
+    /// The cluster treats it as lost, and replaces its pods. `trireme start` and `trireme fault heal` start
+    /// it too.
     Stop(OneNode),
     /// Start a stopped node or server
     Start(OneNode),
-    /// Drain a node or a server, and delete it with its volumes; its pods are replaced on other nodes
+    /// Drain a node or a server, and delete it with its volumes; its pods are replaced on other nodes.
+    ///
+    /// Pods get up to 35 seconds, and disruption budgets are ignored. A server also leaves the store. The
+    /// first server, the last healthy one, and one that the quorum needs can't be deleted.
     #[command(visible_alias = "remove")]
     Delete {
         #[command(flatten)]
@@ -345,9 +377,17 @@ pub struct OneNode {
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// Save the cluster's state; a running cluster stops for that, and starts again
+    /// Save the cluster's state; a running cluster stops for that, and starts again.
+    ///
+    /// The snapshot is a copy in the cluster's directory, which needs GNU `cp`. It has the cluster's keys and
+    /// disks, but no logs, and only this cluster can use it. An existing snapshot is never replaced. An
+    /// interrupted command leaves no snapshot, and may leave the cluster stopped. Saving and restoring are
+    /// refused if a directory of the cluster is a link or a mount of yours.
     Save(OneSnapshot),
-    /// Replace the cluster's state by a snapshot, and start the cluster
+    /// Replace the cluster's state by a snapshot, and start the cluster.
+    ///
+    /// The snapshot is copied first, which needs room. Then the cluster is killed without hooks. If the
+    /// command is interrupted, either nothing has changed, or the next `trireme start` completes it.
     Restore(OneSnapshot),
     /// List the snapshots of a local cluster
     List(Shown),
@@ -365,7 +405,10 @@ pub struct OneSnapshot {
 
 #[derive(Debug, Subcommand)]
 pub enum Profile {
-    /// List the local clusters
+    /// List the local clusters.
+    ///
+    /// Without root, this shows only those of root's clusters that are in your kubeconfig. Their number of
+    /// nodes is `?`, or `null` in JSON, while their API doesn't respond.
     List(Format),
 }
 

@@ -1,4 +1,7 @@
 //! Writes and removes the kubeconfig context of a local cluster.
+//!
+//! The file keeps its owner, mode, links, other entries and comments. A file in JSON or with anchors may lose
+//! its layout, and renamed entries their comments. A server's own `admin.conf` is refused.
 
 use crate::profile;
 use std::path::Path;

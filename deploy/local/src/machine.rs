@@ -6,6 +6,8 @@
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
+//! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
+//!   shared: the host's appears at the cluster's next start, and the node's is lost then.
 
 mod view;
 

@@ -22,11 +22,21 @@ use trireme_machines::cli::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Open a shell on a machine of a local cluster, or run a command there
+    /// Open a shell on a machine of a local cluster, or run a command there.
+    ///
+    /// On a node, `ctr` shows the containers. In a rootless cluster without a container, the shell has no job
+    /// control.
     Ssh(Ssh),
-    /// Copy a file to a node of a local cluster, from a node, or between nodes
+    /// Copy a file to a node of a local cluster, from a node, or between nodes.
+    ///
+    /// A new file gets the mode of the source, and an existing one keeps its own. Outside of a node's own
+    /// directories, the copy also appears on this machine, and outlives the cluster.
     Cp(CopyFile),
-    /// Mount a directory of this machine on all nodes of a local cluster, until Ctrl-C
+    /// Mount a directory of this machine on all nodes of a local cluster, until Ctrl-C.
+    ///
+    /// Running containers keep what they have mounted, and files keep their owners. Meanwhile, this machine
+    /// has an empty directory at the target. A node's own directories, such as `/var/lib/kubelet`, are
+    /// refused as targets.
     Mount(Mount),
     /// Suspend a local cluster's control plane and agents; its pods keep running
     Pause(Selected),

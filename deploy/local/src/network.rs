@@ -13,6 +13,10 @@
 //! - The resolver's sockets have a namespace too, so that faults of the control plane don't reach them.
 //! - To disconnect a node by hand, bring down its port `nN` in the `lan` namespace.
 //!   Bringing down the node's `eth0` would remove its routes.
+//! - Nodes have the addresses 11 to 240, or to 250 without an external store, whose members have 241 to 249.
+//!   Simulators take 232 to 240, and the resolver has 253. With dual-stack, the machines are also in
+//!   `fd00:200:SLOT::/64`.
+//! - If the host's iptables drop forwarded packets, the subnet gets the same rules as pods do.
 
 use crate::machine;
 use crate::profile::{Machine, Profile, Role};

@@ -2,6 +2,10 @@
 //!
 //! They need no privilege. Each user has their own, in `$XDG_STATE_HOME/trireme/simulated`.
 //! Such a cluster hides one of another driver with the same name.
+//!
+//! The process listens on free ports of 127.0.0.1, and the API server keeps its port while that is free. A
+//! larger `-n` restarts the process. Each restart, also for a snapshot, counts as one of every container.
+//! Nodes may report more CPUs and memory than this machine has.
 
 mod lifecycle;
 mod settings;

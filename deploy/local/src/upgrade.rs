@@ -1,5 +1,9 @@
 //! `trireme upgrade`. For a local cluster, it upgrades all machines one by one; otherwise it
 //! upgrades only this machine.
+//!
+//! A local upgrade is refused while a machine hangs or is cut off, while one of the control plane has a cut
+//! link or can't write to its disk, and while the quorum or the API needs one that is down. `--force` starts
+//! such machines from the new binary. Without a topology, a control plane that is down is always started.
 
 use crate::cluster::{Cluster, fault};
 use crate::profile::{self, Machine, Role};

@@ -5,6 +5,9 @@
 //! - Any file of the cache may go at any time, and so may a link that containerd doesn't use.
 //! - No symbolic link in or to the cache is followed, and no mount is entered. They could lead to another
 //!   store's blobs, which have the same names. Hard links can't reach another mount anyway.
+//!
+//! Root's local clusters share one cache. A rootless cluster or a container has its own. To move the cache to
+//! another disk, mount that at `/var/lib/trireme`.
 
 use rustix::fs::OFlags;
 use rustix::io::Errno;

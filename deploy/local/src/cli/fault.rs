@@ -6,15 +6,24 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Kill all processes of machines or pods at once
+    /// Kill all processes of machines or pods at once.
+    ///
+    /// Unlike in a power failure, data that wasn't synced survives. So do the network interfaces of a node's
+    /// pods: after `heal`, their old addresses refuse connections. If the cluster had no quorum to remove
+    /// those endpoints, requests fail for a few seconds.
     Kill(Victims),
     /// Kill the whole control plane at once
     KillAll(Selected),
     /// Stop the components of machines gracefully until `heal`; their pods keep running. Or delete pods
     Restart(Victims),
-    /// Restart the machines of the control plane, one after the other
+    /// Restart the machines of the control plane, one after the other.
+    ///
+    /// This is refused while a machine is down, hangs or is cut off, or while one of the control plane has a
+    /// cut link or can't write to its disk.
     Roll(Selected),
-    /// Make all processes of machines or pods hang
+    /// Make all processes of machines or pods hang.
+    ///
+    /// A node's pod network answers nothing either, as in a frozen virtual machine.
     Pause(Victims),
     /// Disconnect a machine from all others, or two machines from each other
     Cut(Links),

@@ -1,4 +1,6 @@
 //! Stops the machines of a local cluster.
+//!
+//! Servers stop together, so the last status of a pod on a server may not be stored.
 
 use super::forwarder::FORWARDER;
 use super::launch::{BALANCER, MACHINE_STOP_TIMEOUT};

@@ -1,4 +1,8 @@
 //! Starts the process that passes the DNS queries of a cluster's machines to the host's name servers.
+//!
+//! Each query goes to the servers that the host's `/etc/resolv.conf` names at that time, also on its
+//! loopback. So nodes get its split DNS and search domains. While the file is unreadable, the earlier servers
+//! stay. The relay is restarted a second after a crash. `resolver.log` reports both.
 
 use super::START_TIMEOUT;
 use crate::profile::Profile;

@@ -1,4 +1,9 @@
 //! Starts, resizes and removes the machines that run simulated nodes.
+//!
+//! The machine `sim-1` runs the nodes `PROFILE-sim-1-1`, `PROFILE-sim-1-2` and so on. A zone that grows keeps
+//! running, and one that shrinks restarts. A cluster that is created with simulated nodes has the pod CIDR
+//! 10.160.0.0/11, for 8,192 nodes. Load balancers leave these nodes out. A node's `/metrics` has the bytes
+//! that it has received from API servers.
 
 use super::halt::STOP_TIMEOUT;
 use super::{Cluster, START_TIMEOUT};

@@ -2,6 +2,8 @@
 //! kubeconfig, and sees no processes or faults.
 //!
 //! Commands that need more are sent into a sandbox before they get here, or else ask for root.
+//!
+//! Root may have clusters that aren't in the kubeconfig, so `status` for an unknown name exits with 1, not 5.
 
 use super::namespaces::Namespaces;
 use super::report::Report;

@@ -1,4 +1,7 @@
 //! The regions of a local cluster. Packets between machines of different regions are delayed.
+//!
+//! Each direction gets half of the round trip, from a process that needs no netem. So packets wait longer on
+//! a busy host. The host and the balancer are near to all regions.
 
 use crate::profile::Machine;
 use serde::{Deserialize, Serialize};
