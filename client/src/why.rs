@@ -1,4 +1,11 @@
 //! `trireme why`: prints the API server's diagnosis, as the user of the kubeconfig.
+//!
+//! - Only the text output takes a remedy from a log: from the last 5 lines of a crashed container, if the
+//!   user may read them. Other outputs use the termination message alone.
+//! - If the subject has no problem, the worst three of the cluster and the namespace go to standard error.
+//!   They may be unrelated, so they change neither the exit code nor the JSON.
+//! - If the API gives no diagnosis, root on a server or on the host of a local cluster asks the store's
+//!   members and the other API servers directly.
 
 mod nearby;
 mod recent;

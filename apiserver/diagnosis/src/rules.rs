@@ -1,4 +1,57 @@
 //! Chooses the rules for an object. The general ones apply where those of its kind have nothing to say.
+//!
+//! These are the names of all rules, with what they find. The last five are the general ones.
+//!
+//! - `quorum`, `store`, `unreadable`: A write or a read through a member fails; an alarm; a member's disk or
+//!   quota is full; a stored value can't be decoded.
+//! - `leader`, `apiserver`: The scheduler or the controllers have no working leader; an API server is gone.
+//! - `node`, `unreachable`: A node is silent, not ready or under pressure; the API server can't connect to
+//!   it.
+//! - `pod-network`, `name-servers`: A node's probes don't reach the pods of a ready node; its upstream name
+//!   servers fail; its firewall blocks its pods' DNS queries.
+//! - `kubernetes-service`: A node can connect to the Service `kubernetes`, but its pods can't.
+//! - `cordoned`: All nodes are cordoned, apart from servers with the control-plane taint. This is a warning,
+//!   so it doesn't change the exit code of `status` or `doctor`.
+//! - `webhook`, `apiservice`: The last call of a webhook or `APIService` failed, or its Service is missing or
+//!   has no endpoints.
+//! - `authenticator`: The token webhook doesn't review the token `trireme-probe`, or an OIDC issuer doesn't
+//!   serve its keys. This is a warning.
+//! - `certificate`: A certificate of the server expires within 14 days, or one of an Ingress within 2.
+//! - `unschedulable`, `pull`, `start`, `crash`, `oom`, `unready`, `evicted`, `resize`: A pod gets no node,
+//!   image, configuration, volume or room; it exits, or fails a probe. A volume that hides the image or
+//!   obstructs another mount is named with its path.
+//! - `workload`, `rollout`: Quotas, Pod Security or other admission refuse its pods; a rollout is stalled,
+//!   paused, or held by a partition or `OnDelete`.
+//! - `job`, `schedule`, `suspended`, `sidecar`: A Job has failed; a `CronJob` misses its runs; a helper
+//!   container keeps a pod from completing.
+//! - `network-lost`: A ready pod has lost its interface, its address or its routes, and doesn't answer its
+//!   node.
+//! - `endpoints`, `port`, `load-balancer`, `ingress`: A selector, port or class matches nothing; a selector
+//!   matches different programs; pods refuse connections; there is no address; two Ingresses have one route;
+//!   a `Prefix` path has a `*`; an Ingress relies on an annotation of ingress-nginx, but has Traefik's class;
+//!   an `externalName` is a short name.
+//! - `service-name`: A variable or an argument has a name such as `db.shop.svc:5432` or `http://web`, but
+//!   that Service or port doesn't exist, or the pod's `dnsPolicy` can't resolve it.
+//! - `configuration`: A variable isn't expanded; a command has `&&` but no shell; a Secret's value ends with
+//!   a newline; a `subPath` is no key; pods haven't got an edit that kubectl made in the last hour.
+//! - `dns-settings`: The `ConfigMap` `kube-dns` has a mistake; `kube-system` has a `ConfigMap` `coredns` or
+//!   `coredns-custom`, but no `CoreDNS` reads it.
+//! - `dns-off`, `service-proxy-off`: That built-in part is off, and no replacement is known to work.
+//! - `network-policy`: Policies block a whole Service, a client that names it, all egress or DNS; a policy
+//!   selects no pod.
+//! - `claim`, `volume`: The volume of a PVC can't be found, provisioned, attached or reclaimed.
+//! - `orphaned-volume`: A node has a volume's directory without a PV. This is a warning.
+//! - `autoscaler`, `disruption-budget`, `quota`, `budget`: An HPA can't scale; a `PodDisruptionBudget` blocks
+//!   drains; a namespace is over its quota or its budget.
+//! - `forbidden`, `signing-request`: A service account was denied the same thing three times, and still would
+//!   be; a request isn't signed.
+//! - `condition`: A condition such as `Ready` is false, or one such as `Degraded` is true.
+//! - `warning`: A warning has occurred three times, and still repeats.
+//! - `deletion`: A deletion is overdue. If a workload has no available pod, a pod that terminates on a node
+//!   that isn't ready is reported at once, as a problem of that node.
+//! - `reference`: A named object or key doesn't exist. In custom resources, these are the fields that end in
+//!   `Ref` or `Refs`.
+//! - `unobserved`: `observedGeneration` stays behind.
 
 mod access;
 mod batch;
