@@ -1,5 +1,5 @@
 //! The load client: benchmarks against a peer, large clusters, and floods of one tenant.
-//! It speaks only the public protocols. `docs/performance.md` has the methods.
+//! It speaks only the public protocols. `README.md` has the methods.
 
 pub mod bench;
 mod client;
