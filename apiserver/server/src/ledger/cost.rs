@@ -1,5 +1,5 @@
 //! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the
-//! controllers and the scheduler. `docs/limits.md` compares the estimates with measurements.
+//! controllers and the scheduler. `apiserver/README.md` compares the estimates with measurements.
 
 use jsontree::Value;
 use kubeview::{Object, View};
