@@ -13,7 +13,7 @@ mod recorder;
 mod session;
 mod trial;
 
-use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
+use super::reports::{self, CONFIRMATIONS, FAILED_SCENARIO, SHRUNK_SCENARIO, UNCONFIRMED};
 use super::say;
 use crate::cli::Operator;
 use crate::cluster::KubeContext;
@@ -290,18 +290,24 @@ impl Search<'_> {
         singles.sort_by_key(|index| std::cmp::Reverse(failure.faults[*index].step));
         let singles = singles.into_iter().map(|index| vec![index]).collect();
         let mut fails = async |kept: &[usize]| {
-            let again = self.attempt("shrinking", &chosen(kept)).await?.failure;
-            let again = again.filter(|again| again.cause == failure.cause && !again.faults.is_empty());
-            let fails = again.is_some();
-            report.failure = again.or(report.failure.take());
-            anyhow::Ok(fails)
+            let mut last = None;
+            for _ in 0..CONFIRMATIONS {
+                let again = self.attempt("shrinking", &chosen(kept)).await?.failure;
+                last = again.filter(|again| again.cause == failure.cause && !again.faults.is_empty());
+                if last.is_none() {
+                    return Ok(false);
+                }
+            }
+            report.failure = last;
+            anyhow::Ok(true)
         };
         let kept = shrink(failure.faults.len(), singles, &mut fails).await?;
         // Fewer faults have just failed. All of them may have come with others that had no effect.
         if kept.len() == failure.faults.len() && !fails(&kept).await? {
-            say("the faults didn't fail again, so the failure depends on timing");
+            say(UNCONFIRMED);
+        } else {
+            self.save(SHRUNK_SCENARIO, &chosen(&kept));
         }
-        self.save(SHRUNK_SCENARIO, &chosen(&kept));
         Ok(())
     }
 

@@ -8,6 +8,9 @@ use trireme_host::output::explain;
 
 pub const FAILED_SCENARIO: &str = "failed-scenario.yaml";
 pub const SHRUNK_SCENARIO: &str = "shrunk-scenario.yaml";
+/// A shrunk scenario is saved once it has failed this often in a row, so that one that fails by luck isn't kept.
+pub const CONFIRMATIONS: usize = 2;
+pub const UNCONFIRMED: &str = "\nthe saved scenario doesn't fail each time, so it isn't fit for a regression test; no shrunk one was saved";
 /// The first line of a scenario, by which a later test knows that it may replace the file.
 const HEADER: &str = "# The faults of a failed chaos test. The next failure replaces this file, unless you remove this line.\n";
 

@@ -3,16 +3,13 @@
 
 use super::{Open, Test, execute};
 use crate::interrupts::Interrupts;
-use crate::reports::{self, SHRUNK_SCENARIO};
+use crate::reports::{self, CONFIRMATIONS, SHRUNK_SCENARIO, UNCONFIRMED};
 use crate::{check, say};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chaos_engine::{Plan, Report, shrink};
 use std::time::Duration;
 
 const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-
-/// A scenario counts once it has failed this often in a row, so that one that fails by luck isn't kept.
-const CONFIRMATIONS: usize = 2;
 
 /// Saves only a scenario that has failed in runs of its own.
 pub async fn reduce(
@@ -48,9 +45,7 @@ pub async fn reduce(
     let kept = shrink(count, blamed, &mut fails).await?;
     // Only a smaller set has run already.
     if kept.len() == count && !fails(&kept).await? {
-        say(
-            "\nthe saved scenario doesn't fail each time, so it isn't fit for a regression test; no shrunk one was saved",
-        );
+        say(UNCONFIRMED);
         return Ok(());
     }
     say(&format!(
