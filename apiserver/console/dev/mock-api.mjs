@@ -146,7 +146,7 @@ for (let index = 1; index <= NODES; index++) {
     metadata: { name: `worker-${index}`, creationTimestamp: stamp(90_000) },
     spec: {},
     status: {
-      allocatable: { cpu: "8", memory: "16Gi" },
+      allocatable: { cpu: "8", memory: "16Gi", pods: "110" },
       conditions: [{ type: "Ready", status: index === 3 && PODS > 100 ? "Unknown" : "True" }],
       addresses: [{ type: "InternalIP", address: `10.0.1.${index % 250}` }],
       nodeInfo: {

@@ -69,7 +69,8 @@ type Stored<T extends { kind?: string }> = Omit<T, keyof KubeObject> &
   KubeObject & { kind: NonNullable<T["kind"]> };
 type WithSpec<T extends { kind?: string; spec?: object }> = Stored<T> & { spec: NonNullable<T["spec"]> };
 
-export type Pod = WithSpec<core.Pod>;
+/** The package's types predate a pod's own `resources`. */
+export type Pod = WithSpec<core.Pod> & { spec: { resources?: core.ResourceRequirements } };
 export type Node = WithSpec<core.Node>;
 export type Service = WithSpec<core.Service>;
 export type Claim = WithSpec<core.PersistentVolumeClaim>;

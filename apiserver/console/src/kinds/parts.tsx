@@ -70,17 +70,21 @@ export function Used({
   used,
   of,
   show,
+  short = false,
 }: {
   used: number | undefined;
   of: number;
   show: (value: number) => string;
+  /** Leaves out the total, which stands elsewhere. */
+  short?: boolean;
 }) {
-  if (used === undefined) return <span class="quiet">{of > 0 ? show(of) : "…"}</span>;
+  const hasTotal = of > 0 && !short;
+  if (used === undefined) return <span class="quiet">{hasTotal ? show(of) : "…"}</span>;
   return (
     <span class="used">
       {of > 0 && <meter min={0} max={of} high={of * 0.9} optimum={0} value={used} />}
       {show(used)}
-      {of > 0 && <span class="quiet"> of {show(of)}</span>}
+      {hasTotal && <span class="quiet"> of {show(of)}</span>}
     </span>
   );
 }

@@ -55,6 +55,7 @@ fn visit() {
     is_told_about_a_mistake(&browser);
     script(&world, &browser, "failures");
     why::explains_broken_workloads(&world);
+    sees_the_requests_on_a_node(&world, &browser);
     opens_a_link_in_a_new_tab(&browser);
     leaves_nothing_to_the_next_user(&world, &browser);
     why::explains_a_closed_port(&world);
@@ -147,6 +148,29 @@ fn is_told_about_a_mistake(browser: &Browser) {
     browser.press("specc: 1\u{e007}");
     browser.run("document.querySelector('.editor button.main').click()");
     browser.until("document.querySelector('.editor [role=status]')?.textContent.includes('\"specc\"')");
+}
+
+fn sees_the_requests_on_a_node(world: &World, browser: &Browser) {
+    // The Node has no agent, so its pod stays as it is.
+    let objects = "\
+{apiVersion: v1, kind: Node, metadata: {name: full}, status: {allocatable: {cpu: 2, memory: 1Gi, pods: 9}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: large}
+spec:
+  nodeName: full
+  tolerations: [{operator: Exists}]
+  initContainers: [{name: first, image: none, resources: {requests: {cpu: 1500m, memory: 1Mi}}}]
+  containers: [{name: main, image: none, resources: {requests: {cpu: 1, memory: 300Mi}}}]
+";
+    world.apply(&format!("---\n{objects}"), &[]);
+    browser.run("location.hash = '#/object/core/nodes/-/full'");
+    browser.until(
+        "[...document.querySelectorAll('.summary .listing td:nth-child(2)')].map(cell => cell.textContent).join() \
+         === '1.50 cores,300 MiB,1'",
+    );
+    world.kubectl(&["delete", "pod/large", "node/full", "--force"]);
 }
 
 fn opens_a_link_in_a_new_tab(browser: &Browser) {
