@@ -56,7 +56,7 @@ impl NodeHardware {
     /// The machine with this number in a cluster of `nodes` nodes.
     pub(crate) fn new(number: usize, nodes: u32) -> Self {
         let skew = Skew::default();
-        let runtime = FakeRuntime::new(Arc::new(SimClock::of(&skew)), &format!("10.244.{number}"));
+        let runtime = FakeRuntime::new(Arc::new(SimClock::new(&skew)), &format!("10.244.{number}"));
         runtime.set_behaviour(FakeBehaviour {
             stop: STOP,
             ..FakeBehaviour::default()

@@ -63,7 +63,7 @@ impl Program for Arguments {
         } else {
             Topology::parse(self.topology.as_str())?
         };
-        let mut options = Options::of_seed(seed, topology, self.nodes);
+        let mut options = Options::from_seed(seed, topology, self.nodes);
         options.victims.clone_from(&self.victims);
         if options.victims(&topology.machines(self.nodes)).next().is_none() {
             anyhow::bail!(

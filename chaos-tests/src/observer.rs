@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use chaos_store::client::Client;
 use chaos_store::history::{History, now};
 use chaos_store::observer::{Report, look};
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use chaos_store::workload::recorder;
 use chaos_store::{Violation, patience};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
@@ -40,7 +40,7 @@ pub struct Observer {
     pub endpoints: Endpoints,
     pub nodes: Vec<&'static str>,
     pub history: History,
-    pub board: Board,
+    pub run_state: RunState,
     pub report: Report,
     pub desired: DesiredStates,
 }
@@ -52,12 +52,12 @@ impl Observer {
         for member in members {
             let name = format!("recorder-of-{member}");
             let client = Client::new(name, self.env.clone(), &[*member], self.history.clone());
-            tokio::spawn(recorder(client, self.board.clone()));
+            tokio::spawn(recorder(client, self.run_state.clone()));
         }
         let looking = tokio::spawn(look(
             self.env.clone(),
             members,
-            self.board.clone(),
+            self.run_state.clone(),
             self.report.clone(),
         ));
         let mut checked = self.wait_for_convergence().await;
@@ -67,15 +67,15 @@ impl Observer {
             checked = self.until_recorded().await;
         }
         self.report.with(|findings| findings.violation = checked.err());
-        self.board.enter(Stage::Done);
+        self.run_state.enter(Stage::Done);
         looking.abort();
     }
 
     async fn wait_for_convergence(&self) -> Result<(), Violation> {
         self.eventually("every node becomes ready", async || self.nodes_ready().await)
             .await?;
-        self.board.set_up();
-        while self.board.stage() < Stage::Quiet {
+        self.run_state.set_up();
+        while self.run_state.stage() < Stage::Quiet {
             sleep(POLL_INTERVAL).await;
         }
         let since = now();
@@ -106,7 +106,7 @@ impl Observer {
             "a watcher on every member of the store receives every event",
             async || {
                 ensure!(
-                    self.board.at_work() == 0,
+                    self.run_state.at_work() == 0,
                     "a user is still waiting for a response"
                 );
                 let maps: Api<ConfigMap> = Api::all(self.first_client()?);
@@ -117,7 +117,7 @@ impl Observer {
                     .context("a list without a version")?;
                 let last: i64 = version.parse()?;
                 for member in &self.endpoints.stores {
-                    let reached = self.board.recorded_of(member);
+                    let reached = self.run_state.recorded_of(member);
                     ensure!(
                         reached >= last,
                         "{member} has reported up to revision {reached}, the last one is {last}"

@@ -77,12 +77,12 @@ pub struct Options {
 impl Options {
     /// Derives the options for a topology from `seed`. Some worlds leave out whole kinds of faults, because a
     /// frequent fault can hide the effects of another one (swarm testing).
-    pub fn of_seed(seed: u64, topology: Topology, nodes: usize) -> Self {
+    pub fn from_seed(seed: u64, topology: Topology, nodes: usize) -> Self {
         let random = Random::seeded(seed ^ 0x517c_c1b7_2722_0a95);
         let one_of = |choices: &[u64]| one_of(&random, choices);
         let few = |range: std::ops::Range<u64>| usize::try_from(random.below(range)).unwrap_or(0);
         let mut faults = BTreeMap::new();
-        faults.extend(draw(&random, FaultKind::of_clusters(), &[0, 0, 1, 2, 4]));
+        faults.extend(draw(&random, FaultKind::for_clusters(), &[0, 0, 1, 2, 4]));
         let lasts = Duration::from_secs(random.below(20..40));
         let pace = Duration::from_millis(one_of(&[2_000, 4_000, 8_000]));
         let mut workload = Workload {
@@ -115,7 +115,7 @@ impl Options {
         // This tenant is idle after its start, so it takes no place.
         tenants.extend((few(0..3) == 0).then_some(TenantKind::Applications));
         let mut trouble = Trouble {
-            environment: Environment::of_seed(seed, &NARROW),
+            environment: Environment::from_seed(seed, &NARROW),
             lasts,
             pace,
             faults,

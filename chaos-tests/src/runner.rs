@@ -8,7 +8,7 @@ use std::time::Duration;
 
 impl World for Options {
     fn arguments(&self) -> String {
-        let usual = Self::of_seed(self.seed, self.topology, self.nodes);
+        let usual = Self::from_seed(self.seed, self.topology, self.nodes);
         let mut text = format!(
             "--seed {} --topology {} --nodes {}",
             self.seed, self.topology, self.nodes
@@ -39,7 +39,7 @@ impl World for Options {
     }
 
     fn smaller(&self) -> Vec<Self> {
-        let mut found = Smaller::of(self);
+        let mut found = Smaller::new(self);
         found.add(|smaller| smaller.trouble.environment = Environment::LAN);
         if self.recovery.is_some() {
             return found.worlds;

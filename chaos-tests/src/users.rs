@@ -25,7 +25,7 @@ pub(crate) use sentinel::stand_guard;
 pub use stateful::keep_ordinals;
 
 use anyhow::Context as _;
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use kubeclient::ClientConfig;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ pub struct Identity {
     pub env: Env,
     pub config: ClientConfig,
     pub random: Random,
-    pub board: Board,
+    pub run_state: RunState,
     pub desired: DesiredStates,
 }
 
@@ -96,7 +96,7 @@ impl Identity {
             name: self.name,
             client: kubeclient::client(&self.env, &self.config).expect("a client of named servers"),
             random: self.random,
-            board: self.board,
+            run_state: self.run_state,
             desired: self.desired,
         }
     }
@@ -107,7 +107,7 @@ pub struct User {
     pub(crate) name: String,
     pub(crate) client: kube::Client,
     pub(crate) random: Random,
-    pub(crate) board: Board,
+    pub(crate) run_state: RunState,
     pub(crate) desired: DesiredStates,
 }
 
@@ -116,7 +116,7 @@ impl User {
     /// Ends early when the faults are over, so that the last request is made at once.
     pub(crate) async fn think(&self, from: u64, to: u64) {
         let until = Instant::now() + Duration::from_millis(self.random.below(from..to));
-        while self.board.working() && Instant::now() < until {
+        while self.run_state.working() && Instant::now() < until {
             sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
@@ -124,7 +124,7 @@ impl User {
     /// Repeats a request until it succeeds or the run ends. The request must be idempotent, because a
     /// response may have been lost.
     async fn retry(&self, what: &str, ask: impl AsyncFn() -> anyhow::Result<()>) {
-        while self.board.stage() < Stage::Done {
+        while self.run_state.stage() < Stage::Done {
             let asked = timeout(call_limit(), ask())
                 .await
                 .context("no response")

@@ -15,7 +15,7 @@ use crate::users::{self, Calls, DesiredStates, Identity, Sessions};
 use chaos_store::history::History;
 use chaos_store::observer::Report as Findings;
 use chaos_store::revision_history::RevisionHistory;
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use chaos_store::{
     Class, Ending, Exits, Failovers, FaultKind, Faults, NetworkModel, Progress, Replacements, Seeds, Summary,
     Targets, Violation, patience, simulation, verdict,
@@ -98,7 +98,7 @@ pub fn run(options: Options) -> Report {
     let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_RESPONSES);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(directory_of(&options, &machines));
-    let board = Board::default();
+    let run_state = RunState::default();
     let exits = Exits::default();
     let history = History::default();
     let findings = Findings::default();
@@ -120,7 +120,7 @@ pub fn run(options: Options) -> Report {
         &network_model,
         &directory,
         UserState {
-            board: &board,
+            run_state: &run_state,
             desired: &desired,
             sessions: &sessions,
             calls: &calls,
@@ -132,11 +132,11 @@ pub fn run(options: Options) -> Report {
         &seeds,
         &network_model,
         &directory,
-        &board,
+        &run_state,
         &desired,
         &seen_slices,
     );
-    let sentinels = sentinels(&seeds, &directory, &board, &progress);
+    let sentinels = sentinels(&seeds, &directory, &run_state, &progress);
     sim.client(USERS, async move {
         tokio::task::spawn_local(tenants.join_all());
         working.join_all().await;
@@ -147,7 +147,7 @@ pub fn run(options: Options) -> Report {
         endpoints: directory.endpoints(),
         nodes: with_role(&machines, Role::Agent),
         history: history.clone(),
-        board: board.clone(),
+        run_state: run_state.clone(),
         report: findings.clone(),
         desired,
     };
@@ -163,7 +163,7 @@ pub fn run(options: Options) -> Report {
         &network_model,
         &machines,
         &hardware,
-        &board,
+        &run_state,
         &progress,
     );
     let mut health = Vec::new();
@@ -171,7 +171,7 @@ pub fn run(options: Options) -> Report {
         &mut sim,
         &mut faults,
         &options,
-        &board,
+        &run_state,
         &exits,
         &hardware,
         &mut health,
@@ -185,7 +185,7 @@ pub fn run(options: Options) -> Report {
     let mut revision = 0;
     let mut changes = Vec::new();
     let mut failovers = Failovers::default();
-    let checked = RevisionHistory::of(&recorded).and_then(|revision_history| {
+    let checked = RevisionHistory::from_sessions(&recorded).and_then(|revision_history| {
         revision = revision_history.last();
         changes = invariants::changes(&revision_history);
         if environment.is_lan() {
@@ -279,7 +279,7 @@ pub(crate) fn populate(
 }
 
 /// The observer's users, who measure progress.
-fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Progress) -> UserTasks {
+fn sentinels(seeds: &Seeds, directory: &Directory, run_state: &RunState, progress: &Progress) -> UserTasks {
     let mut working = UserTasks::default();
     for api in directory.apis.clone() {
         let env = seeds.env();
@@ -289,7 +289,7 @@ fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Pro
             random: env.random.fork(),
             env,
             config: directory.admin_at(api),
-            board: board.clone(),
+            run_state: run_state.clone(),
             desired: DesiredStates::default(),
         };
         working.add(async move { users::stand_guard(user.enter(), api, progress).await });
@@ -299,7 +299,7 @@ fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Pro
 
 /// The state that the users share with the checks.
 struct UserState<'a> {
-    board: &'a Board,
+    run_state: &'a RunState,
     desired: &'a DesiredStates,
     sessions: &'a Sessions,
     calls: &'a Calls,
@@ -313,7 +313,7 @@ fn users_of(
     state: UserState<'_>,
 ) -> UserTasks {
     let UserState {
-        board,
+        run_state,
         desired,
         sessions,
         calls,
@@ -326,7 +326,7 @@ fn users_of(
             random: env.random.fork(),
             env,
             config,
-            board: board.clone(),
+            run_state: run_state.clone(),
             desired: desired.clone(),
         }
     };
@@ -363,7 +363,7 @@ fn users_of(
     for (number, api) in (0..options.editors).zip(directory.apis.iter().cycle()) {
         let user = user(format!("editor-{number}"), directory.admin_at(api));
         let calls = calls.clone();
-        working.add(board.run_client(async { users::edit(user.enter(), calls).await }));
+        working.add(run_state.run_client(async { users::edit(user.enter(), calls).await }));
     }
     for api in directory.apis.clone() {
         let user = user(format!("watcher-of-{api}"), directory.admin_at(api));
@@ -378,7 +378,7 @@ fn tenants_of(
     seeds: &Seeds,
     network_model: &NetworkModel,
     directory: &Arc<Directory>,
-    board: &Board,
+    run_state: &RunState,
     desired: &DesiredStates,
     seen_slices: &SeenSlices,
 ) -> UserTasks {
@@ -393,7 +393,7 @@ fn tenants_of(
             random: env.random.fork(),
             env: env.clone(),
             config: directory.admin(),
-            board: board.clone(),
+            run_state: run_state.clone(),
             desired: desired.clone(),
         };
         let directory = Arc::clone(directory);
@@ -423,7 +423,7 @@ fn faults_of(
     network_model: &NetworkModel,
     machines: &[Machine],
     hardware: &BTreeMap<&'static str, Hardware>,
-    board: &Board,
+    run_state: &RunState,
     progress: &Progress,
 ) -> Faults {
     let runtimes: BTreeMap<&'static str, NodeHardware> = hardware
@@ -474,7 +474,7 @@ fn faults_of(
         &kinds,
         options.trouble.pace,
         targets,
-        board.clone(),
+        run_state.clone(),
         progress.clone(),
     )
     .with_disk_bug(options.trouble.injected_bug)
@@ -507,7 +507,7 @@ fn step_to_the_end<'a>(
     sim: &mut Sim<'_>,
     faults: &mut Faults,
     options: &Options,
-    board: &Board,
+    run_state: &RunState,
     exits: &Exits,
     hardware: &'a BTreeMap<&'static str, Hardware>,
     health: &mut Vec<Sample<'a>>,
@@ -528,12 +528,12 @@ fn step_to_the_end<'a>(
             invariants::once_each(running, sim.elapsed())?;
         }
         let now = sim.elapsed();
-        if up_at.is_none() && board.is_up() {
+        if up_at.is_none() && run_state.is_up() {
             up_at = Some(now);
         }
         let Some(up_at) = up_at else {
             let limit = patience(COMES_UP, 50);
-            if now > limit && board.stage() < Stage::Done {
+            if now > limit && run_state.stage() < Stage::Done {
                 return Err(Violation::liveness(
                     "a new cluster comes up",
                     format!("not within {limit:?}"),
@@ -542,10 +542,10 @@ fn step_to_the_end<'a>(
             continue;
         };
         // Watchers may still be waiting for events that nobody will check.
-        if board.stage() == Stage::Done {
+        if run_state.stage() == Stage::Done {
             break;
         }
-        if steps.is_multiple_of(SAMPLE_EVERY) && board.working() {
+        if steps.is_multiple_of(SAMPLE_EVERY) && run_state.working() {
             let grace = AFTER_SLOW_RESPONSES * u32::from(faults.incidents().len() > 1);
             health.extend(hardware.values().map(|Hardware { machine, .. }| Sample {
                 machine,

@@ -75,7 +75,7 @@ impl Cluster for ChosenCluster {
         Box::pin(async {
             let access = access::with_keys(self.user()?, &self.target)?;
             Ok(match access.keys {
-                Some(_) => Overview::of(&access, &[]).await.diagnosis,
+                Some(_) => Overview::read(&access, &[]).await.diagnosis,
                 None => Report::default(),
             })
         })

@@ -198,7 +198,7 @@ impl Desk {
                 });
                 wire::reply(output, listening.context("failed to listen in the container"))
             }
-            Request::Describe => wire::reply(output, Contents::of(Path::new("."))),
+            Request::Describe => wire::reply(output, Contents::read(Path::new("."))),
         }
     }
 

@@ -60,7 +60,7 @@ impl Copies {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                     found => Some(found?),
                 };
-                let (directory, name) = Directory::of(path)?;
+                let (directory, name) = Directory::open_parent(path)?;
                 (directory, Some(name), found.as_ref().map(stamp))
             };
             anyhow::Ok(Output {

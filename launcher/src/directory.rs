@@ -52,7 +52,7 @@ impl Directory {
     }
 
     /// Returns the directory and the name of a file, or of the file that a link leads to.
-    pub fn of(file: &Path) -> anyhow::Result<(Self, OsString)> {
+    pub fn open_parent(file: &Path) -> anyhow::Result<(Self, OsString)> {
         let file = file.canonicalize().or_else(|_| std::path::absolute(file))?;
         let (directory, name) = file.parent().zip(file.file_name()).context("it names no file")?;
         Ok((Self::find(directory)?, name.to_owned()))
@@ -190,13 +190,13 @@ mod tests {
                 fs::create_dir_all(path(directory)).unwrap();
                 fs::write(path(directory).join("config"), "old").unwrap();
             }
-            let found = Directory::of(&path(file)).unwrap();
+            let found = Directory::open_parent(&path(file)).unwrap();
             let _was_missing = fs::rename(path(link), path("moved"));
             symlink(path(target), path(link)).unwrap();
             assert!(write(&found).is_err(), "{link}");
             assert_eq!(fs::read(path("other/config")).unwrap(), b"old");
 
-            write(&Directory::of(&path(file)).unwrap()).unwrap();
+            write(&Directory::open_parent(&path(file)).unwrap()).unwrap();
             assert_eq!(fs::read(path("other/config")).unwrap(), b"new");
             assert!(path(link).is_symlink());
         }
@@ -208,7 +208,7 @@ mod tests {
         let path = |name: &str| root.path().join(name);
         fs::write(path("other"), "").unwrap();
         chown(root.path(), Some(1234), Some(5678)).unwrap();
-        let (directory, name) = Directory::of(&path("a/b/config")).unwrap();
+        let (directory, name) = Directory::open_parent(&path("a/b/config")).unwrap();
         let swap = |_: &mut fs::File| {
             let draft = fs::read_dir(path("a/b"))?.next().unwrap()?.path();
             fs::rename(&draft, path("draft"))?;

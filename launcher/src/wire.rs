@@ -64,7 +64,7 @@ impl Contents {
     ///
     /// # Errors
     /// When a directory can't be read.
-    pub fn of(root: &Path) -> anyhow::Result<Self> {
+    pub fn read(root: &Path) -> anyhow::Result<Self> {
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let own = device(&root.join("proc/self/ns/net")).context("failed to find the network namespace")?;
         let namespaces = record::entries(&root.join("run/netns"))?;

@@ -15,7 +15,7 @@ const PROGRAM: &str = "trireme";
 
 /// # Errors
 /// When cargo fails.
-pub fn of(root: &Path, version: &str, platform: Platform) -> anyhow::Result<Value> {
+pub fn generate(root: &Path, version: &str, platform: Platform) -> anyhow::Result<Value> {
     let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("reading Cargo.lock")?;
     Ok(bill(&libraries(root, platform)?, &checksums(&lock), version))
 }

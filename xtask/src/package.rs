@@ -88,7 +88,7 @@ pub fn add_checksum(directory: &Path, name: &str) -> anyhow::Result<()> {
 /// # Errors
 /// When a step fails.
 pub fn debian_only(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<PathBuf> {
-    let release = Release::of(binary, platform, &empty_directory(root)?)?;
+    let release = Release::new(binary, platform, &empty_directory(root)?)?;
     let name = debian::make(&release, root, &release.write_bill(root)?)?;
     Ok(release.directory.join(name))
 }
@@ -105,7 +105,7 @@ fn empty_directory(root: &Path) -> anyhow::Result<PathBuf> {
 /// # Errors
 /// When a step fails.
 pub fn pack_into(root: &Path, binary: PathBuf, platform: Platform, directory: &Path) -> anyhow::Result<()> {
-    let release = Release::of(binary, platform, directory)?;
+    let release = Release::new(binary, platform, directory)?;
     let files = shell::step("pack", || {
         let bill = release.write_bill(root)?;
         let debian = debian::make(&release, root, &bill)?;
@@ -133,7 +133,7 @@ fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
             "--debug" => is_release = false,
             "--target" => {
                 let target = options.next().context("`--target` needs a value")?;
-                platform = Some(Platform::of_target(target)?);
+                platform = Some(Platform::from_target(target)?);
             }
             other => bail!("unknown option `{other}`; options: --debug, --target TARGET, --no-image"),
         }
@@ -142,7 +142,7 @@ fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
 }
 
 impl Release {
-    fn of(binary: PathBuf, platform: Platform, directory: &Path) -> anyhow::Result<Self> {
+    fn new(binary: PathBuf, platform: Platform, directory: &Path) -> anyhow::Result<Self> {
         linkage::check(&binary, platform, &[])?;
         linkage::check_relro(&binary)?;
         let about = shell::output(platform.run(&binary).args(["version", "-o", "json"]))?;
@@ -163,7 +163,7 @@ impl Release {
 
     fn write_bill(&self, root: &Path) -> anyhow::Result<String> {
         let name = format!("{}.cdx.json", self.name());
-        let bill = bill_of_materials::of(root, &self.version, self.platform)?;
+        let bill = bill_of_materials::generate(root, &self.version, self.platform)?;
         fs::write(
             self.directory.join(&name),
             serde_json::to_string_pretty(&bill)? + "\n",
@@ -196,7 +196,7 @@ mod tests {
         let arm = "aarch64-unknown-linux-gnu";
         assert_eq!(
             parse(&["--target", arm, "--debug"]).expect("valid"),
-            (false, Platform::of_target(arm).expect("known"))
+            (false, Platform::from_target(arm).expect("known"))
         );
         for (options, reason) in [
             (&["--target"][..], "needs a value"),

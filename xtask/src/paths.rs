@@ -14,7 +14,7 @@ impl Paths {
     ///
     /// # Errors
     /// When a directory doesn't exist or the user's home isn't known.
-    pub fn of(root: &Path, target: &Path) -> anyhow::Result<Self> {
+    pub fn new(root: &Path, target: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(target).with_context(|| format!("making {}", target.display()))?;
         Ok(Self(vec![
             (root.canonicalize()?, "/trireme"),
@@ -98,7 +98,7 @@ mod tests {
             .args(["build", "--quiet", "--offline"]);
         cargo.env("CARGO_TARGET_DIR", &target);
         cargo.env("CARGO_BUILD_BUILD_DIR", &target);
-        Paths::of(directory, &target)
+        Paths::new(directory, &target)
             .expect("folders")
             .remove_from(&mut cargo);
         assert!(cargo.status().expect("cargo").success());

@@ -41,7 +41,7 @@ impl Platform {
 
     /// # Errors
     /// When `target` is none of the targets that packages are built for.
-    pub fn of_target(target: &str) -> anyhow::Result<Self> {
+    pub fn from_target(target: &str) -> anyhow::Result<Self> {
         let found = PLATFORMS.into_iter().find(|platform| platform.target() == target);
         found.with_context(|| {
             let known = PLATFORMS.map(|platform| platform.target()).join(", ");
@@ -136,9 +136,12 @@ mod tests {
     #[test]
     fn targets_are_found_by_name() {
         for platform in PLATFORMS {
-            assert_eq!(Platform::of_target(&platform.target()).expect("known"), platform);
+            assert_eq!(
+                Platform::from_target(&platform.target()).expect("known"),
+                platform
+            );
         }
-        let error = Platform::of_target("riscv64gc-unknown-linux-gnu").expect_err("unknown");
+        let error = Platform::from_target("riscv64gc-unknown-linux-gnu").expect_err("unknown");
         assert!(error.to_string().contains("aarch64-unknown-linux-gnu"), "{error}");
     }
 

@@ -88,7 +88,7 @@ pub fn patch(
         let known = in_normal_form(current, schema);
         unknown_fields(&patched, known, schema, &mut String::new(), &mut problems);
     }
-    let blanks = Blanks::of(&patched, current, target.schema);
+    let blanks = Blanks::new(&patched, current, target.schema);
     // The error shows the object before it was normalized.
     // Patching again costs less than a copy for every request.
     let invalid = |why: &dyn Display| match merged(kind, patch, current, target) {

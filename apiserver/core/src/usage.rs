@@ -103,7 +103,7 @@ impl Reading {
     }
 
     /// Computes the `NodeMetrics` from this sample and an earlier one.
-    pub fn of_node(&self, before: &Self, node: &Value) -> Option<Value> {
+    pub fn for_node(&self, before: &Self, node: &Value) -> Option<Value> {
         let mut metrics = self.metrics("NodeMetrics", before, node);
         metrics["usage"] = self.node.since(&before.node, self.age_of(before))?;
         Some(metrics)
@@ -111,7 +111,7 @@ impl Reading {
 
     /// Computes the `PodMetrics` of a pod on this node.
     /// Returns `None` until all its containers are in both samples.
-    pub fn of_pod(&self, before: &Self, pod: &Value) -> Option<Value> {
+    pub fn for_pod(&self, before: &Self, pod: &Value) -> Option<Value> {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
         let now = self.containers.get(&key)?;
         let before_of_pod = before.containers.get(&key)?;
@@ -165,7 +165,7 @@ mod tests {
         let before = reading(0, 100.0, 10.0);
         let now = reading(10, 105.0, 12.5);
         let node = json!({"metadata": {"name": "n", "labels": {"a": "b"}}});
-        let metrics = now.of_node(&before, &node).expect("metrics");
+        let metrics = now.for_node(&before, &node).expect("metrics");
         assert_eq!(
             metrics,
             json!({"kind": "NodeMetrics", "apiVersion": "metrics.k8s.io/v1beta1",
@@ -173,7 +173,7 @@ mod tests {
                 "timestamp": "2026-01-01T00:00:10Z", "window": "10.000s", "usage": {"cpu": "500000000n", "memory": "2048Ki"}})
         );
         let pod = json!({"metadata": {"name": "p", "namespace": "default"}});
-        let metrics = now.of_pod(&before, &pod).expect("metrics");
+        let metrics = now.for_pod(&before, &pod).expect("metrics");
         assert_eq!(
             metrics["containers"],
             json!([{"name": "c", "usage": {"cpu": "250000000n", "memory": "1024Ki"}}])
@@ -185,9 +185,9 @@ mod tests {
         let before = reading(0, 100.0, 10.0);
         let now = reading(10, 105.0, 0.5);
         let pod = |name: &str| json!({"metadata": {"name": name, "namespace": "default"}});
-        assert_eq!(now.of_pod(&before, &pod("p")), None);
+        assert_eq!(now.for_pod(&before, &pod("p")), None);
         let first = Reading::read("", before.at);
-        assert_eq!(now.of_pod(&first, &pod("new")), None);
-        assert_eq!(now.of_node(&now, &pod("x")), None, "no time has passed");
+        assert_eq!(now.for_pod(&first, &pod("new")), None);
+        assert_eq!(now.for_node(&now, &pod("x")), None, "no time has passed");
     }
 }

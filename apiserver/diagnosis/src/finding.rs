@@ -99,7 +99,7 @@ impl Finding {
         self
     }
 
-    pub(crate) fn of_cluster(mut self) -> Self {
+    pub(crate) fn for_cluster(mut self) -> Self {
         self.problem.scope = Scope::Cluster;
         self
     }

@@ -9,7 +9,7 @@ use kubeview::{Object, View};
 pub struct Kind<'a>(pub &'a str, pub &'a str);
 
 impl<'a> Kind<'a> {
-    pub fn of(object: &'a Value) -> Self {
+    pub fn from_object(object: &'a Value) -> Self {
         let object = Object::new(object);
         Self(object.api_version(), object.kind())
     }
@@ -31,7 +31,7 @@ impl<'a> Kind<'a> {
 impl Reference {
     pub fn to(object: &Value) -> Self {
         let metadata = Object::new(object).metadata();
-        Kind::of(object).named(metadata.namespace(), metadata.name())
+        Kind::from_object(object).named(metadata.namespace(), metadata.name())
     }
 
     pub fn kind(&self) -> Kind<'_> {

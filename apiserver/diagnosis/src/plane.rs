@@ -98,7 +98,7 @@ pub fn store(store: &Store) -> Option<Finding> {
         finding
             .all_evidence(&store.errors)
             .all_evidence(full)
-            .of_cluster(),
+            .for_cluster(),
     )
 }
 
@@ -115,7 +115,7 @@ pub fn no_leader(component: &str, evidence: &str) -> Finding {
     let remedy = "Check that a server runs this component, and read its log.";
     let mut finding = Finding::failing("leader", cause, remedy)
         .evidence(evidence)
-        .of_cluster();
+        .for_cluster();
     finding.problem.about = Some(lease_of(component));
     finding
 }
@@ -131,7 +131,7 @@ pub fn absent_api_server(machine: &str, address: &str) -> Finding {
         "{address} isn't among the endpoints of the Service kubernetes"
     ))
     .part(machine)
-    .of_cluster()
+    .for_cluster()
 }
 
 /// Judges one of the server's own certificates by the seconds that it has left.
@@ -150,7 +150,7 @@ pub fn certificate(name: &str, server: &str, left: i64) -> Option<Finding> {
         finding
             .evidence(&format!("It is on the server {server}"))
             .part(name)
-            .of_cluster(),
+            .for_cluster(),
     )
 }
 
@@ -161,7 +161,7 @@ pub fn authenticators(failures: &[String]) -> Option<Finding> {
     (!failures.is_empty()).then(|| {
         Finding::warning(AUTHENTICATOR, cause, remedy)
             .all_evidence(failures)
-            .of_cluster()
+            .for_cluster()
     })
 }
 
@@ -173,5 +173,5 @@ pub fn unreadable(resource: &str, evidence: &str) -> Finding {
     Finding::failing("unreadable", &cause, remedy)
         .evidence(evidence)
         .part(resource)
-        .of_cluster()
+        .for_cluster()
 }

@@ -25,8 +25,8 @@ pub(crate) struct Needs<'a>(pub BTreeMap<Reference, BTreeSet<&'a str>>);
 pub(crate) fn needs(object: &Value) -> Needs<'_> {
     let namespace = metadata(object).namespace();
     let mut needs = Needs::default();
-    match Kind::of(object) {
-        kind::POD => needs.of_pod(namespace, Pod::new(object).spec()),
+    match Kind::from_object(object) {
+        kind::POD => needs.for_pod(namespace, Pod::new(object).spec()),
         kind::INGRESS => {
             for backend in backends(object) {
                 needs.add(kind::SERVICE, namespace, backend.name());
@@ -47,7 +47,7 @@ pub(crate) fn needs(object: &Value) -> Needs<'_> {
                 target.name(),
             );
         }
-        kind::ROLE_BINDING | kind::CLUSTER_ROLE_BINDING => needs.of_binding(RoleBinding::new(object)),
+        kind::ROLE_BINDING | kind::CLUSTER_ROLE_BINDING => needs.for_binding(RoleBinding::new(object)),
         kind::MUTATING_WEBHOOKS | kind::VALIDATING_WEBHOOKS => {
             for webhook in ValidatingWebhookConfiguration::new(object).webhooks() {
                 let service = webhook.client_config().service();
@@ -74,7 +74,7 @@ pub(crate) fn needs(object: &Value) -> Needs<'_> {
         // A released volume still names its former claim.
         kind::VOLUME => {}
         _ => match template(object) {
-            Some(template) => needs.of_pod(namespace, template.spec()),
+            Some(template) => needs.for_pod(namespace, template.spec()),
             None => needs.by_convention(namespace, "spec", &object["spec"]),
         },
     }
@@ -82,7 +82,7 @@ pub(crate) fn needs(object: &Value) -> Needs<'_> {
 }
 
 pub(crate) fn template(workload: &Value) -> Option<PodTemplateSpec<'_>> {
-    match Kind::of(workload) {
+    match Kind::from_object(workload) {
         kind::DEPLOYMENT
         | kind::REPLICA_SET
         | kind::STATEFUL_SET
@@ -96,7 +96,7 @@ pub(crate) fn template(workload: &Value) -> Option<PodTemplateSpec<'_>> {
 
 /// Returns the selector of the pods that an object manages or serves.
 pub(crate) fn pod_selector(object: &Value) -> Option<Selector> {
-    match Kind::of(object) {
+    match Kind::from_object(object) {
         kind::SERVICE | kind::REPLICATION_CONTROLLER => {
             let labels = Service::new(object).spec().selector();
             (!labels.is_empty()).then(|| Selector::from_labels(labels.iter()))
@@ -152,7 +152,7 @@ impl<'a> Needs<'a> {
         }
     }
 
-    fn of_pod(&mut self, namespace: &str, spec: PodSpec<'a>) {
+    fn for_pod(&mut self, namespace: &str, spec: PodSpec<'a>) {
         let map = |name| kind::CONFIG_MAP.named(namespace, name);
         let secret = |name| kind::SECRET.named(namespace, name);
         let keys = |items: List<'a, KeyToPath<'a>>| Vec::from_iter(items.iter().map(KeyToPath::key));
@@ -221,7 +221,7 @@ impl<'a> Needs<'a> {
         }
     }
 
-    fn of_binding(&mut self, binding: RoleBinding<'_>) {
+    fn for_binding(&mut self, binding: RoleBinding<'_>) {
         let metadata = binding.metadata();
         // The default bindings name the accounts of components that needn't run.
         if metadata.labels().contains_key("kubernetes.io/bootstrapping") {

@@ -104,7 +104,7 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
     let own = Reference::to(object);
     let mut found = match is_deleted(object) {
         true => Vec::from_iter(pod::stranded(context, object).or_else(|| general::deletion(context, object))),
-        false => of_living(context, object, is_subject),
+        false => for_existing(context, object, is_subject),
     };
     if found.is_empty() {
         return found;
@@ -171,7 +171,7 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
 /// Such objects needn't be decoded again, and nearly all objects of a large cluster are among them.
 pub fn is_settled(object: &Value) -> bool {
     !is_deleted(object)
-        && match Kind::of(object) {
+        && match Kind::from_object(object) {
             kind::POD => {
                 pod::is_healthy(object) && (controller_of(object).is_some() || !holds(object, "Ready"))
             }
@@ -193,9 +193,9 @@ fn is_revision(replica_set: &Value) -> bool {
     controller_of(replica_set).is_some_and(|owner| owner.kind() == kind::DEPLOYMENT)
 }
 
-fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
+fn for_existing(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
     let one = Vec::from_iter;
-    let mut found = match Kind::of(object) {
+    let mut found = match Kind::from_object(object) {
         kind::POD => [
             pod::examine(context, object, is_subject),
             one(refusals::lost_network(context, object)),
@@ -236,7 +236,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
     };
     // A pod's references are checked in its workload's template, and what has finished needs
     // nothing any more.
-    let checks_references = match Kind::of(object) {
+    let checks_references = match Kind::from_object(object) {
         kind::POD => controller_of(object).is_none() && Pod::new(object).status().phase() == "Running",
         kind::JOB => !holds(object, "Complete") && !holds(object, "Failed"),
         _ => !is_settled(object),
@@ -251,7 +251,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         found.extend(service_names::examine(context, object));
         found.extend(configuration::examine(context, object));
     }
-    if Kind::of(object) == kind::NODE {
+    if Kind::from_object(object) == kind::NODE {
         found.extend(node_network::examine(context, object));
         found.extend(volume_directories::orphans(context, object));
     }
@@ -260,7 +260,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
 
 /// Returns the object that a user would repair.
 fn responsible(context: &Context<'_>, object: &Value) -> Reference {
-    let workload = match Kind::of(object) {
+    let workload = match Kind::from_object(object) {
         kind::POD => workload_of(object),
         _ => Reference::to(object),
     };

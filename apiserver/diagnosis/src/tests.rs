@@ -100,7 +100,7 @@ impl<'a> Cluster<'a> {
         for object in self
             .objects
             .iter()
-            .filter(|object| !self.hides(Kind::of(object).1))
+            .filter(|object| !self.hides(Kind::from_object(object).1))
         {
             let found = examine(&context, object, false);
             assert!(

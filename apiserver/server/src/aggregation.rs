@@ -177,7 +177,7 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let start = Start::After(cache.revision());
     let mut changes = cache.subscribe(start, Filter::default())?.queue;
     let namespaces = state.filled("", "namespaces").await?;
-    let with_list = Filter::of("", built_in::NAMESPACE);
+    let with_list = Filter::for_object("", built_in::NAMESPACE);
     let mut switches = namespaces
         .subscribe(Start::After(namespaces.revision()), with_list)?
         .queue;

@@ -181,7 +181,7 @@ impl Budget {
                 Err(_) if is_counted && fits(pending, self.set_apart(write)).is_ok() => {}
                 Err(_) if write.old.is_some() && may_overdraw(OVERDRAFT) => activity.overdraft = overdraft,
                 Err(refusal) => {
-                    let own = ledger.read(|all| all.of(write.account));
+                    let own = ledger.read(|all| all.cost(write.account));
                     let surges = refusal.part(activity.growth) > refusal.part(own) / SURGE;
                     let may_fit_soon = surges && fits(growth, Cost::default()).is_ok();
                     return Err(if may_fit_soon { Refusal::Rate } else { refusal });
@@ -260,7 +260,7 @@ impl Budget {
                 activity.growth.stored /= 2;
                 activity.written -= activity.written.div_ceil(WRITTEN_TICKS);
                 activity.written_large -= activity.written_large.div_ceil(WRITTEN_TICKS);
-                let has_objects = || ledger.read(|all| all.of(account)) != Cost::default();
+                let has_objects = || ledger.read(|all| all.cost(account)) != Cost::default();
                 activity.written > 0 || (activity.overdraft != Cost::default() && has_objects())
             });
         }
@@ -302,7 +302,7 @@ impl Budget {
 
 /// Checks that `account` may grow by `more`, if the part `apart` of it counts as another account.
 fn fits(all: &Accounts, account: &str, more: Cost, apart: Cost, capacity: Cost) -> Result<(), Refusal> {
-    let own = all.of(account) + more - apart;
+    let own = all.cost(account) + more - apart;
     let total = all.total() + more;
     let fits = |part: fn(Cost) -> u64| {
         let fits_beside = |total| part(own) <= TIMES_FREE * part(capacity).saturating_sub(total);

@@ -44,7 +44,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
         return Err(ApiError::path_not_found());
     }
     catch_up(state).await?;
-    cache(state)?.check_readable(&Filter::of("", &info.group_resource().to_string()))?;
+    cache(state)?.check_readable(&Filter::for_object("", &info.group_resource().to_string()))?;
     find().ok_or_else(ApiError::path_not_found)
 }
 

@@ -220,7 +220,7 @@ async fn subject(state: &State, user: &UserInfo, query: &str) -> Result<Subject,
         // If the cache can't catch up, the object's absence is unknown.
         if cache.get(&key).is_none() {
             state.caches.fresh(&cache).await?;
-            cache.check_readable(&Filter::of(&namespace, &name))?;
+            cache.check_readable(&Filter::for_object(&namespace, &name))?;
             cache
                 .get(&key)
                 .ok_or_else(|| ApiError::not_found(&resource.group_resource(), &name))?;

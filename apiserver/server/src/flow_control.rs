@@ -143,9 +143,9 @@ impl FlowController {
     pub(crate) fn new(limits: &ServingLimits) -> Self {
         let mut defaults = kubeschema::startup_objects();
         let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
-        let levels = of(LEVELS);
+        let levels = member(LEVELS);
         Self {
-            schemas: RwLock::new(FlowSchemas::new(of(SCHEMAS), &levels)),
+            schemas: RwLock::new(FlowSchemas::new(member(SCHEMAS), &levels)),
             queues: Mutex::new(QueueSet {
                 levels: PriorityLevels::new(limits.max_reads + limits.max_writes, &levels),
                 ..QueueSet::default()
@@ -289,7 +289,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    fn of(name: &str, group: &str) -> UserInfo {
+    fn member(name: &str, group: &str) -> UserInfo {
         UserInfo {
             username: name.to_owned(),
             groups: vec![group.to_owned(), "system:authenticated".to_owned()],
@@ -306,8 +306,8 @@ mod tests {
         };
         let flow_controller = Arc::new(FlowController::new(&limits));
         let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");
-        let ann = of("ann", "people");
-        let node = of("system:node:n", "system:nodes");
+        let ann = member("ann", "people");
+        let node = member("system:node:n", "system:nodes");
         // Every level has one seat of its own, and global-default may borrow.
         let mut held = Vec::new();
         while let Ok(seat) =
@@ -319,7 +319,7 @@ mod tests {
         assert!(flow_controller.enter(&node, &write).await.is_ok());
         assert!(
             flow_controller
-                .enter(&of("root", "system:masters"), &write)
+                .enter(&member("root", "system:masters"), &write)
                 .await
                 .is_ok()
         );

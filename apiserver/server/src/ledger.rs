@@ -61,7 +61,7 @@ impl Accounts {
         self.total
     }
 
-    pub(crate) fn of(&self, account: &str) -> Cost {
+    pub(crate) fn cost(&self, account: &str) -> Cost {
         self.by_name.get(account).copied().unwrap_or_default()
     }
 

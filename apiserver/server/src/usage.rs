@@ -73,9 +73,9 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let metrics = on_nodes.iter().filter_map(|(node, entry)| {
         let (last, before) = readings.get(*node)?;
         if of_nodes {
-            last.of_node(before, &entry.value())
+            last.for_node(before, &entry.value())
         } else {
-            last.of_pod(before, &entry.value())
+            last.for_pod(before, &entry.value())
         }
     });
     let items: Vec<Value> = metrics.collect();

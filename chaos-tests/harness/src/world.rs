@@ -217,7 +217,7 @@ pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
 
 /// Whether all threads of a process have ended. The last one holds its locks and ports.
 pub fn has_ended(pid: Pid) -> bool {
-    Identity::of(pid.as_raw_nonzero().get()).is_none()
+    Identity::from_pid(pid.as_raw_nonzero().get()).is_none()
 }
 
 pub fn kubectl() -> Command {

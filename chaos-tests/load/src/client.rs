@@ -66,7 +66,7 @@ impl<'a> Media<'a> {
     }
 
     /// `media_type` is that of the body, or what a GET accepts.
-    fn of(method: &Method, media_type: &'a str) -> Self {
+    fn for_request(method: &Method, media_type: &'a str) -> Self {
         match *method {
             Method::GET => Self::accepting(media_type),
             _ => Self {
@@ -264,7 +264,7 @@ impl Client {
         media_type: &str,
         body: String,
     ) -> anyhow::Result<Bytes> {
-        let media = Media::of(&method, media_type);
+        let media = Media::for_request(&method, media_type);
         self.exchange(method, path, media, body.into()).await
     }
 
@@ -292,7 +292,7 @@ impl Client {
         media_type: &str,
         body: Bytes,
     ) -> anyhow::Result<Response<Incoming>> {
-        let media = Media::of(&method, media_type);
+        let media = Media::for_request(&method, media_type);
         self.send_as(method, path, media, body).await
     }
 

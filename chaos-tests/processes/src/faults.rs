@@ -9,7 +9,7 @@ use chaos_engine::{
 };
 use chaos_store::Violation;
 use chaos_store::history::now;
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::cell::RefCell;
@@ -102,7 +102,7 @@ pub struct Faults<'a> {
     /// The processes of each machine.
     daemons: Vec<RefCell<Daemons>>,
     /// It knows the leader of the store.
-    board: Board,
+    run_state: RunState,
     /// The leaders of the other components.
     pub leaders: Arc<Mutex<Leaders>>,
     effects: RefCell<BTreeSet<Effect>>,
@@ -114,13 +114,13 @@ pub struct Faults<'a> {
 
 impl<'a> Faults<'a> {
     /// Starts all processes.
-    pub fn start(places: &'a Places, launches: Vec<Launch>, board: &Board) -> anyhow::Result<Self> {
+    pub fn start(places: &'a Places, launches: Vec<Launch>, run_state: &RunState) -> anyhow::Result<Self> {
         let daemons = places.names().iter().map(|_| Daemons::new(&places.base).into());
         let faults = Self {
             places,
             launches,
             daemons: daemons.collect(),
-            board: board.clone(),
+            run_state: run_state.clone(),
             leaders: Arc::default(),
             effects: RefCell::default(),
             cleared: RefCell::default(),
@@ -158,16 +158,16 @@ impl<'a> Faults<'a> {
             to: now(),
         };
         let violation = loop {
-            match self.board.stage() {
+            match self.run_state.stage() {
                 Stage::Trouble => trouble.to = now(),
-                Stage::Healed if now() >= trouble.to + aftermath => self.board.enter(Stage::Quiet),
+                Stage::Healed if now() >= trouble.to + aftermath => self.run_state.enter(Stage::Quiet),
                 _ => {}
             }
             tokio::select! {
                 observed = &mut observer => break self.crash()?.or(observed),
-                caused = &mut causing, if self.board.stage() == Stage::Trouble => {
+                caused = &mut causing, if self.run_state.stage() == Stage::Trouble => {
                     caused?;
-                    self.board.enter(Stage::Healed);
+                    self.run_state.enter(Stage::Healed);
                 }
                 () = sleep(POLL_INTERVAL) => {}
             }
@@ -297,7 +297,7 @@ impl Machines for Faults<'_> {
 
     fn leaders(&self) -> Leaders {
         let mut leaders = self.leaders.lock().clone();
-        let leader = self.board.leader();
+        let leader = self.run_state.leader();
         let place = self.places.names().iter().position(|name| Some(*name) == leader);
         leaders.extend(place.map(|place| (Duty::Store, place)));
         leaders

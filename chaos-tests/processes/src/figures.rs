@@ -41,7 +41,7 @@ impl Figures {
             at: fault.at,
             kind: fault.fault.kind().to_string(),
         });
-        figures.until_a_write = Failovers::of(operations, &hits.collect::<Vec<_>>());
+        figures.until_a_write = Failovers::from_operations(operations, &hits.collect::<Vec<_>>());
         figures
     }
 }

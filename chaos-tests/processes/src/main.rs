@@ -103,7 +103,7 @@ fn dispatch(arguments: &Arguments) -> anyhow::Result<u8> {
 }
 
 fn store(arguments: &Arguments) -> anyhow::Result<u8> {
-    let mut workload = Options::of_seed(1, usize::from(arguments.members)).workload;
+    let mut workload = Options::from_seed(1, usize::from(arguments.members)).workload;
     workload.change("etcd=3,kubernetes=3,leases=2,watchers=2,pace-ms=5,transfers=1,compactions=1")?;
     workload.change(arguments.workload.as_deref().unwrap_or_default())?;
     let directory = tempfile::tempdir()?;

@@ -8,7 +8,7 @@ use crate::report::Report;
 use chaos_store::client::Client;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
-use chaos_store::stage::Board;
+use chaos_store::stage::RunState;
 use chaos_store::workload::{OperatorTasks, etcd_user, kubernetes_user, lease_holder, operator, watcher};
 use chaos_store::{MEMBER_NAMES, Recording, Workload, check_history};
 use std::path::PathBuf;
@@ -60,24 +60,24 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         Launch { place, name, words }
     };
     let history = History::default();
-    let board = Board::default();
-    let faults = Faults::start(&places, all.iter().map(launch).collect(), &board)?;
+    let run_state = RunState::default();
+    let faults = Faults::start(&places, all.iter().map(launch).collect(), &run_state)?;
     let findings = ObserverReport::default();
     let mut observing = std::pin::pin!(observer::observe(
         env(),
         names,
         history.clone(),
-        board.clone(),
+        run_state.clone(),
         findings.clone(),
     ));
-    while board.leader().is_none() {
+    while run_state.leader().is_none() {
         anyhow::ensure!(now() < START_TIMEOUT, "no member leads");
         tokio::select! {
             () = &mut observing => anyhow::bail!("the observer ended too early"),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
-    let clients = clients(&plan.workload, names, &env, &history, &board);
+    let clients = clients(&plan.workload, names, &env, &history, &run_state);
     let observed = async {
         observing.await;
         None
@@ -117,28 +117,36 @@ fn clients(
     names: &'static [&'static str],
     env: &dyn Fn() -> Env,
     history: &History,
-    board: &Board,
+    run_state: &RunState,
 ) -> JoinSet<()> {
     let client =
         |kind: &str, number: usize| Client::new(format!("{kind}{number}"), env(), names, history.clone());
     let mut clients = JoinSet::new();
     for number in 0..workload.etcd_users {
-        clients.spawn(etcd_user(client("e", number), board.clone(), workload.pace));
+        clients.spawn(etcd_user(client("e", number), run_state.clone(), workload.pace));
     }
     for number in 0..workload.kubernetes_users {
-        clients.spawn(kubernetes_user(client("k", number), board.clone(), workload.pace));
+        clients.spawn(kubernetes_user(
+            client("k", number),
+            run_state.clone(),
+            workload.pace,
+        ));
     }
     for number in 0..workload.lease_holders {
-        clients.spawn(lease_holder(client("l", number), board.clone(), workload.pace));
+        clients.spawn(lease_holder(
+            client("l", number),
+            run_state.clone(),
+            workload.pace,
+        ));
     }
     for number in 0..workload.watchers {
-        clients.spawn(watcher(client("w", number), board.clone()));
+        clients.spawn(watcher(client("w", number), run_state.clone()));
     }
     let duties = OperatorTasks {
         transfers: workload.transfers,
         compactions: workload.compactions,
         recorders: names.len(),
     };
-    clients.spawn(operator(client("operator", 0), board.clone(), duties));
+    clients.spawn(operator(client("operator", 0), run_state.clone(), duties));
     clients
 }

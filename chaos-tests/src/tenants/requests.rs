@@ -37,7 +37,7 @@ impl Tenant {
     /// The number of the next round, from 1 on, or `None` once the faults are over.
     /// There is always a first round.
     pub(super) async fn next_round(&self) -> Option<u64> {
-        while !self.user.board.is_up() {
+        while !self.user.run_state.is_up() {
             sleep(POLL_INTERVAL).await;
         }
         let round = self.rounds.get() + 1;
@@ -45,7 +45,7 @@ impl Tenant {
         if round > 1 {
             self.user.think(200, 3_000).await;
         }
-        (round == 1 || self.user.board.stage() == Stage::Trouble).then_some(round)
+        (round == 1 || self.user.run_state.stage() == Stage::Trouble).then_some(round)
     }
 
     pub(super) fn one_of<'a, T>(&self, choices: &'a [T]) -> &'a T {
@@ -70,7 +70,7 @@ impl Tenant {
     /// longer than a world lasts, so in a world with jumps, the wait ends with the faults.
     pub(super) async fn until_due(&self, condition: &str, attempt: impl AsyncFn() -> anyhow::Result<()>) {
         self.until(condition, async || {
-            if self.has_clock_jumps && !self.user.board.working() {
+            if self.has_clock_jumps && !self.user.run_state.working() {
                 return Ok(());
             }
             attempt().await

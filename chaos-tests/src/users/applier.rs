@@ -14,7 +14,7 @@ pub(crate) const APPLIED: &str = "applied";
 pub async fn apply(user: User) {
     let api: Api<ConfigMap> = Api::default_namespaced(user.client.clone());
     let mut number = 0_u64;
-    while user.board.working() {
+    while user.run_state.working() {
         number += 1;
         let wanted = json!({
             "apiVersion": "v1", "kind": "ConfigMap",

@@ -34,7 +34,7 @@ pub async fn create_boats(user: User) {
     let boats: Api<DynamicObject> = Api::default_namespaced_with(user.client.clone(), &resource());
     let mut number = 0_u64;
     let mut own = Vec::new();
-    while user.board.working() {
+    while user.run_state.working() {
         number += 1;
         let name = format!("{}-{number}", user.name);
         let inspected = user.random.below(0..4) == 0;

@@ -13,7 +13,7 @@ pub(crate) const COUNTER: &str = "counter";
 /// Counts until the faults are over. No write is repeated: without a response, the user reads again.
 pub async fn count(user: User) {
     let api: Api<ConfigMap> = Api::default_namespaced(user.client.clone());
-    while user.board.working() {
+    while user.run_state.working() {
         let step = timeout(super::call_limit(), add_one(&api, &user.name))
             .await
             .context("no response")

@@ -17,7 +17,7 @@ pub async fn deploy(user: User) {
         image: "web:1".to_owned(),
     };
     let mut there = false;
-    while user.board.working() {
+    while user.run_state.working() {
         match user.random.below(0..10) {
             _ if !there => there = true,
             0..4 => wanted.replicas = i32::try_from(user.random.below(0..6)).unwrap_or(1),

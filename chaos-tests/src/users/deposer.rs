@@ -14,7 +14,7 @@ pub(crate) async fn depose(user: User) {
     let names = ["kube-scheduler", "kube-controller-manager"].iter().cycle();
     for (replicas, name) in (1..=5).cycle().zip(names) {
         user.think(800, 1600).await;
-        if !user.board.working() {
+        if !user.run_state.working() {
             return;
         }
         user.retry("delete a lease", async || {

@@ -19,7 +19,7 @@ pub(crate) async fn edit(user: User, calls: Calls) {
         calls,
     };
     let mut number = 0;
-    while user.board.working() {
+    while user.run_state.working() {
         number += 1;
         editor.edit(number).await;
     }
@@ -57,6 +57,6 @@ impl Actor for User {
     }
 
     fn is_done(&self) -> bool {
-        self.board.stage() >= Stage::Done
+        self.run_state.stage() >= Stage::Done
     }
 }

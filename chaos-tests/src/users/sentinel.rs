@@ -27,7 +27,7 @@ pub(crate) async fn stand_guard(user: User, server: &'static str, progress: Prog
 
 async fn keep_writing(user: &User, api: &Api<ConfigMap>, server: &'static str, progress: &Progress) {
     let manager = PatchParams::apply(&user.name);
-    while user.board.working() {
+    while user.run_state.working() {
         let called = now();
         let patch = Patch::Apply(json!({
             "apiVersion": "v1", "kind": "ConfigMap",
@@ -44,7 +44,7 @@ async fn keep_writing(user: &User, api: &Api<ConfigMap>, server: &'static str, p
 }
 
 async fn keep_reading(user: &User, api: &Api<ConfigMap>, progress: &Progress) {
-    while user.board.working() {
+    while user.run_state.working() {
         if let Ok(Ok(_)) = timeout(call_limit(), api.get_opt(&user.name)).await {
             progress.read();
         }
@@ -55,7 +55,7 @@ async fn keep_reading(user: &User, api: &Api<ConfigMap>, progress: &Progress) {
 /// Never ends a watch itself, like an informer.
 async fn keep_watching(user: &User, api: &Api<ConfigMap>, server: &'static str, progress: &Progress) {
     let selection = WatchParams::default().labels(LABEL);
-    while user.board.working() {
+    while user.run_state.working() {
         sleep(PAUSE).await;
         let Some(from) = progress.revision() else { continue };
         let Ok(Ok(events)) = timeout(call_limit(), api.watch(&selection, &from.to_string())).await else {

@@ -39,7 +39,7 @@ pub async fn keep_ordinals(user: User) {
         unless(created.map(|_| ()), &[409])
     })
     .await;
-    while user.board.working() {
+    while user.run_state.working() {
         user.think(1_000, 8_000).await;
         if user.random.below(0..2) == 0 {
             wanted.replicas = i32::try_from(user.random.below(0..4)).unwrap_or(1);

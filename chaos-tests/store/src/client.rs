@@ -100,7 +100,7 @@ impl Client {
                 revision: header.map_or(0, |header| header.revision),
                 answer,
             },
-            Ok(Err(status)) => Outcome::of(&status),
+            Ok(Err(status)) => Outcome::from_status(&status),
             Err(_) => Outcome::Unknown(format!("no answer within {patience:?}")),
         };
         self.history.finish(operation, outcome.clone());

@@ -36,7 +36,7 @@ impl Environment {
 
     /// Draws the environment of a seed. Half of all seeds get a LAN, which runs the most requests.
     /// The others may get one of the bandwidths in `narrow`, in kbit/s.
-    pub fn of_seed(seed: u64, narrow: &[u64]) -> Self {
+    pub fn from_seed(seed: u64, narrow: &[u64]) -> Self {
         // Use a separate generator, so that the environment doesn't change the other options.
         let random = Random::seeded(seed ^ 0x2545_f491_4f6c_dd1d);
         let one_of = |choices: &[u64]| one_of(&random, choices);
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn every_drawn_environment_can_be_given_as_an_argument() {
         for seed in 0..200 {
-            let drawn = Environment::of_seed(seed, &[2_000]);
+            let drawn = Environment::from_seed(seed, &[2_000]);
             assert_eq!(Environment::parse(&drawn.to_string()).unwrap(), drawn);
         }
     }

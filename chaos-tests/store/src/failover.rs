@@ -20,7 +20,7 @@ pub struct Failovers(pub BTreeMap<String, Vec<Duration>>);
 
 impl Failovers {
     /// Measures the time to the first acknowledged write that was requested after the fault.
-    pub fn of(operations: &[Operation], hits: &[LeaderHit]) -> Self {
+    pub fn from_operations(operations: &[Operation], hits: &[LeaderHit]) -> Self {
         let mut all = Self::default();
         for hit in hits {
             let answers = operations

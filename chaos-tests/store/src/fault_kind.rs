@@ -125,7 +125,7 @@ impl FaultKind {
     pub const LATER: [Self; 3] = [Self::Restart, Self::RestartLeader, Self::Wipe];
 
     /// The kinds that worlds of whole clusters draw.
-    pub fn of_clusters() -> impl Iterator<Item = Self> {
+    pub fn for_clusters() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::Loss])
     }
 
@@ -187,8 +187,8 @@ impl FaultKind {
     }
 
     /// The kind with this name.
-    pub fn of_name(name: &str) -> Option<Self> {
-        Self::of_clusters()
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::for_clusters()
             .chain(Self::later_of_clusters())
             .chain(Self::latest_of_clusters())
             .chain([Self::Unlink, Self::LoseQuorum])

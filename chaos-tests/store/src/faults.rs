@@ -17,7 +17,7 @@ use crate::network_model::NetworkModel;
 use crate::outcome::Violation;
 use crate::progress::Progress;
 use crate::seeds::Seeds;
-use crate::stage::{Board, Stage};
+use crate::stage::{RunState, Stage};
 use disk_loss::DiskLoss;
 use health::Health;
 use jiff::SignedDuration;
@@ -83,7 +83,7 @@ pub struct Faults {
     pace: Duration,
     targets: Targets,
     links: Links,
-    board: Board,
+    run_state: RunState,
     progress: Progress,
     health: Health,
     next_check: Duration,
@@ -126,7 +126,7 @@ impl Faults {
         weights: &BTreeMap<FaultKind, u64>,
         pace: Duration,
         targets: Targets,
-        board: Board,
+        run_state: RunState,
         progress: Progress,
     ) -> Self {
         Self {
@@ -135,7 +135,7 @@ impl Faults {
             pace,
             links: Links::new(&targets.hosts),
             targets,
-            board,
+            run_state,
             progress,
             health: Health::default(),
             next_check: Duration::ZERO,
@@ -284,7 +284,7 @@ impl Faults {
     /// Checks the guarantees that hold during faults, as long as clients are working.
     fn check(&mut self, sim: &mut Sim<'_>) -> Result<(), Violation> {
         let now = sim.elapsed();
-        if now < self.next_check || !self.board.working() {
+        if now < self.next_check || !self.run_state.working() {
             return Ok(());
         }
         self.next_check = now + CHECK;
@@ -312,14 +312,16 @@ impl Faults {
     /// `aftermath` the clients stop.
     pub fn follow_stage(&mut self, sim: &mut Sim<'_>, ends: Duration, aftermath: Duration) {
         let now = sim.elapsed();
-        match self.board.stage() {
+        match self.run_state.stage() {
             // A disk loss or trial that is in progress is completed first.
             Stage::Trouble if now >= ends && !self.is_reserved() => {
                 self.heal(sim);
-                self.board.enter(Stage::Healed);
+                self.run_state.enter(Stage::Healed);
             }
             Stage::Trouble => self.step(sim),
-            Stage::Healed if now >= ends.max(self.healed_since) + aftermath => self.board.enter(Stage::Quiet),
+            Stage::Healed if now >= ends.max(self.healed_since) + aftermath => {
+                self.run_state.enter(Stage::Quiet)
+            }
             _ => {}
         }
     }
@@ -441,7 +443,7 @@ impl Faults {
             && !self.is_reserved()
             && self.targets.replacements.is_empty()
             && now >= self.healed_since + RECOVERED;
-        if alone && self.board.leader().is_some_and(|leader| members == [leader]) {
+        if alone && self.run_state.leader().is_some_and(|leader| members == [leader]) {
             self.leader_hits.push(LeaderHit {
                 at: now,
                 kind: kind.to_string(),
@@ -462,7 +464,7 @@ impl Faults {
                 members: members.clone(),
                 began: now,
                 ended: None,
-                leader: self.board.leader(),
+                leader: self.run_state.leader(),
             },
         );
         let others = self.others(&members);
@@ -488,7 +490,7 @@ impl Faults {
             }
             FaultKind::LoseQuorum => {
                 if self.random.below(0..3) > 0 {
-                    let leader = self.board.leader();
+                    let leader = self.run_state.leader();
                     for member in members.iter().filter(|member| Some(**member) != leader) {
                         self.crash(sim, member);
                     }

@@ -59,7 +59,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Classifies an error. Only errors of a state machine or a check prove that nothing was changed.
-    pub fn of(status: &Status) -> Self {
+    pub fn from_status(status: &Status) -> Self {
         let text = format!("{:?}: {}", status.code(), status.message());
         let certain = match status.code() {
             Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::ResourceExhausted => true,

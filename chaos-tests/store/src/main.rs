@@ -40,7 +40,7 @@ impl Program for Arguments {
     }
 
     fn world(&self, seed: u64) -> anyhow::Result<Options> {
-        let mut options = Options::of_seed(seed, usize::try_from(self.members).unwrap_or(3));
+        let mut options = Options::from_seed(seed, usize::try_from(self.members).unwrap_or(3));
         self.common.change(&mut options.trouble)?;
         if let Some(text) = &self.common.workload {
             options.workload.change(text)?;

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::history::{History, Outcome, Request, now};
 use crate::outcome::Violation;
 use crate::patience::patience;
-use crate::stage::{Board, Stage};
+use crate::stage::{RunState, Stage};
 use crate::workload::recorder;
 use anyhow::{Context as _, anyhow, bail};
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ pub async fn observe(
     env: Env,
     members: &'static [&'static str],
     history: History,
-    board: Board,
+    run_state: RunState,
     report: Report,
 ) {
     for member in members {
@@ -69,19 +69,19 @@ pub async fn observe(
             &[*member],
             history.clone(),
         );
-        tokio::spawn(recorder(client, board.clone()));
+        tokio::spawn(recorder(client, run_state.clone()));
     }
-    let looking = tokio::spawn(look(env.clone(), members, board.clone(), report.clone()));
-    while board.stage() < Stage::Quiet {
+    let looking = tokio::spawn(look(env.clone(), members, run_state.clone(), report.clone()));
+    while run_state.stage() < Stage::Quiet {
         sleep(POLL_INTERVAL).await;
     }
     let since = now();
-    let judged = conditions(&env, members, &board, &history).await;
+    let judged = conditions(&env, members, &run_state, &history).await;
     report.with(|findings| {
         findings.violation = judged.err();
         findings.healed_in = now().saturating_sub(since);
     });
-    board.enter(Stage::Done);
+    run_state.enter(Stage::Done);
     looking.abort();
 }
 
@@ -96,8 +96,8 @@ async fn status(channel: Channel) -> Result<StatusResponse, Status> {
         .into_inner())
 }
 
-/// Reports the leader to the board and each status to the report, until it is aborted.
-pub async fn look(env: Env, members: &'static [&'static str], board: Board, report: Report) {
+/// Reports the leader to the run state and each status to the report, until it is aborted.
+pub async fn look(env: Env, members: &'static [&'static str], run_state: RunState, report: Report) {
     let mut channels: BTreeMap<&'static str, Channel> = members
         .iter()
         .map(|member| (*member, connect(&env, member)))
@@ -117,11 +117,11 @@ pub async fn look(env: Env, members: &'static [&'static str], board: Board, repo
             if leads && leader.is_none_or(|(term, _)| answer.raft_term > term) {
                 leader = Some((answer.raft_term, member));
             }
-            board.note_term(answer.raft_term, now());
+            run_state.note_term(answer.raft_term, now());
             report.with(|findings| findings.seen.insert(member, (now(), answer)));
         }
         if leader.is_some() {
-            board.name_leader(leader.map(|(_, member)| member));
+            run_state.name_leader(leader.map(|(_, member)| member));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -162,12 +162,12 @@ async fn eventually<T>(condition: &str, look: impl AsyncFn() -> anyhow::Result<T
 async fn conditions(
     env: &Env,
     members: &'static [&'static str],
-    board: &Board,
+    run_state: &RunState,
     history: &History,
 ) -> Result<(), Violation> {
     eventually(
         "every client has finished its last request",
-        async || match board.at_work() {
+        async || match run_state.at_work() {
             0 => Ok(()),
             at_work => Err(anyhow!("{at_work} are still working")),
         },
@@ -219,7 +219,7 @@ async fn conditions(
     eventually("a watcher on every member receives every event", async || {
         let reached: BTreeMap<&str, i64> = members
             .iter()
-            .map(|member| (*member, board.recorded_of(member)))
+            .map(|member| (*member, run_state.recorded_of(member)))
             .collect();
         if reached.values().all(|reached| *reached >= revision) {
             Ok(())

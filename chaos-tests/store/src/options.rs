@@ -53,7 +53,7 @@ pub struct Options {
 impl Options {
     /// What `seed` determines for a store of this size. Some worlds leave out whole kinds of faults, because
     /// a frequent fault can hide the effects of another one (swarm testing).
-    pub fn of_seed(seed: u64, members: usize) -> Self {
+    pub fn from_seed(seed: u64, members: usize) -> Self {
         // Use a separate generator, so that options don't change what the world draws later.
         let random = Random::seeded(seed ^ 0x9e37_79b9_7f4a_7c15);
         let one_of = |choices: &[u64]| one_of(&random, choices);
@@ -81,7 +81,7 @@ impl Options {
         faults.extend(draw(&random, FaultKind::LATEST, &[0, 0, 0, 1, 2]).filter(concerned));
         faults.extend(draw(&random, FaultKind::PARTIAL, &[0, 0, 0, 0, 1, 2]).filter(concerned));
         faults.extend(draw(&random, FaultKind::DISK_LOSSES, &[0, 0, 0, 0, 1]).filter(concerned));
-        let environment = Environment::of_seed(seed, &NARROW);
+        let environment = Environment::from_seed(seed, &NARROW);
         // The bulk writer uses an eighth of a link's bandwidth.
         workload.bulk_kib = environment.kbit_per_second.map_or(0, |kbit| kbit as usize / 64);
         faults.extend(draw(&random, FaultKind::STALLS, &[0, 0, 0, 0, 0, 2]).filter(concerned));

@@ -16,7 +16,7 @@ use crate::revision_history::RevisionHistory;
 /// # Errors
 /// The first violation found.
 pub fn check_history(operations: &[Operation], sessions: &[WatchSession]) -> Result<i64, Violation> {
-    let revision_history = RevisionHistory::of(sessions)?;
+    let revision_history = RevisionHistory::from_sessions(sessions)?;
     let causes = linearizability::check(operations, &revision_history)?;
     leases::check(operations, &revision_history, &causes)?;
     watches::check(operations, sessions, &revision_history)?;

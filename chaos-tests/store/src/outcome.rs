@@ -22,7 +22,7 @@ impl Class {
         }
     }
 
-    pub fn of_exit_code(code: i32) -> Option<Self> {
+    pub fn from_exit_code(code: i32) -> Option<Self> {
         [Self::Safety, Self::Liveness, Self::Crash]
             .into_iter()
             .find(|class| i32::from(class.exit_code()) == code)

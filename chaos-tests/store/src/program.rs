@@ -124,7 +124,7 @@ pub struct Smaller<'a, W> {
 }
 
 impl<'a, W: Clone + PartialEq> Smaller<'a, W> {
-    pub fn of(world: &'a W) -> Self {
+    pub fn new(world: &'a W) -> Self {
         Self {
             world,
             worlds: Vec::new(),

@@ -30,7 +30,7 @@ impl RevisionHistory {
     ///
     /// # Errors
     /// When members disagree about a revision, a revision is missing, or an event contradicts those before.
-    pub fn of(sessions: &[WatchSession]) -> Result<Self, Violation> {
+    pub fn from_sessions(sessions: &[WatchSession]) -> Result<Self, Violation> {
         let mut revision_history = Self::default();
         let mut told_by: BTreeMap<i64, &'static str> = BTreeMap::new();
         for session in sessions.iter().filter(|session| session.recorder) {

@@ -94,7 +94,7 @@ pub fn run(arguments: &[String]) -> std::io::Result<Ended> {
     let class = match output.status.code() {
         Some(0) => None,
         // A killed or aborted process, or a panic outside of the simulation, counts as a crash.
-        code => Some(code.and_then(Class::of_exit_code).unwrap_or(Class::Crash)),
+        code => Some(code.and_then(Class::from_exit_code).unwrap_or(Class::Crash)),
     };
     if class.is_some() {
         text.push_str(&String::from_utf8_lossy(&output.stderr));

@@ -54,7 +54,7 @@ impl Seeds {
 
     /// Environments of a host with this clock, a new one for each boot.
     pub fn boots(&self, skew: &Skew) -> impl Fn() -> Env + 'static {
-        let clock = SimClock::of(skew);
+        let clock = SimClock::new(skew);
         let seed = self.random.u64();
         let trace = self.trace.clone();
         let boots = AtomicU64::new(0);

@@ -55,9 +55,9 @@ struct State {
 
 /// The stage of a simulation and the progress of its clients. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Board(Arc<Mutex<State>>);
+pub struct RunState(Arc<Mutex<State>>);
 
-impl Board {
+impl RunState {
     pub fn stage(&self) -> Stage {
         self.with(|state| state.stage)
     }
@@ -75,10 +75,10 @@ impl Board {
     /// Its last request may come long after the clients were told to stop.
     pub fn run_client<F: Future<Output = ()>>(&self, client: F) -> impl Future<Output = ()> + use<F> {
         self.with(|state| state.at_work += 1);
-        let board = self.clone();
+        let run_state = self.clone();
         async move {
             client.await;
-            board.with(|state| state.at_work -= 1);
+            run_state.with(|state| state.at_work -= 1);
         }
     }
 
@@ -161,20 +161,20 @@ impl Board {
 
 #[cfg(test)]
 mod tests {
-    use super::{Board, Stage};
+    use super::{RunState, Stage};
 
     /// The last checks wait for this count. Otherwise a late write would have a revision that no
     /// recorder knows.
     #[tokio::test]
     async fn a_client_is_at_work_until_its_last_request_has_ended() {
-        let board = Board::default();
-        let client = board.run_client(async {
+        let run_state = RunState::default();
+        let client = run_state.run_client(async {
             tokio::task::yield_now().await;
-            assert_eq!(board.at_work(), 1);
+            assert_eq!(run_state.at_work(), 1);
         });
-        board.enter(Stage::Quiet);
-        assert_eq!(board.at_work(), 1);
+        run_state.enter(Stage::Quiet);
+        assert_eq!(run_state.at_work(), 1);
         client.await;
-        assert_eq!(board.at_work(), 0);
+        assert_eq!(run_state.at_work(), 0);
     }
 }

@@ -100,7 +100,7 @@ pub fn parse_faults(text: &str) -> anyhow::Result<BTreeMap<FaultKind, u64>> {
     let mut faults = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty() && *part != "none") {
         let (name, weight) = part.split_once('=').unwrap_or((part, "1"));
-        let kind = FaultKind::of_name(name).with_context(|| format!("unknown fault `{name}`"))?;
+        let kind = FaultKind::from_name(name).with_context(|| format!("unknown fault `{name}`"))?;
         let weight = weight
             .parse()
             .with_context(|| format!("`{weight}` isn't a number"))?;

@@ -19,7 +19,7 @@ use crate::progress::Progress;
 use crate::recording::Recording;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
-use crate::stage::Board;
+use crate::stage::RunState;
 use crate::workload::{
     OperatorTasks, bulk_writer, etcd_user, keep_reading, keep_watching, keep_writing, kubernetes_user,
     lease_holder, loader, lock_holder, operator, prober, replacer, watcher,
@@ -93,7 +93,7 @@ impl Report {
 impl World for Options {
     fn arguments(&self) -> String {
         let mut text = format!("--seed {} --members {}", self.seed, self.members);
-        let usual = Self::of_seed(self.seed, self.members);
+        let usual = Self::from_seed(self.seed, self.members);
         text += &self.trouble.arguments_beside(&usual.trouble);
         if self.snapshot_entries != usual.snapshot_entries {
             text += &format!(" --snapshot-entries {}", self.snapshot_entries);
@@ -111,7 +111,7 @@ impl World for Options {
     }
 
     fn smaller(&self) -> Vec<Self> {
-        let mut found = Smaller::of(self);
+        let mut found = Smaller::new(self);
         if self.trouble.lasts > Duration::from_secs(3) {
             found.add(|smaller| smaller.trouble.lasts /= 2);
             found.add(|smaller| smaller.trouble.lasts = smaller.trouble.lasts * 3 / 4);
@@ -156,7 +156,7 @@ pub fn run(options: Options) -> Report {
     let progress = Progress::new(stall_limit(&environment));
     let mut sim = simulation(options.seed, patience(LIMIT, 200), Duration::from_millis(1));
     let history = History::default();
-    let board = Board::default();
+    let run_state = RunState::default();
     let findings = ObserverReport::default();
     let exits = Exits::default();
     let disks: BTreeMap<&'static str, MemoryDisk> =
@@ -198,7 +198,7 @@ pub fn run(options: Options) -> Report {
             host,
             ClientState {
                 history: &history,
-                board: &board,
+                run_state: &run_state,
                 replacements: &replacements,
             },
         );
@@ -210,12 +210,12 @@ pub fn run(options: Options) -> Report {
     {
         let env = seeds.env();
         let history = history.clone();
-        let board = board.clone();
+        let run_state = run_state.clone();
         let report = findings.clone();
-        let sentinels = sentinels(&seeds, members, &history, &board, &progress);
+        let sentinels = sentinels(&seeds, members, &history, &run_state, &progress);
         sim.client(OBSERVER, async move {
             tokio::spawn(sentinels.join_all());
-            observer::observe(env, members, history, board, report).await;
+            observer::observe(env, members, history, run_state, report).await;
             Ok(())
         });
     }
@@ -243,7 +243,7 @@ pub fn run(options: Options) -> Report {
         &kinds,
         options.trouble.pace,
         targets,
-        board.clone(),
+        run_state.clone(),
         progress,
     )
     .with_monotonic_clocks(&seeds)
@@ -256,7 +256,7 @@ pub fn run(options: Options) -> Report {
     } else {
         &[]
     };
-    let failovers = Failovers::of(&operations, hits);
+    let failovers = Failovers::from_operations(&operations, hits);
     let (observed, healed_in) = findings.with(|findings| (findings.violation.take(), findings.healed_in));
     let mut violation = ended.err().or(observed);
     let mut revision = 0;
@@ -309,7 +309,7 @@ fn sentinels(
     seeds: &Seeds,
     members: &[&'static str],
     history: &History,
-    board: &Board,
+    run_state: &RunState,
     progress: &Progress,
 ) -> Working {
     let mut working = Working::default();
@@ -322,8 +322,8 @@ fn sentinels(
                 history.clone(),
             )
         };
-        working.add(board.run_client(keep_writing(client(), board.clone(), progress.clone())));
-        working.add(board.run_client(keep_reading(client(), board.clone(), progress.clone())));
+        working.add(run_state.run_client(keep_writing(client(), run_state.clone(), progress.clone())));
+        working.add(run_state.run_client(keep_reading(client(), run_state.clone(), progress.clone())));
         working.add(keep_watching(client(), progress.clone()));
     }
     working
@@ -332,7 +332,7 @@ fn sentinels(
 /// The state that the clients of all hosts share.
 struct ClientState<'a> {
     history: &'a History,
-    board: &'a Board,
+    run_state: &'a RunState,
     replacements: &'a Replacements,
 }
 
@@ -347,7 +347,7 @@ fn clients(
 ) -> Working {
     let ClientState {
         history,
-        board,
+        run_state,
         replacements,
     } = state;
     let mut working = Working::default();
@@ -363,16 +363,16 @@ fn clients(
         )
     };
     for number in (0..workload.etcd_users).filter(|number| number % 2 == side) {
-        working.add(board.run_client(etcd_user(client("e", number), board.clone(), pace)));
+        working.add(run_state.run_client(etcd_user(client("e", number), run_state.clone(), pace)));
     }
     for number in (0..workload.kubernetes_users).filter(|number| number % 2 != side) {
-        working.add(board.run_client(kubernetes_user(client("k", number), board.clone(), pace)));
+        working.add(run_state.run_client(kubernetes_user(client("k", number), run_state.clone(), pace)));
     }
     for number in (0..workload.lease_holders).filter(|number| number % 2 == side) {
-        working.add(board.run_client(lease_holder(client("l", number), board.clone(), pace)));
+        working.add(run_state.run_client(lease_holder(client("l", number), run_state.clone(), pace)));
     }
     for number in (0..workload.watchers).filter(|number| number % 2 != side) {
-        working.add(watcher(client("w", number), board.clone()));
+        working.add(watcher(client("w", number), run_state.clone()));
     }
     for (number, member) in members
         .iter()
@@ -387,17 +387,21 @@ fn clients(
                 &[*member],
                 history.clone(),
             );
-            working.add(board.run_client(prober(client, board.clone())));
+            working.add(run_state.run_client(prober(client, run_state.clone())));
         }
     }
     if side == 0 && workload.bulk_kib > 0 {
-        working.add(board.run_client(bulk_writer(client("bulk", 0), board.clone(), workload.bulk_kib)));
+        working.add(run_state.run_client(bulk_writer(
+            client("bulk", 0),
+            run_state.clone(),
+            workload.bulk_kib,
+        )));
     }
     if side == 0 && options.trouble.faults.contains_key(&FaultKind::SlowSnapshot) {
-        working.add(board.run_client(loader(client("loader", 0), board.clone())));
+        working.add(run_state.run_client(loader(client("loader", 0), run_state.clone())));
     }
     if side == 1 && options.trouble.faults.contains_key(&FaultKind::LoseQuorum) {
-        working.add(board.run_client(lock_holder(client("lock", 0), board.clone())));
+        working.add(run_state.run_client(lock_holder(client("lock", 0), run_state.clone())));
     }
     if side == 0 {
         let duties = OperatorTasks {
@@ -405,12 +409,12 @@ fn clients(
             compactions: workload.compactions,
             recorders: members.len(),
         };
-        working.add(board.run_client(operator(client("operator", 0), board.clone(), duties)));
+        working.add(run_state.run_client(operator(client("operator", 0), run_state.clone(), duties)));
     }
     if side == 1 && workload.replacements {
         let client = client("replacer", 0);
-        let replacer = replacer(client, members, board.clone(), replacements.clone());
-        working.add(board.run_client(replacer));
+        let replacer = replacer(client, members, run_state.clone(), replacements.clone());
+        working.add(run_state.run_client(replacer));
     }
     working
 }

@@ -51,7 +51,7 @@ impl Probe {
         let is_secure = url.0.scheme_str() == Some("https");
         let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let (entrances, backends) = match url.service() {
-            Some((name, namespace)) => entrances::of_service(cluster, namespace, name, port).await?,
+            Some((name, namespace)) => entrances::for_service(cluster, namespace, name, port).await?,
             None => (
                 vec![Entrance::direct(format!(
                     "{}:{port}",

@@ -23,7 +23,7 @@ pub async fn read(client: &kube::Client) -> anyhow::Result<(Disabled, Option<Str
     let metadata = namespace
         .context("failed to read the list of disabled parts")?
         .metadata;
-    let disabled = Disabled::of(&metadata).with_context(|| {
+    let disabled = Disabled::from_namespace(&metadata).with_context(|| {
         format!("failed to read {ANNOTATION}; correct it with `kubectl edit namespace {NAMESPACE}`")
     })?;
     Ok((disabled, metadata.resource_version))

@@ -47,7 +47,7 @@ pub struct ClusterRoleAggregation {
 impl ClusterRoleAggregation {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            roles: informers.of(),
+            roles: informers.cache(),
         }
     }
 }

@@ -56,7 +56,7 @@ pub struct RootCaPublisher {
 impl RootCaPublisher {
     pub fn new(informers: &Informers, root_ca_pem: &str) -> Self {
         Self {
-            namespaces: informers.of(),
+            namespaces: informers.cache(),
             maps: informers.selected(&format!("metadata.name={NAME}")),
             root_ca_pem: root_ca_pem.to_owned(),
         }

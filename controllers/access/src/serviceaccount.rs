@@ -41,8 +41,8 @@ pub struct ServiceAccountController {
 impl ServiceAccountController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            namespaces: informers.of(),
-            accounts: informers.of(),
+            namespaces: informers.cache(),
+            accounts: informers.cache(),
         }
     }
 }

@@ -83,8 +83,8 @@ impl DnsServiceController {
     pub fn new(informers: &Informers, address: IpAddr) -> Self {
         Self {
             address: address.to_string(),
-            namespaces: informers.of(),
-            services: informers.of(),
+            namespaces: informers.cache(),
+            services: informers.cache(),
         }
     }
 }

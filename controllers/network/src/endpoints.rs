@@ -48,7 +48,7 @@ fn watch_pods(
             for service in candidates.iter().filter(|service| selects(service, pod)) {
                 let waits = moves_no_traffic(change, service, || is_bypassed(service, pod));
                 keys.push((
-                    Key::of(&service.metadata),
+                    Key::from_meta(&service.metadata),
                     if waits { Urgency::Later } else { urgency },
                 ));
             }
@@ -80,7 +80,9 @@ fn services_of_slice(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> 
 fn services_of(services: &Selectors<Service>, pod: &Pod) -> Vec<Key> {
     let candidates = services.candidates(&pod.metadata);
     let selecting = candidates.iter().filter(|service| selects(service, pod));
-    selecting.map(|service| Key::of(&service.metadata)).collect()
+    selecting
+        .map(|service| Key::from_meta(&service.metadata))
+        .collect()
 }
 
 /// A pod that starts may wait for others. A pod that must get no more traffic may not.
@@ -94,7 +96,7 @@ fn urgency(change: &Change<Pod>) -> Urgency {
         (Some(old), Some(new)) if !pods::matters(old, new) => Urgency::Never,
         (Some(old), Some(new)) => match (pods::addresses(old), pods::addresses(new)) {
             (before, after) if !before.is_empty() && before != after => Urgency::Now,
-            _ if Urgency::of_pod(change) == Urgency::Now => Urgency::Now,
+            _ if Urgency::for_pod(change) == Urgency::Now => Urgency::Now,
             _ => Urgency::Soon,
         },
         (_, None) => Urgency::Now,

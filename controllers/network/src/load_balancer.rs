@@ -53,9 +53,9 @@ pub struct LoadBalancerController {
 
 impl LoadBalancerController {
     pub fn new(informers: &Informers, virtual_ip: Option<SocketAddr>) -> Self {
-        let services = informers.of::<Service>();
-        let pods = informers.of::<Pod>();
-        let slices = informers.of::<EndpointSlice>();
+        let services = informers.cache::<Service>();
+        let pods = informers.cache::<Pod>();
+        let slices = informers.cache::<EndpointSlice>();
         Self {
             virtual_ip,
             balanced: services.index(BALANCED, |service| {
@@ -67,8 +67,8 @@ impl LoadBalancerController {
             }),
             pods_by_port: pods.index("host-port", |pod| values(host_ports(pod))),
             services,
-            namespaces: informers.of(),
-            nodes: informers.of(),
+            namespaces: informers.cache(),
+            nodes: informers.cache(),
             slices,
             pods,
         }
@@ -86,7 +86,9 @@ fn values(ports: impl IntoIterator<Item = Port>) -> Vec<String> {
 /// The objects that have any of the ports, by their keys.
 fn with_ports<K: Object>(index: &Index<K>, ports: impl IntoIterator<Item = Port>) -> BTreeMap<Key, Arc<K>> {
     let objects = values(ports).into_iter().flat_map(|port| index.get(&port));
-    objects.map(|object| (Key::of(object.meta()), object)).collect()
+    objects
+        .map(|object| (Key::from_meta(object.meta()), object))
+        .collect()
 }
 
 impl Controller for LoadBalancerController {
@@ -114,7 +116,7 @@ impl Controller for LoadBalancerController {
                 .new
                 .iter()
                 .filter(|service| is_balanced(service) || plan::is_marked(service));
-            let own = own.map(|service| Key::of(&service.metadata));
+            let own = own.map(|service| Key::from_meta(&service.metadata));
             own.chain(with_ports(&by_port, ports).into_keys()).collect()
         });
         let balanced = self.balanced.clone();
@@ -134,7 +136,7 @@ impl Controller for LoadBalancerController {
             });
             services
                 .iter()
-                .map(|service| Key::of(&service.metadata))
+                .map(|service| Key::from_meta(&service.metadata))
                 .collect()
         });
         let by_port = self.services_by_port.clone();

@@ -232,7 +232,7 @@ pub struct NodeIpamController {
 
 impl NodeIpamController {
     pub fn new(informers: &Informers, range: ClusterRange) -> Self {
-        let nodes = informers.of::<Node>();
+        let nodes = informers.cache::<Node>();
         Self {
             by_subnet: nodes.index(SUBNETS, move |node| subnets(node, range)),
             nodes,

@@ -149,8 +149,8 @@ pub struct ServiceCidrController {
 impl ServiceCidrController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            ranges: informers.of(),
-            services: informers.of(),
+            ranges: informers.cache(),
+            services: informers.cache(),
         }
     }
 }

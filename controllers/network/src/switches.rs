@@ -8,5 +8,5 @@ use kuberules::built_in::{Disabled, NAMESPACE, Part};
 /// Whether a part is turned on, if that is known.
 pub fn runs(namespaces: &Cache<Namespace>, part: Part) -> Option<bool> {
     let namespace = namespaces.get(&Key::cluster(NAMESPACE))?;
-    Some(!Disabled::of(&namespace.metadata).ok()?.contains(part))
+    Some(!Disabled::from_namespace(&namespace.metadata).ok()?.contains(part))
 }

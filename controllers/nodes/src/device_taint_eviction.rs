@@ -111,13 +111,13 @@ pub struct DeviceTaintEvictionController {
 impl DeviceTaintEvictionController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            claims: informers.of(),
-            claims_by_pool: informers.of::<ResourceClaim>().index("pool", pools_of_claim),
-            slices: informers.of(),
+            claims: informers.cache(),
+            claims_by_pool: informers.cache::<ResourceClaim>().index("pool", pools_of_claim),
+            slices: informers.cache(),
             slices_by_pool: informers
-                .of::<ResourceSlice>()
+                .cache::<ResourceSlice>()
                 .index("pool", |slice| vec![pool_of_slice(slice)]),
-            pods: informers.of(),
+            pods: informers.cache(),
         }
     }
 }
@@ -179,7 +179,10 @@ impl Controller for DeviceTaintEvictionController {
                 return Vec::new();
             }
             let claims = claims.get(&pool);
-            claims.iter().map(|claim| Key::of(&claim.metadata)).collect()
+            claims
+                .iter()
+                .map(|claim| Key::from_meta(&claim.metadata))
+                .collect()
         });
     }
 

@@ -96,8 +96,8 @@ impl NodeLifecycleController {
         // The longest normal pause between heartbeats.
         // With the default settings, it spans two lease renewals.
         let gap = grace / 2;
-        let nodes = informers.of::<Node>();
-        let pods = informers.of();
+        let nodes = informers.cache::<Node>();
+        let pods = informers.cache();
         Self {
             pods_by_node: node_state::pods_by_node(&pods),
             unsettled: nodes.index(UNSETTLED, |node| {
@@ -107,7 +107,7 @@ impl NodeLifecycleController {
             peer_reports: PeerReports::new(&nodes),
             backlog: Arc::default(),
             nodes,
-            leases: informers.of(),
+            leases: informers.cache(),
             pods,
             config,
             started: Instant::now(),

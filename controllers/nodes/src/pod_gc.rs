@@ -89,7 +89,7 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
     }
     actions.push(Action::Delete(Deletion {
         grace_seconds: Some(0),
-        ..Deletion::of(Target::of(pod.as_ref()))
+        ..Deletion::new(Target::for_object(pod.as_ref()))
     }));
     actions
 }
@@ -114,7 +114,11 @@ fn surplus(observed: &Observed) -> Vec<Action> {
 fn deletion_order(pod: &Pod) -> (bool, Timestamp, Key) {
     let reason = pod_state::status(pod).and_then(|status| status.reason.as_deref());
     let is_evicted = pod_state::phase(pod) == "Failed" && reason == Some("Evicted");
-    (!is_evicted, pod.metadata.created_at(), Key::of(&pod.metadata))
+    (
+        !is_evicted,
+        pod.metadata.created_at(),
+        Key::from_meta(&pod.metadata),
+    )
 }
 
 fn is_out_of_service(node: &Node) -> bool {
@@ -142,8 +146,8 @@ pub struct PodGcController {
 
 impl PodGcController {
     pub fn new(informers: &Informers, threshold: usize, delay: Duration) -> Self {
-        let pods = informers.of::<Pod>();
-        let nodes = informers.of::<Node>();
+        let pods = informers.cache::<Pod>();
+        let nodes = informers.cache::<Node>();
         Self {
             by_node: node_state::pods_by_node(&pods),
             collectable: pods.index("collectable", |pod| {
@@ -166,8 +170,8 @@ impl PodGcController {
         if self.threshold > 0 && self.collectable.count(FINISHED) > self.threshold {
             pods.extend(self.collectable.get(FINISHED));
         }
-        pods.sort_by_cached_key(|pod| Key::of(&pod.metadata));
-        pods.dedup_by_key(|pod| Key::of(&pod.metadata));
+        pods.sort_by_cached_key(|pod| Key::from_meta(&pod.metadata));
+        pods.dedup_by_key(|pod| Key::from_meta(&pod.metadata));
         pods
     }
 

@@ -45,10 +45,10 @@ pub struct ResourceClaimController {
 impl ResourceClaimController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            pods: informers.of(),
-            claims: informers.of(),
-            owned_claims: Children::new(&informers.of()),
-            templates: informers.of(),
+            pods: informers.cache(),
+            claims: informers.cache(),
+            owned_claims: Children::new(&informers.cache()),
+            templates: informers.cache(),
             marked: Mutex::default(),
         }
     }
@@ -59,7 +59,7 @@ impl ResourceClaimController {
         };
         let used =
             plan::claim_names(&pod).filter_map(|name| self.claims.get(&Key::new(&key.namespace, name)));
-        let claims = distinct(used.chain(self.owned_claims.of(&key.namespace, pod.metadata.uid())));
+        let claims = distinct(used.chain(self.owned_claims.owned_by(&key.namespace, pod.metadata.uid())));
         plan::for_pod(&pod, &claims, |template| {
             self.templates.get(&Key::new(&key.namespace, template))
         })

@@ -60,7 +60,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut plan = match deadline(observed).map(|due| time_left(due.duration_since(observed.now))) {
         Some(Some(left)) => Plan::wait(left),
         Some(None) => {
-            let message = format!("Marking for deletion Pod {}", Key::of(&pod.metadata));
+            let message = format!("Marking for deletion Pod {}", Key::from_meta(&pod.metadata));
             let mut actions = vec![Action::record(pod, false, "TaintManagerEviction", message)];
             actions.extend(evict(pod, observed.now, &EVICTION));
             return actions.into();
@@ -183,18 +183,18 @@ pub struct TaintEvictionController {
 impl TaintEvictionController {
     pub fn new(informers: &Informers, config: NodeConfig, election: Option<&LeaderElectionConfig>) -> Self {
         Self {
-            pods: informers.of(),
-            pods_by_node: node_state::pods_by_node(&informers.of()),
-            nodes: informers.of(),
-            replica_sets: informers.of(),
-            jobs: informers.of(),
+            pods: informers.cache(),
+            pods_by_node: node_state::pods_by_node(&informers.cache()),
+            nodes: informers.cache(),
+            replica_sets: informers.cache(),
+            jobs: informers.cache(),
             grace_period: config.monitor_grace_period,
             tainted_since: Arc::default(),
-            leases: informers.of(),
+            leases: informers.cache(),
             election: election.map(|lease| format!("{}/{}", lease.namespace, lease.name)),
             started: Instant::now(),
             outages: Arc::default(),
-            stranding: Stranding::new(&informers.of()),
+            stranding: Stranding::new(&informers.cache()),
         }
     }
 
@@ -282,7 +282,7 @@ impl Controller for TaintEvictionController {
                 let node = nodes.get(&Key::cluster(pod_state::node(pod)));
                 node.is_some_and(|node| !no_execute_taints(&node).is_empty())
             };
-            Vec::from_iter(new.filter(is_exposed).map(|pod| Key::of(&pod.metadata)))
+            Vec::from_iter(new.filter(is_exposed).map(|pod| Key::from_meta(&pod.metadata)))
         });
         let pods = self.pods_by_node.clone();
         watches.on(&self.nodes, move |change| {
@@ -293,7 +293,7 @@ impl Controller for TaintEvictionController {
             }
             pods.get(&change.key)
                 .iter()
-                .map(|pod| Key::of(&pod.metadata))
+                .map(|pod| Key::from_meta(&pod.metadata))
                 .collect()
         });
     }

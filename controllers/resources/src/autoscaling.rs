@@ -58,8 +58,8 @@ struct AutoscalerState {
 impl AutoscalingController {
     pub fn new(informers: &Informers, monitor: &Arc<Monitor>) -> Self {
         Self {
-            autoscalers: informers.of(),
-            pods: Labeled::new(&informers.of()),
+            autoscalers: informers.cache(),
+            pods: Labeled::new(&informers.cache()),
             monitor: Arc::clone(monitor),
             metrics: Metrics::default(),
             states: Mutex::default(),
@@ -167,7 +167,10 @@ impl Controller for AutoscalingController {
             let spec = |hpa: &Option<Arc<HorizontalPodAutoscaler>>| hpa.as_ref().map(|hpa| hpa.spec.clone());
             let object = change.new.as_ref().or(change.old.as_ref());
             let changed = object.filter(|_| spec(&change.old) != spec(&change.new));
-            changed.map(|hpa| Key::of(&hpa.metadata)).into_iter().collect()
+            changed
+                .map(|hpa| Key::from_meta(&hpa.metadata))
+                .into_iter()
+                .collect()
         });
     }
 

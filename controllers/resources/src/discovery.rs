@@ -288,7 +288,7 @@ mod tests {
             std::future::ready(http::Response::builder().status(code).body(body))
         });
         let found = Discovered {
-            resource: ResourceType::of::<ConfigMap>(),
+            resource: ResourceType::for_kind::<ConfigMap>(),
             namespaced: true,
             verbs: Vec::new(),
             has_scale: false,

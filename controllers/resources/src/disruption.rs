@@ -44,10 +44,10 @@ pub struct DisruptionController {
 impl DisruptionController {
     pub fn new(informers: &Informers, monitor: &Arc<Monitor>) -> Self {
         Self {
-            budgets: informers.of(),
-            selectors: Selectors::new(&informers.of()),
-            pods: informers.of(),
-            labeled_pods: Labeled::new(&informers.of()),
+            budgets: informers.cache(),
+            selectors: Selectors::new(&informers.cache()),
+            pods: informers.cache(),
+            labeled_pods: Labeled::new(&informers.cache()),
             workloads: Workloads::new(informers, monitor),
         }
     }
@@ -57,7 +57,7 @@ impl DisruptionController {
         let budgets = Selectors::new(&self.budgets);
         let sets = Children::new(&self.workloads.replica_sets);
         let pods = Children::new(&self.pods);
-        let urgency = |change: &Change<K>| match Urgency::of_object(change) {
+        let urgency = |change: &Change<K>| match Urgency::for_object(change) {
             Urgency::Now => Urgency::Now,
             _ => Urgency::Never,
         };
@@ -68,9 +68,9 @@ impl DisruptionController {
                 .map(|state| state.meta())
                 .filter(|meta| budgets.exist_in(meta.namespace()))
             {
-                let sets = sets.of(meta.namespace(), meta.uid());
+                let sets = sets.owned_by(meta.namespace(), meta.uid());
                 let owners = sets.iter().map(|set| set.metadata.uid()).chain([meta.uid()]);
-                let pods = owners.flat_map(|uid| pods.of(meta.namespace(), uid));
+                let pods = owners.flat_map(|uid| pods.owned_by(meta.namespace(), uid));
                 keys.extend(pods.flat_map(|pod| budgets_of(&budgets, &pod)));
             }
             Vec::from_iter(keys)
@@ -82,7 +82,7 @@ fn budgets_of(budgets: &Selectors<PodDisruptionBudget>, pod: &Pod) -> Vec<Key> {
     let candidates = budgets.candidates(&pod.metadata);
     candidates
         .iter()
-        .map(|budget| Key::of(&budget.metadata))
+        .map(|budget| Key::from_meta(&budget.metadata))
         .collect()
 }
 
@@ -94,7 +94,7 @@ impl Controller for DisruptionController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.budgets);
         let budgets = Selectors::new(&self.budgets);
-        watches.paced(&self.pods, Urgency::of_pod, move |change| {
+        watches.paced(&self.pods, Urgency::for_pod, move |change| {
             let states = [&change.old, &change.new].into_iter().flatten();
             states.flat_map(|pod| budgets_of(&budgets, pod)).collect()
         });

@@ -34,7 +34,7 @@ pub struct NamespaceController {
 impl NamespaceController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            namespaces: informers.of(),
+            namespaces: informers.cache(),
             noticed: Mutex::default(),
         }
     }

@@ -60,11 +60,11 @@ impl QuotaController {
     pub fn new(informers: &Informers, monitor: &Arc<Monitor>) -> Self {
         monitor.request_shared(informers);
         Self {
-            quotas: informers.of(),
-            pods: informers.of(),
-            services: informers.of(),
-            claims: informers.of(),
-            device_claims: informers.of(),
+            quotas: informers.cache(),
+            pods: informers.cache(),
+            services: informers.cache(),
+            claims: informers.cache(),
+            device_claims: informers.cache(),
             monitor: Arc::clone(monitor),
             recounts: Arc::default(),
             paused_until: Mutex::default(),
@@ -116,7 +116,7 @@ impl QuotaController {
 /// Source: `pkg/quota/v1/install/update_filter.go` (1.36).
 fn charge(pod: &Pod) -> (Usage, Option<Timestamp>, Option<i64>) {
     let deadline = pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
-    (Usage::of_pod(&with_containers(pod), None), expiry(pod), deadline)
+    (Usage::for_pod(&with_containers(pod), None), expiry(pod), deadline)
 }
 
 /// Whether `spec.hard` differs from `status.hard`.
@@ -136,11 +136,11 @@ impl Controller for QuotaController {
         watches.on(&self.quotas, move |change| {
             let Some(quota) = &change.new else {
                 if let Some(old) = &change.old {
-                    recounts.lock().remove(&Key::of(&old.metadata));
+                    recounts.lock().remove(&Key::from_meta(&old.metadata));
                 }
                 return Vec::new();
             };
-            let key = Key::of(&quota.metadata);
+            let key = Key::from_meta(&quota.metadata);
             let now = Instant::now();
             if change.old.is_some() && !is_new(quota) {
                 let mut recounts = recounts.lock();
@@ -153,9 +153,9 @@ impl Controller for QuotaController {
             vec![key]
         });
         self.watch_usage(watches, &self.pods, charge);
-        self.watch_usage(watches, &self.services, Usage::of_service);
-        self.watch_usage(watches, &self.claims, Usage::of_claim);
-        self.watch_usage(watches, &self.device_claims, Usage::of_device_claim);
+        self.watch_usage(watches, &self.services, Usage::for_service);
+        self.watch_usage(watches, &self.claims, Usage::for_claim);
+        self.watch_usage(watches, &self.device_claims, Usage::for_device_claim);
         let quotas = self.quotas.clone();
         let queue = watches.queue();
         self.monitor.counts().listen(Box::new(move |namespace, resource| {

@@ -91,10 +91,10 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn of<K: Object>(object: &K) -> Self {
+    pub fn for_object<K: Object>(object: &K) -> Self {
         Self {
-            resource: ResourceType::of::<K>(),
-            key: Key::of(object.meta()),
+            resource: ResourceType::for_kind::<K>(),
+            key: Key::from_meta(object.meta()),
             uid: object.meta().uid().to_owned(),
         }
     }
@@ -111,20 +111,20 @@ pub struct Body {
 
 impl Body {
     /// The body that replaces a stored object.
-    pub fn of<K: Whole>(object: &K) -> Self {
-        Self::of_new(object)
+    pub fn for_object<K: Whole>(object: &K) -> Self {
+        Self::for_creation(object)
     }
 
-    fn of_new<K: Object>(object: &K) -> Self {
+    fn for_creation<K: Object>(object: &K) -> Self {
         let mut whole = object.clone();
         crate::packing::unpack(&mut whole);
         let mut value = serde_json::to_value(&whole).expect("API types have string keys only");
-        let resource = ResourceType::of::<K>();
+        let resource = ResourceType::for_kind::<K>();
         value["apiVersion"] = Value::String(resource.api_version());
         value["kind"] = Value::String(resource.kind.clone());
         Self {
             resource,
-            key: Key::of(object.meta()),
+            key: Key::from_meta(object.meta()),
             value: Arc::new(value),
         }
     }
@@ -159,7 +159,7 @@ pub struct Deletion {
 
 impl Deletion {
     /// Deletes any version of the target, with the resource's default propagation policy and grace period.
-    pub fn of(target: Target) -> Self {
+    pub fn new(target: Target) -> Self {
         Self {
             target,
             propagation: None,
@@ -239,15 +239,15 @@ fn with_version<K: Object>(object: &K, mut patch: Value) -> Value {
 
 impl Action {
     pub fn create<K: Object>(object: &K) -> Self {
-        Self::Create(Body::of_new(object))
+        Self::Create(Body::for_creation(object))
     }
 
     pub fn update<K: Whole>(object: &K) -> Self {
-        Self::Update(Body::of(object))
+        Self::Update(Body::for_object(object))
     }
 
     pub fn update_status<K: Whole>(object: &K) -> Self {
-        Self::UpdateStatus(Body::of(object))
+        Self::UpdateStatus(Body::for_object(object))
     }
 
     /// Patches the fields that differ between `before`, the status of this version of `object`, and `after`.
@@ -257,12 +257,15 @@ impl Action {
     }
 
     pub fn verify<K: Object>(object: &K) -> Self {
-        Self::Verify(Target::of(object))
+        Self::Verify(Target::for_object(object))
     }
 
     /// Ends the plan if the object has changed since it was seen.
     pub fn verify_seen<K: Object>(object: &K) -> Self {
-        Self::VerifyVersion(Target::of(object), object.meta().resource_version().to_owned())
+        Self::VerifyVersion(
+            Target::for_object(object),
+            object.meta().resource_version().to_owned(),
+        )
     }
 
     /// A merge patch that only succeeds on the version of `object` the plan saw.
@@ -283,7 +286,7 @@ impl Action {
     fn patch<K: Object>(object: &K, mut patch: Value, subresource: Option<&'static str>) -> Self {
         patch["metadata"]["uid"] = json!(object.meta().uid());
         Self::Patch {
-            target: Target::of(object),
+            target: Target::for_object(object),
             patch,
             subresource,
         }
@@ -309,21 +312,21 @@ impl Action {
 
     /// Deletes exactly this object (by uid) with the resource's default propagation policy and grace period.
     pub fn delete<K: Object>(object: &K) -> Self {
-        Self::Delete(Deletion::of(Target::of(object)))
+        Self::Delete(Deletion::new(Target::for_object(object)))
     }
 
     /// Deletes the object only if it hasn't changed since it was seen.
     pub fn delete_seen<K: Object>(object: &K) -> Self {
         Self::Delete(Deletion {
             resource_version: Some(object.meta().resource_version().to_owned()),
-            ..Deletion::of(Target::of(object))
+            ..Deletion::new(Target::for_object(object))
         })
     }
 
     /// Like [`Action::delete_seen`], with a propagation policy for the dependents.
     pub fn delete_seen_with<K: Object>(object: &K, propagation: Propagation) -> Self {
         Self::Delete(Deletion {
-            target: Target::of(object),
+            target: Target::for_object(object),
             propagation: Some(propagation),
             grace_seconds: None,
             resource_version: Some(object.meta().resource_version().to_owned()),

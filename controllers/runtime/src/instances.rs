@@ -31,7 +31,7 @@ pub static INSTANCES: &[fn(&Informers, &mut Watches<'_>)] = &[
 ];
 
 fn watched<K: Object>(informers: &Informers, watches: &mut Watches<'_>) {
-    let cache = informers.of::<K>();
+    let cache = informers.cache::<K>();
     watches.objects(&cache);
     cache.get(&Key::default());
     cache.list_namespace("");

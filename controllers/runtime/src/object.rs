@@ -45,7 +45,7 @@ pub struct ResourceType {
 }
 
 impl ResourceType {
-    pub fn of<K: kube::Resource<DynamicType = ()>>() -> Self {
+    pub fn for_kind<K: kube::Resource<DynamicType = ()>>() -> Self {
         Self {
             group: K::group(&()).into_owned(),
             version: K::version(&()).into_owned(),
@@ -95,7 +95,7 @@ impl Key {
         Self::new("", name)
     }
 
-    pub fn of(meta: &ObjectMeta) -> Self {
+    pub fn from_meta(meta: &ObjectMeta) -> Self {
         Self::new(meta.namespace(), meta.name())
     }
 }

@@ -43,7 +43,7 @@ pub enum Silence {
 }
 
 impl Silence {
-    pub fn of(pod: &Pod) -> Option<Self> {
+    pub fn for_pod(pod: &Pod) -> Option<Self> {
         let ready = condition(pod, "Ready").filter(|ready| ready.status == "False")?;
         let reason = ready.reason.as_deref()?;
         [Self::Short, Self::Long]

@@ -14,11 +14,11 @@ pub trait Selecting: Object {
 }
 
 /// The empty selector of a workload selects nothing.
-fn of_workload(wanted: &LabelSelector) -> Option<Selector> {
+fn for_workload(wanted: &LabelSelector) -> Option<Selector> {
     (!selector::is_empty(wanted)).then(|| Selector::from_label_selector(wanted))
 }
 
-fn of_labels(wanted: &Labels) -> Option<Selector> {
+fn for_labels(wanted: &Labels) -> Option<Selector> {
     (!wanted.is_empty()).then(|| Selector::from_labels(wanted))
 }
 
@@ -30,31 +30,31 @@ impl Selecting for CronJob {
 
 impl Selecting for DaemonSet {
     fn selector(&self) -> Option<Selector> {
-        of_workload(&self.spec.as_ref()?.selector)
+        for_workload(&self.spec.as_ref()?.selector)
     }
 }
 
 impl Selecting for Deployment {
     fn selector(&self) -> Option<Selector> {
-        of_workload(&self.spec.as_ref()?.selector)
+        for_workload(&self.spec.as_ref()?.selector)
     }
 }
 
 impl Selecting for ReplicaSet {
     fn selector(&self) -> Option<Selector> {
-        of_workload(&self.spec.as_ref()?.selector)
+        for_workload(&self.spec.as_ref()?.selector)
     }
 }
 
 impl Selecting for StatefulSet {
     fn selector(&self) -> Option<Selector> {
-        of_workload(&self.spec.as_ref()?.selector)
+        for_workload(&self.spec.as_ref()?.selector)
     }
 }
 
 impl Selecting for Job {
     fn selector(&self) -> Option<Selector> {
-        of_workload(self.spec.as_ref()?.selector.as_ref()?)
+        for_workload(self.spec.as_ref()?.selector.as_ref()?)
     }
 }
 
@@ -70,12 +70,12 @@ impl Selecting for PodDisruptionBudget {
 
 impl Selecting for ReplicationController {
     fn selector(&self) -> Option<Selector> {
-        of_labels(self.spec.as_ref()?.selector.as_ref()?)
+        for_labels(self.spec.as_ref()?.selector.as_ref()?)
     }
 }
 
 impl Selecting for Service {
     fn selector(&self) -> Option<Selector> {
-        of_labels(self.spec.as_ref()?.selector.as_ref()?)
+        for_labels(self.spec.as_ref()?.selector.as_ref()?)
     }
 }

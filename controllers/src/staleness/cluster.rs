@@ -91,7 +91,7 @@ impl Cluster {
     /// The current view of a kind for a controller: newer than its previous view, but possibly
     /// older than the current state.
     fn view<K: Object>(&mut self, controller: &'static str, stale: bool) -> Vec<Arc<K>> {
-        let view = (controller, ResourceType::of::<K>());
+        let view = (controller, ResourceType::for_kind::<K>());
         let from = self.views.get(&view).copied().unwrap_or(0);
         let present = self.api.revision();
         let seen = if stale && !self.chance(3) {

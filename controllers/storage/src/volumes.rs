@@ -73,7 +73,10 @@ fn is_other<K: Object>(change: &Change<K>) -> bool {
 }
 
 fn keys_of<K: Object>(objects: &[Arc<K>]) -> Vec<Key> {
-    objects.iter().map(|object| Key::of(object.meta())).collect()
+    objects
+        .iter()
+        .map(|object| Key::from_meta(object.meta()))
+        .collect()
 }
 
 /// The key of the PVC in the PV's `claimRef`.
@@ -84,7 +87,7 @@ fn claim_key(volume: &PersistentVolume) -> Option<Key> {
 
 /// The pods that use a PVC, by the PVC's key.
 fn pods_by_claim(informers: &Informers) -> Index<Pod> {
-    informers.of::<Pod>().index("volume-claim", |pod| {
+    informers.cache::<Pod>().index("volume-claim", |pod| {
         let key = |(name, _): (String, bool)| Key::new(pod.metadata.namespace(), &name).to_string();
         claims_of(pod).map(key).collect()
     })
@@ -95,7 +98,7 @@ const WITHOUT_VOLUME: &str = "";
 
 /// The PVCs by their `spec.volumeName`.
 fn claims_by_volume(informers: &Informers) -> Index<PersistentVolumeClaim> {
-    let claims = informers.of::<PersistentVolumeClaim>();
+    let claims = informers.cache::<PersistentVolumeClaim>();
     claims.index("volume", |claim| vec![named_volume(claim).to_owned()])
 }
 

@@ -27,10 +27,10 @@ pub struct CronJobController {
 impl CronJobController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            crons: informers.of(),
-            jobs: informers.of(),
-            owned_jobs: Children::new(&informers.of()),
-            named_jobs: Stems::numbered(&informers.of()),
+            crons: informers.cache(),
+            jobs: informers.cache(),
+            owned_jobs: Children::new(&informers.cache()),
+            named_jobs: Stems::numbered(&informers.cache()),
         }
     }
 }
@@ -53,7 +53,7 @@ impl Controller for CronJobController {
             if context.injected_bug.is(support::Bug::CronRunsOverlap) {
                 Arc::make_mut(&mut cron).spec.concurrency_policy = None;
             }
-            let owned = self.owned_jobs.of(&key.namespace, cron.metadata.uid());
+            let owned = self.owned_jobs.owned_by(&key.namespace, cron.metadata.uid());
             let mut jobs = distinct(
                 owned
                     .into_iter()

@@ -39,11 +39,11 @@ pub struct DaemonSetController {
 impl DaemonSetController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            sets: informers.of(),
-            pods: informers.of(),
-            children: Children::new(&informers.of()),
-            nodes: informers.of(),
-            revisions: informers.of(),
+            sets: informers.cache(),
+            pods: informers.cache(),
+            children: Children::new(&informers.cache()),
+            nodes: informers.cache(),
+            revisions: informers.cache(),
             backoffs: Mutex::default(),
         }
     }
@@ -69,8 +69,8 @@ impl Controller for DaemonSetController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.sets, Urgency::of_object);
-        watches.children_paced(&self.pods, &self.sets, Urgency::of_pod, |set, pod| {
+        watches.objects_paced(&self.sets, Urgency::for_object);
+        watches.children_paced(&self.pods, &self.sets, Urgency::for_pod, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });

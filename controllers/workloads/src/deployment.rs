@@ -44,11 +44,11 @@ pub struct DeploymentController {
 impl DeploymentController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            deployments: informers.of(),
-            sets: informers.of(),
-            pods: informers.of(),
-            owned_sets: Children::new(&informers.of()),
-            owned_pods: Children::new(&informers.of()),
+            deployments: informers.cache(),
+            sets: informers.cache(),
+            pods: informers.cache(),
+            owned_sets: Children::new(&informers.cache()),
+            owned_pods: Children::new(&informers.cache()),
             names: revision::Names::default(),
         }
     }
@@ -60,11 +60,11 @@ impl Controller for DeploymentController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.deployments, Urgency::of_object);
+        watches.objects_paced(&self.deployments, Urgency::for_object);
         watches.children_paced(
             &self.sets,
             &self.deployments,
-            Urgency::of_object,
+            Urgency::for_object,
             |deployment, set| {
                 let spec = deployment.spec.as_ref();
                 spec.is_some_and(|spec| adoption::selects(&spec.selector, &set.metadata))
@@ -101,7 +101,7 @@ impl Controller for DeploymentController {
         let next_name = deployment
             .spec
             .as_ref()
-            .map(|spec| self.names.of(&deployment, spec));
+            .map(|spec| self.names.name(&deployment, spec));
         let namesake = next_name.and_then(|name| self.sets.get(&Key::new(&key.namespace, &name)));
         let sets = distinct(
             self.owned_sets
@@ -111,7 +111,7 @@ impl Controller for DeploymentController {
         );
         let awaited = sets.iter().filter(|_| recreates(&deployment));
         let pods = awaited
-            .flat_map(|set| self.owned_pods.of(&key.namespace, set.metadata.uid()))
+            .flat_map(|set| self.owned_pods.owned_by(&key.namespace, set.metadata.uid()))
             .collect();
         plan(&Observed {
             deployment,

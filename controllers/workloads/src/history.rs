@@ -255,7 +255,8 @@ mod tests {
             None,
             &[],
         );
-        let text = String::from_utf8(controllers_runtime::action::Body::of(&made.update).to_bytes()).unwrap();
+        let text = String::from_utf8(controllers_runtime::action::Body::for_object(&made.update).to_bytes())
+            .unwrap();
         assert!(text.contains(r#"["a \u0026 \u003cb\u003e"]"#), "{text}");
     }
 }

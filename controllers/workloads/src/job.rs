@@ -50,10 +50,10 @@ impl JobController {
     /// `initial_backoff` is the delay before the first failed pod of a Job is replaced.
     pub fn new(informers: &Informers, initial_backoff: Duration) -> Self {
         Self {
-            jobs: informers.of(),
-            pods: informers.of(),
-            owned_pods: Children::new(&informers.of()),
-            tracked_pods: informers.of::<Pod>().index("tracker", |pod| {
+            jobs: informers.cache(),
+            pods: informers.cache(),
+            owned_pods: Children::new(&informers.cache()),
+            tracked_pods: informers.cache::<Pod>().index("tracker", |pod| {
                 Vec::from_iter(abandoned::job_of_pod(pod).map(|key| key.to_string()))
             }),
             initial_backoff,
@@ -112,7 +112,7 @@ impl Controller for JobController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.jobs);
-        watches.children_paced(&self.pods, &self.jobs, Urgency::of_pod, |job, pod| {
+        watches.children_paced(&self.pods, &self.jobs, Urgency::for_pod, |job, pod| {
             let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             wanted.is_some_and(|wanted| adoption::selects(wanted, &pod.metadata))
         });
@@ -122,7 +122,7 @@ impl Controller for JobController {
                 .old
                 .as_deref()
                 .filter(|old| Some(old.metadata.uid()) != uid);
-            Vec::from_iter(gone.map(|job| abandoned::key(&Key::of(&job.metadata))))
+            Vec::from_iter(gone.map(|job| abandoned::key(&Key::from_meta(&job.metadata))))
         });
         let jobs = self.jobs.clone();
         watches.on(&self.pods, move |change| {

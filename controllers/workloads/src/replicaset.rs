@@ -134,16 +134,16 @@ pub struct ReplicaSetController {
 impl ReplicaSetController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            sets: informers.of(),
-            pods: informers.of(),
-            deployments: informers.of(),
-            nodes: informers.of(),
-            failing_nodes: informers.of::<Node>().index("failing", |node| {
+            sets: informers.cache(),
+            pods: informers.cache(),
+            deployments: informers.cache(),
+            nodes: informers.cache(),
+            failing_nodes: informers.cache::<Node>().index("failing", |node| {
                 Vec::from_iter((!failures(node).is_empty()).then(|| node.metadata.name().to_owned()))
             }),
-            pods_by_node: node_state::pods_by_node(&informers.of()),
-            owned_sets: Children::new(&informers.of()),
-            owned_pods: Children::new(&informers.of()),
+            pods_by_node: node_state::pods_by_node(&informers.cache()),
+            owned_sets: Children::new(&informers.cache()),
+            owned_pods: Children::new(&informers.cache()),
         }
     }
 }
@@ -154,8 +154,8 @@ impl Controller for ReplicaSetController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.sets, Urgency::of_replica_owner);
-        watches.children_paced(&self.pods, &self.sets, Urgency::of_replica, |set, pod| {
+        watches.objects_paced(&self.sets, Urgency::for_replica_owner);
+        watches.children_paced(&self.pods, &self.sets, Urgency::for_replica, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
@@ -175,8 +175,8 @@ impl Controller for ReplicaSetController {
         watches.on(&self.deployments, move |change| {
             match (&change.old, &change.new) {
                 (Some(old), Some(new)) if surges(old) != surges(new) => {
-                    let sets = sets.of(new.metadata.namespace(), new.metadata.uid());
-                    sets.iter().map(|set| Key::of(&set.metadata)).collect()
+                    let sets = sets.owned_by(new.metadata.namespace(), new.metadata.uid());
+                    sets.iter().map(|set| Key::from_meta(&set.metadata)).collect()
                 }
                 _ => Vec::new(),
             }
@@ -196,9 +196,11 @@ impl Controller for ReplicaSetController {
             return Plan::nothing();
         };
         let owner = set.metadata.controller();
-        let sets = owner.map_or_else(Vec::new, |owner| self.owned_sets.of(&key.namespace, &owner.uid));
+        let sets = owner.map_or_else(Vec::new, |owner| {
+            self.owned_sets.owned_by(&key.namespace, &owner.uid)
+        });
         let others = sets.iter().filter(|other| other.metadata.uid != set.metadata.uid);
-        let related = others.flat_map(|other| self.owned_pods.of(&key.namespace, other.metadata.uid()));
+        let related = others.flat_map(|other| self.owned_pods.owned_by(&key.namespace, other.metadata.uid()));
         let pods = distinct(self.owned_pods.claimable(set.as_ref()).into_iter().chain(related));
         let around = Circumstances {
             set: &set,

@@ -33,14 +33,14 @@ pub struct StatefulSetController {
 impl StatefulSetController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            sets: informers.of(),
-            pods: informers.of(),
-            claims: informers.of(),
-            revisions: informers.of(),
-            named_pods: Stems::numbered(&informers.of()),
-            named_claims: Stems::numbered(&informers.of()),
-            named_revisions: Stems::new(&informers.of()),
-            owned_revisions: Children::new(&informers.of()),
+            sets: informers.cache(),
+            pods: informers.cache(),
+            claims: informers.cache(),
+            revisions: informers.cache(),
+            named_pods: Stems::numbered(&informers.cache()),
+            named_claims: Stems::numbered(&informers.cache()),
+            named_revisions: Stems::new(&informers.cache()),
+            owned_revisions: Children::new(&informers.cache()),
         }
     }
 }
@@ -52,7 +52,7 @@ impl Controller for StatefulSetController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.sets);
-        let urgency = |change: &Change<Pod>| Urgency::of_pod(change).undelayed();
+        let urgency = |change: &Change<Pod>| Urgency::for_pod(change).undelayed();
         watches.children_paced(&self.pods, &self.sets, urgency, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| selector::selects(&spec.selector, pod.metadata.labels.as_ref()))
@@ -92,7 +92,7 @@ impl Controller for StatefulSetController {
             };
             let stem = meta.name().rsplit_once('-').map_or("", |(stem, _)| stem);
             let sets = sets.get(&format!("{}/{stem}", meta.namespace()));
-            sets.iter().map(|set| Key::of(&set.metadata)).collect()
+            sets.iter().map(|set| Key::from_meta(&set.metadata)).collect()
         });
     }
 

@@ -40,7 +40,7 @@ pub enum NotReady {
 
 /// Returns a client for this machine's API server.
 /// It uses the administrator's certificate and reloads it after renewals.
-pub fn of_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
+pub fn for_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
     let pki = Pki::new(&server.keys.pki);
     let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
     client(env, &[server.api_address()], &pki.ca()?, credentials)

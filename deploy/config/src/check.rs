@@ -6,8 +6,8 @@
 mod node;
 mod server;
 
-pub use node::{NodeFacts, of_all_nodes, of_node};
-pub use server::{ClusterFacts, Configured, of_server};
+pub use node::{NodeFacts, for_all_nodes, for_node};
+pub use server::{ClusterFacts, Configured, for_server};
 
 use crate::flags::{Agent, Server};
 use crate::settings::{Range, TABLE, entries};
@@ -45,7 +45,7 @@ pub struct Refused(Vec<String>);
 pub fn own_server(before: Option<&Server>, after: &Server) -> Result<(), Refused> {
     let read = &|path: &Path| trireme_host::files::read(path).ok();
     let configured = |server| Configured { server, read };
-    of_server(
+    for_server(
         before.map(configured),
         configured(after),
         &ClusterFacts::default(),
@@ -55,7 +55,7 @@ pub fn own_server(before: Option<&Server>, after: &Server) -> Result<(), Refused
 
 /// Checks the agent that `init` or `join` is about to save on this machine, and that it can start here.
 pub fn own_agent(before: Option<&Agent>, after: &Agent) -> anyhow::Result<()> {
-    let findings = of_node(
+    let findings = for_node(
         before.map(|agent| (agent, None)),
         (after, None),
         &NodeFacts::default(),
@@ -67,7 +67,7 @@ pub fn own_agent(before: Option<&Agent>, after: &Agent) -> anyhow::Result<()> {
 /// Like [`own_agent`], for a machine that joins with the cluster's file. The cluster may have long had its
 /// values, and gives the node its present ones anyway. So findings are only warnings.
 pub fn joining_agent(agent: &Agent) -> anyhow::Result<()> {
-    of_node(None, (agent, None), &NodeFacts::default()).warn();
+    for_node(None, (agent, None), &NodeFacts::default()).warn();
     crate::configuration::check_agent(agent)
 }
 

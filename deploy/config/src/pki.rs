@@ -170,7 +170,7 @@ impl Pki {
             let text = files::read(&self.identity_files(**holder).cert).unwrap_or_default();
             Certificate::parse(&text).is_ok_and(|present| {
                 let lacks = |endpoint: &String| !present.names.contains(endpoint);
-                let is_incomplete = lacks(&names.of_service()) || endpoints.iter().any(lacks);
+                let is_incomplete = lacks(&names.for_service()) || endpoints.iter().any(lacks);
                 // Without the key of its CA, an outdated certificate stays in use.
                 let is_outdated = trireme_tls::is_outdated(&text)
                     && self.authority(holder.ca()).is_ok_and(|ca| ca.is_issuer_of(&text));
@@ -187,7 +187,7 @@ impl Pki {
 
     /// Issues a client certificate for a node's agent.
     pub fn node_identity(&self, node: &str, now: Timestamp) -> anyhow::Result<Identity> {
-        self.of_node(node, Usage::Client, Vec::new(), now)
+        self.for_node(node, Usage::Client, Vec::new(), now)
     }
 
     /// Issues a certificate for the HTTPS endpoints of a node's agent.
@@ -197,7 +197,7 @@ impl Pki {
         address: IpAddr,
         now: Timestamp,
     ) -> anyhow::Result<Identity> {
-        self.of_node(
+        self.for_node(
             node,
             Usage::Server,
             vec![node.to_owned(), address.to_string()],
@@ -205,7 +205,7 @@ impl Pki {
         )
     }
 
-    fn of_node(
+    fn for_node(
         &self,
         node: &str,
         usage: Usage,

@@ -177,7 +177,7 @@ pub(super) async fn start(
     init.machine.foreground = options.foreground;
     init.machine.directories.clone_from(&options.directories);
     let keys = pki::Pki::new(&server.keys.pki);
-    let client = api::of_server(env, &server)?;
+    let client = api::for_server(env, &server)?;
     let ca = keys.ca()?;
     let admin = Credentials::Certificate(keys.identity(pki::Holder::Admin)?);
     let mut checked = Ok(());

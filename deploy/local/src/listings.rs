@@ -106,7 +106,7 @@ impl Listed {
 }
 
 /// Lists the clusters of root that are in the user's kubeconfig, unless one of the user's own has that name.
-async fn of_root() -> anyhow::Result<Vec<Listed>> {
+async fn for_root() -> anyhow::Result<Vec<Listed>> {
     let mut listed = Vec::new();
     for name in context::clusters_of_root(&kubeconfig::path()?)? {
         if sandbox::exists(&name) || simulated::exists(&name) {
@@ -145,7 +145,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
     // Only root may read the profiles of root's clusters.
     let are_hidden = profile::is_hidden(DEFAULT_PROFILE);
     if are_hidden {
-        match of_root().await {
+        match for_root().await {
             Ok(known) => listed.extend(known),
             Err(error) => eprintln!(
                 "trireme: failed to list the clusters of root: {}",

@@ -203,7 +203,7 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
             api::wait_for(READY_TIMEOUT, || async {
                 Ok(match members.status(&endpoint).await {
                     Ok(_) => {
-                        let overview = Overview::of_control_plane(access).await.0;
+                        let overview = Overview::for_control_plane(access).await.0;
                         overview.is_well(address).map_err(|error| error.to_string())
                     }
                     Err(error) => Err(explain(&error)),

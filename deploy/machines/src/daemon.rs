@@ -40,7 +40,7 @@ use trireme_telemetry::traces::TraceExport;
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let local = match &command {
         Command::Server(ServerRole::Run(server)) => {
-            Local::of_process(&server.keys.pki, machine::Part::Server, &server.file)
+            Local::for_process(&server.keys.pki, machine::Part::Server, &server.file)
         }
         Command::Agent(agent) => convergence::node::local(agent),
         _ => None,
@@ -196,7 +196,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
     readiness::refresh_unit(machine::Part::Server, &options.file);
     // Other commands look for the store where a configuration file says.
     if options.file.config.is_none() && options.external.urls.is_empty() {
-        options.data = server_data::of_flags(&options.data, &options.keys.pki)?;
+        options.data = server_data::from_flags(&options.data, &options.keys.pki)?;
     }
     rotation::machine::finish(&options)?;
     options.store_state = integrity::check(&options)?;
@@ -234,7 +234,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         let server = options.clone();
         let signal = ready.clone();
         support::spawn(supervise("readiness check", move || {
-            readiness::of_server(server.clone(), signal.clone())
+            readiness::for_server(server.clone(), signal.clone())
         }));
         supervisor.start("scheduler", |stop| {
             once(
@@ -345,7 +345,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
     let agent = options.clone();
     let since = env.clock.now();
     support::spawn(supervise("readiness check", move || {
-        readiness::of_agent(agent.clone(), since)
+        readiness::for_agent(agent.clone(), since)
     }));
     support::spawn(readiness::extend_stop(
         options.pods.shutdown_grace_period,

@@ -178,7 +178,7 @@ impl Doctor {
                 !self.describes_machine(),
                 "this machine is part of a cluster already; `trireme doctor` without arguments checks it as it is set up"
             );
-            return Ok(Subject::of_machine(
+            return Ok(Subject::for_machine(
                 &directories.pki,
                 server.as_ref(),
                 agent.as_ref(),
@@ -249,7 +249,7 @@ pub async fn require_except_ports(subject: &Subject) -> anyhow::Result<()> {
 /// Fails in the same cases as [`require`].
 pub async fn require_to_start(subject: &Subject) -> anyhow::Result<()> {
     let mut findings = vec![network::address(subject)];
-    findings.extend(subject.node.as_ref().map(programs::of_node));
+    findings.extend(subject.node.as_ref().map(programs::for_node));
     findings.retain(|finding| finding.verdict == Verdict::Error);
     enforce(&findings)
 }
@@ -274,7 +274,7 @@ pub fn require_for_local_clusters(checks_kubectl: bool) -> anyhow::Result<()> {
     if let Some(kubectl) = kubectl.filter(|found| found.verdict == Verdict::Warning) {
         eprintln!("{kubectl}");
     }
-    let mut findings = vec![programs::of_local_clusters()];
+    let mut findings = vec![programs::for_local_clusters()];
     findings.extend(system::lack_of_cgroups());
     enforce(&findings)
 }

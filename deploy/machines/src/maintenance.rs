@@ -28,7 +28,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
     let env = Env::production();
     let all = async {
         let client = (!server.store_only)
-            .then(|| api::of_server(&env, &server))
+            .then(|| api::for_server(&env, &server))
             .transpose()?;
         let of_control_plane = async {
             let Some(client) = &client else { return };

@@ -154,7 +154,7 @@ pub struct Certificate {
 impl Overview {
     /// Queries all components. `keys` lists the PKI directories of additional servers whose
     /// certificates are checked.
-    pub fn of<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
+    pub fn read<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
         Box::pin(Self::examine(access, keys, Depth::Cluster))
     }
 
@@ -167,7 +167,7 @@ impl Overview {
     async fn examine(access: &Access, keys: &[PathBuf], depth: Depth) -> Self {
         // The API server waits for the same silent members as this command, so both wait at the same time.
         let mut early = pin!(maybe_done(Reports::request(&access.client, depth)));
-        let mut parts = pin!(Self::of_parts(access, depth));
+        let mut parts = pin!(Self::from_parts(access, depth));
         let (mut overview, client) = tokio::select! {
             found = &mut parts => found,
             () = &mut early => parts.await,
@@ -194,8 +194,8 @@ impl Overview {
         overview
     }
 
-    async fn of_parts(access: &Access, depth: Depth) -> (Self, Result<kube::Client, ApiUnavailable>) {
-        let (mut overview, client) = Self::of_control_plane(access).await;
+    async fn from_parts(access: &Access, depth: Depth) -> (Self, Result<kube::Client, ApiUnavailable>) {
+        let (mut overview, client) = Self::for_control_plane(access).await;
         match &client {
             Ok(client) => {
                 let (leaders, nodes, backup, schedule) = tokio::join!(
@@ -208,7 +208,7 @@ impl Overview {
                 let nodes = overview.or_unknown(Section::Nodes, nodes);
                 if depth == Depth::Status {
                     overview.settings =
-                        overview.or_unknown(Section::Settings, Rollout::of_cluster(access, &nodes).await);
+                        overview.or_unknown(Section::Settings, Rollout::for_cluster(access, &nodes).await);
                 }
                 for node in nodes {
                     overview.add_node(node);
@@ -235,7 +235,7 @@ impl Overview {
 
     /// Queries only the store and the API servers.
     /// Also returns a client for a working API server, or the reason why there is none.
-    pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, ApiUnavailable>)> {
+    pub fn for_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, ApiUnavailable>)> {
         Box::pin(async move {
             let mut overview = Self::default();
             let (health, listed) = tokio::join!(store::health(access), servers::probe_listed(access));

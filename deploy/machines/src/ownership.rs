@@ -119,7 +119,7 @@ impl Ownership {
         let directory = self.directory(place);
         let foreign = match self.claim_of(place) {
             Some(claim) => claim.foreign.iter().map(|path| directory.join(path)).collect(),
-            None if place == Place::Keys => Pki::new(&directory).of_other_tools(),
+            None if place == Place::Keys => Pki::new(&directory).foreign_files(),
             None => Vec::new(),
         };
         let mut paths = names::find(place, &directory)?;

@@ -31,10 +31,10 @@ pub struct Running {
 }
 
 impl Running {
-    fn of(pid: i32) -> Option<Self> {
+    fn from_pid(pid: i32) -> Option<Self> {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
         Some(Self {
-            identity: Identity::of(pid)?,
+            identity: Identity::from_pid(pid)?,
             words: line
                 .trim_end_matches('\0')
                 .split('\0')
@@ -85,7 +85,7 @@ impl Running {
     /// Whether this is a child between `fork` and `exec`, which still has its parent's command line.
     /// Once pids have wrapped around, it is listed before its parent.
     fn is_fork(&self) -> bool {
-        let parent = self.parent().and_then(Self::of);
+        let parent = self.parent().and_then(Self::from_pid);
         parent.is_some_and(|parent| parent.words == self.words)
     }
 
@@ -146,7 +146,7 @@ fn all() -> impl Iterator<Item = Running> {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
     process::pids()
         .filter(move |pid| *pid != own)
-        .filter_map(Running::of)
+        .filter_map(Running::from_pid)
 }
 
 /// Returns the wanted processes of this machine.
@@ -156,11 +156,11 @@ fn here(is_wanted: &dyn Fn(&Running) -> bool) -> impl Iterator<Item = Running> {
 }
 
 /// Finds the process that runs `part` with this PKI directory.
-pub fn of_part(pki: &Path, part: Part) -> Option<Running> {
+pub fn for_part(pki: &Path, part: Part) -> Option<Running> {
     let file = config(pki, part);
     let runs_part = |process: &Running| process.config_of(part) == Some(&file);
     // Also ask systemd, because settings such as `PrivateTmp` give a unit its own mount namespace.
-    let of_unit = || Running::of(systemd::main_pid(pki, part)?).filter(runs_part);
+    let of_unit = || Running::from_pid(systemd::main_pid(pki, part)?).filter(runs_part);
     here(&runs_part).next().or_else(of_unit)
 }
 
@@ -172,7 +172,7 @@ pub fn below(supervisor: Identity, part: Part) -> Option<Running> {
 /// Finds the command that runs the machine's parts in the foreground, even while they fail to start.
 pub fn supervisor(pki: &Path) -> Option<Running> {
     let parts = [Part::Server, Part::Agent].into_iter();
-    let mut parents = parts.filter_map(|part| Running::of(of_part(pki, part)?.parent()?));
+    let mut parents = parts.filter_map(|part| Running::from_pid(for_part(pki, part)?.parent()?));
     parents
         .find(Running::is_supervising)
         .or_else(|| here(&|process| process.supervised().as_deref() == Some(pki)).next())
@@ -187,7 +187,7 @@ pub async fn stop(pki: &Path) -> anyhow::Result<()> {
         if systemd::program(pki, part).is_some() {
             systemd::stop(part)?;
         }
-        if let Some(running) = of_part(pki, part) {
+        if let Some(running) = for_part(pki, part) {
             process::end(&[running.identity], STOP_TIMEOUT).await?;
         }
     }

@@ -105,7 +105,7 @@ impl Candidate<'_> {
     pub async fn baseline(self) -> anyhow::Result<Option<Baseline>> {
         let mut baseline = Baseline::default();
         if let Self::Server(env, server) = self {
-            let admin = api::of_server(env, server)?;
+            let admin = api::for_server(env, server)?;
             match api::ready(&admin).await {
                 Err(error) if error.is::<kube::Error>() => return Ok(None),
                 ready => ready?,
@@ -123,7 +123,7 @@ impl Candidate<'_> {
         }
         baseline.known = found.into_keys().collect();
         if let Self::Server(env, server) = self {
-            let admin = api::of_server(env, server)?;
+            let admin = api::for_server(env, server)?;
             let is_unnoticed = |node: &str| !baseline.known.contains(&format!("Node {node}: node"));
             let silent =
                 silence::silent_nodes(env.clock.now(), is_unnoticed, || silence::heartbeats(&admin)).await;
@@ -146,7 +146,7 @@ impl Candidate<'_> {
 
     async fn new_problems(self, baseline: Option<&Baseline>) -> Problems {
         if let Self::Server(env, server) = self
-            && let Err(error) = async { api::ready(&api::of_server(env, server)?).await }.await
+            && let Err(error) = async { api::ready(&api::for_server(env, server)?).await }.await
         {
             let description = format!("it didn't become ready: {}", explain(&error));
             return [(
@@ -174,7 +174,7 @@ impl Candidate<'_> {
     async fn examine(self, baseline: &Baseline) -> anyhow::Result<Problems> {
         match self {
             Self::Server(env, server) => {
-                let admin = api::of_server(env, server)?;
+                let admin = api::for_server(env, server)?;
                 let mut found = attempts::run(env, server, &admin, &baseline.subjects).await;
                 found.extend(problems(&diagnose(&admin, diagnosis::CLUSTER).await?));
                 Ok(found)

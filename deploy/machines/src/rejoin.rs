@@ -135,7 +135,7 @@ async fn serves(env: &Env, server: &Server) -> anyhow::Result<()> {
         "the member doesn't vote yet"
     );
     if !server.store_only {
-        api::ready(&api::of_server(env, server)?).await?;
+        api::ready(&api::for_server(env, server)?).await?;
     }
     Ok(())
 }

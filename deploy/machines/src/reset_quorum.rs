@@ -38,7 +38,7 @@ pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
         systemd::stop(Part::Server)?;
     }
     ensure!(
-        processes::of_part(pki, Part::Server).is_none(),
+        processes::for_part(pki, Part::Server).is_none(),
         "this server is running; stop it first"
     );
     let recovered = recover_store(&server).context("failed to make this member the store's only member")?;

@@ -123,14 +123,14 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
         return Ok(());
     };
     if let Some(name) = user.strip_prefix(NODE_PREFIX) {
-        let nodes = Api::<Node>::all(api::of_server(&Env::production(), &server)?);
+        let nodes = Api::<Node>::all(api::for_server(&Env::production(), &server)?);
         if let Ok(None) = api::bounded(nodes.get_metadata_opt(name)).await {
             eprintln!(
                 "warning: the cluster has no node {name}; check the name, unless you have deleted that node"
             );
         }
     } else {
-        match effect::mentions(api::of_server(&Env::production(), &server)?).await {
+        match effect::mentions(api::for_server(&Env::production(), &server)?).await {
             Ok(mentions) => eprintln!("{}", effect::describe(user, &mentions)),
             Err(error) => {
                 eprintln!("warning: failed to check that the cluster knows the user {user}: {error:#}")

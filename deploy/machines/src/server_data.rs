@@ -45,7 +45,7 @@ pub fn resolve_flag(machine: &mut Machine) -> anyhow::Result<()> {
 
 /// Like [`resolve`], for a server that runs from flags.
 /// One that has run before stays, even if it has lost its store.
-pub fn of_flags(named: &Path, pki: &Path) -> anyhow::Result<PathBuf> {
+pub fn from_flags(named: &Path, pki: &Path) -> anyhow::Result<PathBuf> {
     let inner = named.join(SUBDIRECTORY);
     if holds_store(named) {
         return Ok(named.to_owned());
@@ -62,7 +62,7 @@ pub fn of_flags(named: &Path, pki: &Path) -> anyhow::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SUBDIRECTORY, of_flags};
+    use super::{SUBDIRECTORY, from_flags};
 
     #[test]
     fn a_new_server_leaves_a_shared_directory_alone_and_no_store_moves() {
@@ -71,7 +71,7 @@ mod tests {
         for (name, is_inner) in [("history", false), ("postgres", true), ("CURRENT", false)] {
             std::fs::write(dir.join(name), "content").unwrap();
             assert_eq!(
-                of_flags(dir, dir).unwrap().ends_with(SUBDIRECTORY),
+                from_flags(dir, dir).unwrap().ends_with(SUBDIRECTORY),
                 is_inner,
                 "{name}"
             );

@@ -87,7 +87,7 @@ pub async fn list(directories: &Directories, output: Output) -> anyhow::Result<(
 
 /// Lists the servers and store members of a cluster that has our own store.
 pub async fn list_of(access: &Access, output: Output) -> anyhow::Result<()> {
-    show(&Overview::of_control_plane(access).await.0, output)
+    show(&Overview::for_control_plane(access).await.0, output)
 }
 
 fn show(overview: &Overview, output: Output) -> anyhow::Result<()> {

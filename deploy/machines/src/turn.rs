@@ -84,7 +84,7 @@ impl<'a> Turn<'a> {
             purpose,
             attempt: Attempt { machine, release },
             is_node: false,
-            process: Identity::of(std::process::id().cast_signed()).filter(|_| !is_shared),
+            process: Identity::from_pid(std::process::id().cast_signed()).filter(|_| !is_shared),
             rotation: None,
         }
     }

@@ -80,7 +80,7 @@ impl SimulatedCluster {
             after(ready, stop, serving)
         });
 
-        let client = api::of_server(&env, &server)?;
+        let client = api::for_server(&env, &server)?;
         let api_is_ready = || {
             let client = client.clone();
             async move { api::wait_until_ready(&client, API_READY_TIMEOUT).await }

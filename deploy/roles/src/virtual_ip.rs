@@ -30,7 +30,7 @@ pub fn check_for_take_over(flag: VirtualIp) -> anyhow::Result<()> {
 pub async fn run(server: Server, ready: CancellationToken, cancel: CancellationToken) -> anyhow::Result<()> {
     let candidate = virtual_ip::Candidate {
         // Requests take the network, as those of clients do.
-        client: api::of_server(&support::Env::production(), &server)?,
+        client: api::for_server(&support::Env::production(), &server)?,
         env: components::env(),
         name: server.name,
         ready,

@@ -34,7 +34,7 @@ pub struct Surroundings {
 }
 
 impl Surroundings {
-    pub fn of_process() -> Self {
+    pub fn for_process() -> Self {
         Self {
             variables: std::env::vars_os()
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -139,7 +139,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let env = Env::production();
-    let surroundings = Surroundings::of_process();
+    let surroundings = Surroundings::for_process();
     match prepare(settings, rest, &surroundings, &env)
         .map(|(config, traces)| run(config, rejoins, traces.as_ref(), env, &surroundings))
     {

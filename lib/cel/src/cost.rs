@@ -34,7 +34,7 @@ fn scaled(size: u64, factor: f64) -> u64 {
 }
 
 /// Returns the part of a call's cost that depends on its result.
-pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
+pub(crate) fn for_result(call: &Call, result: &Value<'_>) -> u64 {
     match call.function.as_str() {
         "join" => scaled(result.size(), 2.0 * TRAVERSAL),
         "slice" | "lists.range" | "reverse" => result.size(),
@@ -44,7 +44,7 @@ pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
 
 /// Returns the cost of a call, excluding its arguments and result.
 /// For a member call, `args` starts with the receiver.
-pub(crate) fn of_call(call: &Call, args: &[Value<'_>]) -> u64 {
+pub(crate) fn for_call(call: &Call, args: &[Value<'_>]) -> u64 {
     let size = |at: usize| args.get(at).map_or(0, Value::size);
     let once = |at: usize| scaled(size(at), TRAVERSAL);
     let text = |at: usize| matches!(args.get(at), Some(Value::String(_)));

@@ -65,14 +65,14 @@ enum Fault {
 }
 
 impl Fault {
-    fn of(self, part: &str) -> PatternError {
+    fn in_part(self, part: &str) -> PatternError {
         let part = part.to_owned();
         PatternError { fault: self, part }
     }
 
     /// Returns the error for the text that was read between `before` and its suffix `after`.
     fn between(self, before: &str, after: &str) -> PatternError {
-        self.of(&before[..before.len() - after.len()])
+        self.in_part(&before[..before.len() - after.len()])
     }
 }
 

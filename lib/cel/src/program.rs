@@ -313,7 +313,7 @@ impl<'a> Run<'a> {
         if !is_lookup {
             self.allowance.call(&call.function, &args)?;
         }
-        self.charge(cost::of_call(call, &args))?;
+        self.charge(cost::for_call(call, &args))?;
         let is_search = matches!(call.function.as_str(), "matches" | "find" | "findAll");
         let computed = match args.get(1) {
             Some(Value::String(text)) if is_search && call.regex.is_none() => {
@@ -331,7 +331,7 @@ impl<'a> Run<'a> {
                 (overload.ok_or_else(EvalError::no_such_overload)?.call)(&args)
             }
         }?;
-        self.charge(cost::of_result(call, &result))?;
+        self.charge(cost::for_result(call, &result))?;
         if !is_lookup {
             self.allowance.make(&result)?;
         }

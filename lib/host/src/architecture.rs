@@ -21,7 +21,7 @@ pub const OWN: &str = if cfg!(target_arch = "x86_64") {
 ///
 /// # Errors
 /// Fails if the file can't be read.
-pub fn of(program: &Path) -> anyhow::Result<Option<&'static str>> {
+pub fn detect(program: &Path) -> anyhow::Result<Option<&'static str>> {
     let mut header = Vec::new();
     let read = File::open(program).and_then(|file| file.take(20).read_to_end(&mut header));
     read.with_context(|| format!("failed to read {}", program.display()))?;
@@ -39,7 +39,7 @@ pub fn of(program: &Path) -> anyhow::Result<Option<&'static str>> {
 /// # Errors
 /// Fails if the file can't be read, or is built for another architecture than this program.
 pub fn require_own(program: &Path) -> anyhow::Result<()> {
-    let found = of(program)?.unwrap_or(OWN);
+    let found = detect(program)?.unwrap_or(OWN);
     ensure!(
         found == OWN,
         "{} is built for {found}, but this machine is {OWN}; nothing was installed",

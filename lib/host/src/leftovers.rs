@@ -19,7 +19,11 @@ pub fn members_of_cgroup(name: &str) -> Vec<Identity> {
     let mut found = BTreeSet::new();
     while let Some(directory) = directories.pop() {
         let members = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
-        found.extend(members.lines().filter_map(|pid| Identity::of(pid.parse().ok()?)));
+        found.extend(
+            members
+                .lines()
+                .filter_map(|pid| Identity::from_pid(pid.parse().ok()?)),
+        );
         let below = std::fs::read_dir(&directory).into_iter().flatten().flatten();
         let below = below.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         directories.extend(below.map(|entry| entry.path()));

@@ -38,7 +38,7 @@ pub struct Identity {
 
 impl Identity {
     /// Identifies the process that currently has this pid. Returns `None` if there is none, or only a zombie.
-    pub fn of(pid: i32) -> Option<Self> {
+    pub fn from_pid(pid: i32) -> Option<Self> {
         let stat = Stat::read(pid)?;
         (!stat.ended).then_some(Self {
             pid,
@@ -47,7 +47,7 @@ impl Identity {
     }
 
     pub fn is_alive(self) -> bool {
-        Self::of(self.pid) == Some(self)
+        Self::from_pid(self.pid) == Some(self)
     }
 
     /// Whether the process is suspended, as by SIGSTOP.
@@ -57,7 +57,7 @@ impl Identity {
 
     pub fn parent(self) -> Option<Self> {
         let stat = Stat::read(self.pid).filter(|stat| stat.start_time == self.start_time)?;
-        Self::of(stat.parent)
+        Self::from_pid(stat.parent)
     }
 
     /// Sends `signal`. Does nothing if the process has exited.
@@ -183,7 +183,7 @@ impl Processes {
             .spawn()
             .with_context(|| format!("failed to start {}", launch.name))?;
         let pid = i32::try_from(child.id()).context("the process id is out of range")?;
-        let Some(identity) = Identity::of(pid) else {
+        let Some(identity) = Identity::from_pid(pid) else {
             bail!(
                 "{} exited right after its start{}",
                 launch.name,
@@ -326,7 +326,7 @@ pub fn namespace_processes(namespace: &str) -> Vec<Identity> {
     with_descendants(inside, &parents)
         .into_iter()
         .filter(|pid| *pid != own)
-        .filter_map(Identity::of)
+        .filter_map(Identity::from_pid)
         .collect()
 }
 
@@ -341,7 +341,7 @@ pub fn descendants(ancestors: &[Identity]) -> Vec<Vec<Identity>> {
         family
             .into_iter()
             .filter(|pid| *pid != ancestor.pid)
-            .filter_map(Identity::of)
+            .filter_map(Identity::from_pid)
             .collect()
     };
     ancestors.iter().map(of).collect()
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_pid_with_another_start_time_is_not_ours() {
-        let mut identity = Identity::of(std::process::id() as i32).expect("we run");
+        let mut identity = Identity::from_pid(std::process::id() as i32).expect("we run");
         assert!(identity.is_alive());
         identity.start_time += 1;
         assert!(!identity.is_alive());
@@ -421,7 +421,7 @@ mod tests {
             .args(["-c", "trap '' TERM; while :; do sleep 0.1; done"])
             .spawn()
             .expect("a shell");
-        let identity = Identity::of(child.id() as i32).expect("it runs");
+        let identity = Identity::from_pid(child.id() as i32).expect("it runs");
         end(&[identity], Duration::from_millis(300)).await.expect("ended");
         assert!(!identity.is_alive());
         child.wait().expect("collected");

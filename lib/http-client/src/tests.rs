@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 fn url(path: &str) -> Url {
-    Url::of_action(false, "pod", 80, path)
+    Url::from_action(false, "pod", 80, path)
 }
 
 fn moved(location: &str) -> String {
@@ -66,7 +66,7 @@ fn a_path_is_sent_as_go_sends_it() {
         assert_eq!(url(path).request_target().unwrap().to_string(), sent);
     }
     assert_eq!(
-        Url::of_action(true, "fd00::1", 1, "").to_string(),
+        Url::from_action(true, "fd00::1", 1, "").to_string(),
         "https://[fd00::1]:1/"
     );
 }
@@ -153,7 +153,7 @@ async fn the_tenth_redirect_and_a_line_break_in_a_header_are_errors() {
 
 #[tokio::test]
 async fn tls_accepts_p_521_and_tells_a_plain_server_from_a_failing_one() {
-    let url = Url::of_action(true, "pod", 443, "/");
+    let url = Url::from_action(true, "pod", 443, "/");
     let (result, _) = exchange(url.clone(), &[], &[""]).await;
     assert!(matches!(result, Err(HttpError::Tls(_))));
     let (result, requests) = exchange(url, &[], &[OK]).await;

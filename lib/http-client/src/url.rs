@@ -35,7 +35,7 @@ pub struct Url {
 impl Url {
     /// Returns the URL of an `HTTPGetAction`. Its `path` may have a query.
     /// If it doesn't parse, all of it is the path.
-    pub fn of_action(is_https: bool, host: &str, port: u16, path: &str) -> Self {
+    pub fn from_action(is_https: bool, host: &str, port: u16, path: &str) -> Self {
         let literal = path.replace('%', "%25");
         let reference = Reference::parse(path).unwrap_or(Reference {
             path: &literal,
@@ -56,7 +56,7 @@ impl Url {
     pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
         let parse = || {
             let (host, _) = host_and_port(Reference::parse(text).ok()?.authority?)?;
-            Self::of_action(false, &host, 0, "/").redirected(text).ok()?
+            Self::from_action(false, &host, 0, "/").redirected(text).ok()?
         };
         parse().ok_or_else(|| InvalidUrl(text.to_owned()))
     }

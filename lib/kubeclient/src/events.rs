@@ -83,7 +83,7 @@ impl EventRecorder {
 
     /// A recorder that shares this one's queue, and whose events have the source `component`.
     #[must_use]
-    pub fn of_component(&self, component: &'static str) -> Self {
+    pub fn with_component(&self, component: &'static str) -> Self {
         Self {
             component: Some(component),
             ..self.clone()
@@ -123,7 +123,7 @@ fn enqueue(backlog: &Backlog, occurrence: Occurrence) {
 struct Digest(u64);
 
 impl Digest {
-    fn of(value: impl Hash) -> Self {
+    fn new(value: impl Hash) -> Self {
         Self(BuildHasherDefault::<DefaultHasher>::default().hash_one(value))
     }
 }
@@ -228,7 +228,7 @@ impl Writer {
         let name = object.name.clone().unwrap_or_default();
         // Only the field path tells the containers of a pod apart.
         let about = (&namespace, &name, &object.uid, &object.field_path);
-        let key = Digest::of((about, kind, &reason, combined.is_none().then_some(&message)));
+        let key = Digest::new((about, kind, &reason, combined.is_none().then_some(&message)));
         let now = Instant::now();
         self.forget_ended(now);
         self.uses += 1;

@@ -84,7 +84,7 @@ impl Disabled {
     ///
     /// # Errors
     /// When the list is invalid. The state of every part is then unknown.
-    pub fn of(namespace: &ObjectMeta) -> Result<Self, UnknownPart> {
+    pub fn from_namespace(namespace: &ObjectMeta) -> Result<Self, UnknownPart> {
         let list = namespace.annotations.as_ref().and_then(|all| all.get(ANNOTATION));
         list.map_or("", String::as_str).parse()
     }

@@ -56,7 +56,7 @@ impl Plugin {
     }
 
     /// The plugin of the volume's source.
-    pub fn of(volume: &PersistentVolume) -> Option<Self> {
+    pub fn for_volume(volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         Self::ALL.into_iter().find(|plugin| match plugin {
             Self::AwsEbs => spec.aws_elastic_block_store.is_some(),
@@ -109,7 +109,7 @@ pub fn serving_provisioner(provisioner: &str) -> &str {
 /// # Errors
 /// Fails if the driver can't use the volume.
 pub fn translate(volume: &PersistentVolume) -> Result<Cow<'_, PersistentVolume>, TranslationError> {
-    let Some(plugin) = Plugin::of(volume) else {
+    let Some(plugin) = Plugin::for_volume(volume) else {
         return Ok(Cow::Borrowed(volume));
     };
     let mut translated = volume.clone();

@@ -50,7 +50,7 @@ pub struct Usage {
 
 impl Usage {
     /// Returns the usage of an object that counts only towards an object count quota.
-    pub fn of_object(resource: &str) -> Self {
+    pub fn for_object(resource: &str) -> Self {
         let mut amounts = Amounts::from([(format!("count/{resource}"), number(1))]);
         if LEGACY_COUNTS.contains(&resource) {
             amounts.insert(resource.to_owned(), number(1));
@@ -64,7 +64,7 @@ impl Usage {
     ///
     /// # Errors
     /// Fails if the object doesn't fit its type in `k8s-openapi`.
-    pub fn of_json(resource: &str, object: &Value) -> Result<Self, serde_json::Error> {
+    pub fn from_json(resource: &str, object: &Value) -> Result<Self, serde_json::Error> {
         let spec = &object["spec"];
         let status = &object["status"];
         let metadata = ObjectMeta {
@@ -78,30 +78,30 @@ impl Usage {
                     spec: Deserialize::deserialize(spec)?,
                     status: Deserialize::deserialize(status)?,
                 };
-                Self::of_pod(&pod, None)
+                Self::for_pod(&pod, None)
             }
-            SERVICES => Self::of_service(&Service {
+            SERVICES => Self::for_service(&Service {
                 spec: Deserialize::deserialize(spec)?,
                 ..Service::default()
             }),
-            CLAIMS => Self::of_claim(&PersistentVolumeClaim {
+            CLAIMS => Self::for_claim(&PersistentVolumeClaim {
                 metadata,
                 spec: Deserialize::deserialize(spec)?,
                 status: Deserialize::deserialize(status)?,
             }),
-            DEVICE_CLAIMS => Self::of_device_claim(&ResourceClaim {
+            DEVICE_CLAIMS => Self::for_device_claim(&ResourceClaim {
                 spec: Option::deserialize(spec)?.unwrap_or_default(),
                 ..ResourceClaim::default()
             }),
-            _ => Self::of_object(resource),
+            _ => Self::for_object(resource),
         })
     }
 
     /// Returns the usage of a pod. A pod that has finished, or whose [`expiry`] is before `now`, uses only
     /// `count/pods`.
-    pub fn of_pod(pod: &Pod, now: Option<Timestamp>) -> Self {
-        let mut usage = Self::of_object(PODS);
-        usage.scopes = Scopes::of_pod(pod);
+    pub fn for_pod(pod: &Pod, now: Option<Timestamp>) -> Self {
+        let mut usage = Self::for_object(PODS);
+        usage.scopes = Scopes::for_pod(pod);
         let has_expired = expiry(pod).zip(now).is_some_and(|(expiry, now)| expiry < now);
         if is_pod_terminal(pod) || has_expired {
             return usage;
@@ -126,8 +126,8 @@ impl Usage {
         usage
     }
 
-    pub fn of_service(service: &Service) -> Self {
-        let mut usage = Self::of_object(SERVICES);
+    pub fn for_service(service: &Service) -> Self {
+        let mut usage = Self::for_object(SERVICES);
         let Some(spec) = &service.spec else { return usage };
         let ports = spec.ports.iter().flatten();
         match spec.type_.as_deref() {
@@ -143,9 +143,9 @@ impl Usage {
         usage
     }
 
-    pub fn of_claim(claim: &PersistentVolumeClaim) -> Self {
-        let mut usage = Self::of_object(CLAIMS);
-        usage.scopes = Scopes::of_claim(claim);
+    pub fn for_claim(claim: &PersistentVolumeClaim) -> Self {
+        let mut usage = Self::for_object(CLAIMS);
+        usage.scopes = Scopes::for_claim(claim);
         let storage = storage(claim);
         if let Some(storage) = storage {
             usage.set("requests.storage", storage);
@@ -165,8 +165,8 @@ impl Usage {
 
     /// Returns the usage of a ResourceClaim: the number of devices in each class.
     /// If a request has alternatives, each class is charged the largest count that any alternative asks for.
-    pub fn of_device_claim(claim: &ResourceClaim) -> Self {
-        let mut usage = Self::of_object(DEVICE_CLAIMS);
+    pub fn for_device_claim(claim: &ResourceClaim) -> Self {
+        let mut usage = Self::for_object(DEVICE_CLAIMS);
         let devices = claim.spec.devices.iter();
         for request in devices.flat_map(|devices| devices.requests.iter().flatten()) {
             let exactly = request.exactly.iter();

@@ -120,7 +120,7 @@ impl Shortcut {
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let mut request = request.map(Body::of_request);
+        let mut request = request.map(Body::from_request);
         *request.version_mut() = Version::HTTP_2;
         // Servers trust the extensions of a request, because they can't come from a client.
         request.extensions_mut().clear();
@@ -134,7 +134,7 @@ impl Shortcut {
         call.and_then(|call| self.queue.send(call).ok())
             .ok_or(SendError::Closed)?;
         match received.recv().await {
-            Some(Piece::Head(head)) => Ok(Response::from_parts(*head, Body::of_response(received))),
+            Some(Piece::Head(head)) => Ok(Response::from_parts(*head, Body::from_response(received))),
             _ => Err(SendError::Aborted),
         }
     }

@@ -161,7 +161,7 @@ impl Archive {
 }
 
 impl Blob {
-    pub fn of_text(text: String) -> Self {
+    pub fn from_text(text: String) -> Self {
         Self {
             start: 0,
             size: text.len() as u64,

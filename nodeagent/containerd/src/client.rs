@@ -91,7 +91,7 @@ impl Client {
     /// It looks for them only when it collects a blob, so this gives it one.
     pub(crate) async fn collect_blobs(&self) -> Result<()> {
         let leased = self.leased().await?;
-        let written = leased.write(&Blob::of_text(leased.lease.clone())).await;
+        let written = leased.write(&Blob::from_text(leased.lease.clone())).await;
         let request = self.request(leases::DeleteRequest {
             id: leased.lease,
             sync: true,

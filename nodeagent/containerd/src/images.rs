@@ -132,7 +132,7 @@ impl Client {
                 .await;
         }
         let image = response?.into_inner().image.unwrap_or_default();
-        Ok(Descriptor::of_message(image.target.unwrap_or_default()))
+        Ok(Descriptor::from_message(image.target.unwrap_or_default()))
     }
 
     /// Returns an OCI archive of an image, with the blobs for this machine.

@@ -126,7 +126,7 @@ impl Descriptor {
         }
     }
 
-    pub fn of_message(message: types::Descriptor) -> Self {
+    pub fn from_message(message: types::Descriptor) -> Self {
         Self {
             media_type: message.media_type,
             digest: message.digest,

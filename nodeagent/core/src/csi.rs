@@ -93,7 +93,7 @@ impl CsiVolume {
     }
 
     /// Reads an inline ephemeral volume from the pod's spec.
-    pub fn of_pod(model: &PodModel, volume: &Volume) -> Option<Self> {
+    pub fn for_pod(model: &PodModel, volume: &Volume) -> Option<Self> {
         let source = volume.csi.as_ref()?;
         let secret = source.node_publish_secret_ref.as_ref();
         Some(Self {
@@ -281,7 +281,7 @@ mod tests {
             "volumes": [{"name": "keys", "csi": {"driver": "secrets.example.com", "readOnly": true}}]}});
         let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         let volumes = model.pod.spec.as_ref().and_then(|spec| spec.volumes.as_ref());
-        let volume = CsiVolume::of_pod(&model, &volumes.expect("volumes")[0]).expect("of a driver");
+        let volume = CsiVolume::for_pod(&model, &volumes.expect("volumes")[0]).expect("of a driver");
         assert!(volume.ephemeral && volume.read_only && volume.handle.starts_with("csi-"));
         let info = volume.pod_info(&model);
         assert_eq!(info["csi.storage.k8s.io/ephemeral"], "true");

@@ -135,7 +135,7 @@ impl DeviceTable {
     }
 
     /// Returns the devices that are allocated to a container, by resource.
-    pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, AllocatedDevices>> {
+    pub fn for_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, AllocatedDevices>> {
         self.pods.get(pod)?.get(container)
     }
 
@@ -244,7 +244,7 @@ impl DeviceTable {
     /// CDI IDs. The pod's own settings take precedence.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         let mut cdi_ids: Vec<String> = Vec::new();
-        let given = self.of_container(pod, &config.name).into_iter().flatten();
+        let given = self.for_container(pod, &config.name).into_iter().flatten();
         for (_, AllocatedDevices { edits, .. }) in given {
             for (name, value) in &edits.environment {
                 if !config.environment.iter().any(|(known, _)| known == name) {

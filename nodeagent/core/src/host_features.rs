@@ -43,7 +43,7 @@ pub enum HostVerdict {
 
 impl HostFeature {
     /// The features of the network that a node uses.
-    pub fn of_network(links: PodLinks) -> Vec<Self> {
+    pub fn for_network(links: PodLinks) -> Vec<Self> {
         let all = [
             Self::Services,
             Self::SessionAffinity,
@@ -122,7 +122,7 @@ impl HostFeature {
 
 impl HostVerdict {
     /// Judges an attempt. The errors of programs are known only by their text.
-    pub fn of(result: io::Result<()>) -> Self {
+    pub fn from_result(result: io::Result<()>) -> Self {
         use io::ErrorKind::{InvalidInput, Other, Unsupported};
         const OBSTACLES: [&str; 8] = [
             "Operation not permitted",
@@ -172,7 +172,7 @@ mod tests {
             (ErrorKind::NotFound.into(), false),
             (ErrorKind::TimedOut.into(), false),
         ] {
-            let verdict = HostVerdict::of(Err(error));
+            let verdict = HostVerdict::from_result(Err(error));
             assert_eq!(matches!(verdict, HostVerdict::Fails(_)), fails, "{verdict:?}");
             assert_ne!(verdict, HostVerdict::Works);
         }
@@ -182,7 +182,7 @@ mod tests {
     fn a_node_needs_only_what_its_network_uses() {
         use HostFeature::{Bridge, Services, Veth, WireGuard};
         let needed = |links| {
-            let mut features = HostFeature::of_network(links);
+            let mut features = HostFeature::for_network(links);
             features.retain(|feature| feature.loss(links).is_none());
             features
         };

@@ -189,7 +189,7 @@ impl BaseChain {
     }
 
     /// The family for which `iptables` or `ip6tables` manages this chain.
-    pub fn of_iptables(&self) -> Option<Family> {
+    pub fn iptables_family(&self) -> Option<Family> {
         let is_filter = self.table == "filter" && CHAINS.contains(&self.name.as_str());
         Family::ALL
             .into_iter()

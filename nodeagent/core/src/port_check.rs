@@ -55,7 +55,7 @@ impl ServiceTargets {
 
     /// Returns the targets at a pod's addresses. Pods in the host's network share theirs, so each has only
     /// the ports that it declares.
-    pub fn of(&self, pod: &Pod, addresses: &[String]) -> Vec<SocketAddr> {
+    pub fn for_pod(&self, pod: &Pod, addresses: &[String]) -> Vec<SocketAddr> {
         let is_shared = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
         let is_own =
             |port: u16| !is_shared || container_ports(pod).any(|one| one.container_port == i32::from(port));
@@ -199,7 +199,7 @@ mod tests {
             let mut targets = ServiceTargets::default();
             targets.add(&from_value(both["slice"].take()).unwrap(), "n");
             let addresses = ["10.0.0.5", "fd00::5"].map(str::to_owned);
-            let found = targets.of(&from_value(both["pod"].take()).unwrap(), &addresses);
+            let found = targets.for_pod(&from_value(both["pod"].take()).unwrap(), &addresses);
             assert_eq!(
                 Vec::from_iter(found.iter().map(SocketAddr::port)),
                 ports,

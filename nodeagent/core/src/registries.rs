@@ -236,7 +236,7 @@ impl Registries {
     fn endpoints(&self, registry: &str) -> Vec<Endpoint> {
         let mirrors = self.mirrors.get(registry).or_else(|| self.mirrors.get(ANY));
         let mut mirrors = mirrors.cloned().unwrap_or_default();
-        let own = Endpoint::of_host(real_host(registry));
+        let own = Endpoint::from_host(real_host(registry));
         if !mirrors.are_final && !mirrors.endpoints.iter().any(|e| e.host == own.host) {
             mirrors.endpoints.push(own);
         }
@@ -320,7 +320,7 @@ impl Endpoint {
         })
     }
 
-    fn of_host(host: &str) -> Self {
+    fn from_host(host: &str) -> Self {
         Self {
             url: format!("https://{host}"),
             host: host.to_owned(),

@@ -246,7 +246,7 @@ pub fn volume_plan(
     if let Some(share) = &volume.nfs {
         return Ok(VolumePlan::Nfs(NfsShare::new(share, Vec::new())));
     }
-    if let Some(volume) = CsiVolume::of_pod(model, volume) {
+    if let Some(volume) = CsiVolume::for_pod(model, volume) {
         return Ok(VolumePlan::Csi(Box::new(volume)));
     }
     if let Some(image) = &volume.image {
@@ -327,7 +327,7 @@ pub fn volume_plan(
         }
         missing.check()?;
     } else {
-        return Err(unsupported::of_pod(volume));
+        return Err(unsupported::for_pod(volume));
     }
     Ok(VolumePlan::Files {
         files: files.by_path,

@@ -53,9 +53,9 @@ pub fn user_namespace_remedy() -> String {
 pub fn run(node: Option<&PlannedNode>) -> Vec<(HostFeature, HostVerdict)> {
     let mut features = vec![HostFeature::ProcessHandles];
     let Some(node) = node else {
-        return vec![(features[0], HostVerdict::of(open_pidfd()))];
+        return vec![(features[0], HostVerdict::from_result(open_pidfd()))];
     };
-    features.extend(HostFeature::of_network(node.links));
+    features.extend(HostFeature::for_network(node.links));
     features.extend(node.images.as_ref().map(|_| HostFeature::Overlay));
     if programs::find("wireguard-go").is_some() {
         features.retain(|feature| *feature != HostFeature::WireGuard);
@@ -68,8 +68,8 @@ pub fn run(node: Option<&PlannedNode>) -> Vec<(HostFeature, HostVerdict)> {
             .and_then(|()| tokio::runtime::Builder::new_current_thread().enable_all().build());
         for feature in tried {
             let verdict = match &runtime {
-                _ if feature == HostFeature::ProcessHandles => HostVerdict::of(open_pidfd()),
-                Ok(runtime) => HostVerdict::of(runtime.block_on(attempt(feature, &node))),
+                _ if feature == HostFeature::ProcessHandles => HostVerdict::from_result(open_pidfd()),
+                Ok(runtime) => HostVerdict::from_result(runtime.block_on(attempt(feature, &node))),
                 Err(error) => HostVerdict::Unknown(format!("it needs root and new namespaces: {error}")),
             };
             if sender.send(verdict).is_err() {

@@ -110,7 +110,7 @@ impl Simulation {
             config.size.cpus.unwrap_or(CPUS),
             config.size.memory_bytes.unwrap_or(MEMORY_BYTES),
         ));
-        let runtime = FakeRuntime::of_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
+        let runtime = FakeRuntime::for_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
         let identity = config.identity.clone();
         let api = config.api_client(identity.map_or(Credentials::Anonymous, Credentials::Certificate));
         let heartbeats = keep_lease(env.clone(), api, config.node_name.clone());

@@ -258,7 +258,8 @@ impl Cluster {
 
     /// The id of the node's value for a topology key, or [`NO_VALUE`].
     pub(crate) fn domain(&self, key: &str, node: NodeSlot) -> u32 {
-        self.topology(key).map_or(NO_VALUE, |topology| topology.of(node))
+        self.topology(key)
+            .map_or(NO_VALUE, |topology| topology.domain(node))
     }
 
     pub(crate) fn pod(&self, slot: PodSlot) -> Option<&PlacedPod> {

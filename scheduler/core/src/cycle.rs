@@ -38,7 +38,7 @@ pub fn schedule(
     if allowed_passes(cluster, volumes, pod) == 0 {
         let message = format!("the pod's scheduling rules need more than {MAX_COMPARISONS} comparisons");
         return Err(NoFit {
-            diagnosis: Diagnosis::of_pod(cluster.node_count(), message, Plugins::NONE),
+            diagnosis: Diagnosis::for_pod(cluster.node_count(), message, Plugins::NONE),
             candidates: Vec::new(),
         });
     }
@@ -82,7 +82,7 @@ fn decide(
         candidates: Vec::new(),
     };
     let state = PreFiltered::new(cluster, volumes, pod).map_err(rejected)?;
-    let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
+    let mut diagnosis = Diagnosis::for_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
     // Consecutive nodes are mostly rejected for the same reason.

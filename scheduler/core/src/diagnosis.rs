@@ -209,14 +209,14 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub(crate) fn of_nodes(nodes: usize) -> Self {
+    pub(crate) fn for_nodes(nodes: usize) -> Self {
         Self {
             nodes,
             ..Self::default()
         }
     }
 
-    pub(crate) fn of_pod(nodes: usize, message: String, plugin: Plugins) -> Self {
+    pub(crate) fn for_pod(nodes: usize, message: String, plugin: Plugins) -> Self {
         Self {
             nodes,
             pod: Some(message),

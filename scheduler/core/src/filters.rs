@@ -45,7 +45,7 @@ impl<'a> PreFiltered<'a> {
         } else {
             let needs = cluster.devices.needs(pod).map_err(|why| {
                 let nodes = cluster.node_count();
-                let mut diagnosis = Diagnosis::of_pod(nodes, why.to_string(), Plugins::DYNAMIC_RESOURCES);
+                let mut diagnosis = Diagnosis::for_pod(nodes, why.to_string(), Plugins::DYNAMIC_RESOURCES);
                 diagnosis.is_transient = why.is_transient();
                 diagnosis
             });
@@ -65,7 +65,7 @@ impl<'a> PreFiltered<'a> {
             !pod.claims.is_empty() && volumes.for_one_pod(pod).any(|claim| cluster.uses_claim(&claim));
         let all_volumes = volumes;
         let volumes = volumes.needs(pod).map_err(|why| {
-            Diagnosis::of_pod(cluster.node_count(), why.to_string(), Plugins::VOLUME_BINDING)
+            Diagnosis::for_pod(cluster.node_count(), why.to_string(), Plugins::VOLUME_BINDING)
         })?;
         let names = pod.required_nodes.as_ref().and_then(|terms| terms.names());
         let only = names.map(|names| {
@@ -113,7 +113,7 @@ impl<'a> PreFiltered<'a> {
             });
         }
         let is_selected = match &self.selected {
-            Some(ids) => ids.iter().all(|(topology, id)| topology.of(slot) == *id),
+            Some(ids) => ids.iter().all(|(topology, id)| topology.domain(slot) == *id),
             None => pod.node_selector.matches(&node.labels),
         };
         if !is_selected || !pod.has_affinity_for(name, &node.labels) {

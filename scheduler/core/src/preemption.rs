@@ -94,7 +94,7 @@ fn least_harmful(
     candidates: &[NodeSlot],
 ) -> Result<Preemption, NoPreemption> {
     let limit = MIN_CANDIDATES.max(cluster.node_count() / 10);
-    let mut failures = Diagnosis::of_nodes(cluster.node_count());
+    let mut failures = Diagnosis::for_nodes(cluster.node_count());
     let others = cluster.node_count().saturating_sub(candidates.len());
     failures.reject(Reason::PreemptionUseless, others);
     let mut best: Option<Preemption> = None;

@@ -9,16 +9,16 @@ use scheduler_core::{PodInfo, Selector};
 /// Selects the pods that `pod` should be spread with. `None` if it belongs to no Service or controller.
 pub(crate) fn selector(watches: &Watches, pod: &PodInfo) -> Option<Selector> {
     let mut selector = Selector::default();
-    for of_service in selecting(&watches.services_by_selector(), pod) {
-        selector.extend(of_service);
+    for for_service in selecting(&watches.services_by_selector(), pod) {
+        selector.extend(for_service);
     }
-    if let Some(chosen) = of_controller(watches, pod) {
+    if let Some(chosen) = for_controller(watches, pod) {
         selector.extend(chosen);
     }
     (!selector.is_empty()).then_some(selector)
 }
 
-fn of_controller(watches: &Watches, pod: &PodInfo) -> Option<Selector> {
+fn for_controller(watches: &Watches, pod: &PodInfo) -> Option<Selector> {
     let owner = pod.controller.as_ref()?;
     let owners = match owner.kind.as_str() {
         "ReplicaSet" => &watches.replica_sets,

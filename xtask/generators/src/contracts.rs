@@ -132,7 +132,7 @@ impl Writer {
                 writeln!(self.body, "  oneof {} {{", oneof.name())?;
             }
             for field in fields {
-                let written = match Type::of(field, message) {
+                let written = match Type::from_field(field, message) {
                     Type::Single(name) if field.proto3_optional() => format!("optional {}", self.used(&name)),
                     Type::Single(name) => self.used(&name).to_owned(),
                     Type::Repeated(name) => format!("repeated {}", self.used(&name)),

@@ -25,7 +25,7 @@ pub enum Type {
 }
 
 impl Type {
-    pub fn of(field: &FieldDescriptorProto, message: &DescriptorProto) -> Self {
+    pub fn from_field(field: &FieldDescriptorProto, message: &DescriptorProto) -> Self {
         let mut entries = message.nested_type.iter().filter(|nested| is_map_entry(nested));
         let entry = entries.find(|entry| entry.name() == field.type_name());
         match entry.map(|entry| entry.field.as_slice()) {

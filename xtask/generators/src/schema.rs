@@ -154,7 +154,7 @@ pub fn table(
         for field in &message.field {
             let number = field.number();
             let wire = field.name();
-            let ty = match Type::of(field, message) {
+            let ty = match Type::from_field(field, message) {
                 Type::Single(single) => field_type(name, &single),
                 Type::Repeated(item) => format!("[]{}", field_type(name, &item)),
                 Type::Map { value, .. } => format!("{{}}{}", field_type(name, &value)),

@@ -52,7 +52,7 @@ pub fn build_program(
         build.arg("--release");
     }
     build.args(["--config", DIRECT_CALLS]);
-    Paths::of(root, &built)?.remove_from(&mut build);
+    Paths::new(root, &built)?.remove_from(&mut build);
     shell::run(&mut build)?;
     // With `--target`, cargo puts its output into a subdirectory named after the target.
     let of_target = if platform.is_native() {

@@ -123,7 +123,7 @@ fn decode_protobuf(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError>
 
 /// Normalizes the object, and reports the parser's `problems` according to `fieldValidation`.
 fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<Decoded, ApiError> {
-    let blanks = Blanks::of(&value, &Value::Null, target.schema);
+    let blanks = Blanks::new(&value, &Value::Null, target.schema);
     if let Some(schema) = target.schema {
         normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, e))?;
     }

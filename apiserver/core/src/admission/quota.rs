@@ -66,7 +66,7 @@ impl QuotaCharge {
         }
         let usage_of = |object| {
             let read = tree::pick(object, &[&["metadata", "annotations"], &["spec"], &["status"]]);
-            Usage::of_json(&qualified, &read.into())
+            Usage::from_json(&qualified, &read.into())
         };
         let usage = usage_of(new);
         // If the usage can't be computed, don't charge updates that keep the spec, so finalizers

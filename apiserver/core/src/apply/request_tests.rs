@@ -23,7 +23,7 @@ fn written(manager: &str, live: Option<&Value>, sent: &Value) -> Value {
         schema,
         live,
         &mut new,
-        &Blanks::of(sent, &Value::Null, schema),
+        &Blanks::new(sent, &Value::Null, schema),
         &writer(manager, api_version, NOW),
     );
     new

@@ -20,7 +20,7 @@ const ITEMS: usize = 64;
 const EDIT_RETENTION: i64 = 3600;
 
 pub(super) fn examine(context: &Context<'_>, object: &Value) -> Option<Finding> {
-    let spec = match Kind::of(object) {
+    let spec = match Kind::from_object(object) {
         kind::POD => Pod::new(object).spec(),
         _ => template(object)?.spec(),
     };
@@ -149,7 +149,7 @@ fn outdated(
     };
     if !(GRACE_PERIOD..EDIT_RETENTION).contains(&edited)
         || !keys(source).all(is_used)
-        || Kind::of(object).group() == "batch"
+        || Kind::from_object(object).group() == "batch"
     {
         return None;
     }

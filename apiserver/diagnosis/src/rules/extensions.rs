@@ -89,7 +89,7 @@ pub(super) fn webhooks(context: &Context<'_>, configuration: &Value) -> Vec<Find
                     .part(why)
                     .only_in(webhook.namespace_selector().present().map(selector))
                     .see(backend)
-                    .of_cluster(),
+                    .for_cluster(),
             )
         });
     found.collect()
@@ -117,7 +117,7 @@ pub(super) fn api_service(context: &Context<'_>, api: &Value) -> Option<Finding>
         )
         .evidence(&general::describe(available))
         .see(backend)
-        .of_cluster(),
+        .for_cluster(),
     )
 }
 

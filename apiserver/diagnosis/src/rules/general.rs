@@ -96,7 +96,7 @@ pub(super) fn bad_condition(context: &Context<'_>, object: &Value) -> Option<Fin
 
 /// Finds a warning that repeats, and whose next repetition isn't overdue.
 pub(super) fn warning(context: &Context<'_>, object: &Value) -> Option<Finding> {
-    let kind = Kind::of(object);
+    let kind = Kind::from_object(object);
     if kind == kind::AUTOSCALER || (kind == kind::POD && (has_ended(object) || !holds(object, "Ready"))) {
         return None;
     }
@@ -128,7 +128,7 @@ pub(super) fn warning(context: &Context<'_>, object: &Value) -> Option<Finding> 
 }
 
 pub(super) fn unobserved(context: &Context<'_>, object: &Value) -> Option<Finding> {
-    let kind = Kind::of(object);
+    let kind = Kind::from_object(object);
     let is_ours = template(object).is_some() && kind.group() != "batch";
     let of_conditions = conditions(object)
         .iter()
@@ -166,7 +166,7 @@ pub(super) fn references(context: &Context<'_>, object: &Value) -> Vec<Finding> 
     if context.age(object) < APPLY_WINDOW {
         return Vec::new();
     }
-    let kind = Kind::of(object);
+    let kind = Kind::from_object(object);
     let is_workload = kind == kind::POD || template(object).is_some();
     // Pods that run go on, and a custom resource may name what its controller will create.
     let is_fatal = matches!(kind, kind::INGRESS | kind::AUTOSCALER | kind::CRON_JOB);

@@ -172,7 +172,7 @@ pub(super) fn between(
         return None;
     }
     let pod_of = |object: &Value| {
-        if Kind::of(object) == kind::POD {
+        if Kind::from_object(object) == kind::POD {
             return Some(object.clone());
         }
         let selector = pod_selector(object)?;

@@ -80,7 +80,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
         _ => Finding::failing("node", "It has never reported.", &check_or_remove(node))
             .evidence("It has no condition Ready"),
     };
-    Some(finding.of_cluster())
+    Some(finding.for_cluster())
 }
 
 /// The time since the node's last heartbeat. Its condition changes later, or much later without a quorum.

@@ -25,7 +25,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> impl Iterator<Item
     let found = [paths(context, node), name_servers(node), kubernetes_service(node)]
         .into_iter()
         .flatten();
-    found.map(|finding| finding.of_cluster().explains_nothing())
+    found.map(|finding| finding.for_cluster().explains_nothing())
 }
 
 /// What it means that no ready node misses a silent one.

@@ -62,7 +62,7 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> V
     if let Some(finding) = without_node(context, pod) {
         return vec![finding];
     }
-    let mut found = Vec::from_iter(of_containers(context, pod).take(8));
+    let mut found = Vec::from_iter(for_containers(context, pod).take(8));
     if found.is_empty() {
         found.extend(match view.status().phase() {
             _ if holds(pod, "Ready") => resize(context, pod),
@@ -77,7 +77,7 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> V
 pub(super) fn failure(context: &Context<'_>, pod: &Value) -> Finding {
     let status = Pod::new(pod).status();
     if status.reason().is_empty()
-        && let Some(finding) = of_containers(context, pod).next()
+        && let Some(finding) = for_containers(context, pod).next()
     {
         return finding;
     }
@@ -122,7 +122,7 @@ fn containers(pod: &Value) -> impl Iterator<Item = (Container<'_>, ContainerStat
     })
 }
 
-fn of_containers(context: &Context<'_>, pod: &Value) -> impl Iterator<Item = Finding> {
+fn for_containers(context: &Context<'_>, pod: &Value) -> impl Iterator<Item = Finding> {
     containers(pod).filter_map(move |(one, status)| container::examine(context, pod, one, status))
 }
 
@@ -157,7 +157,9 @@ fn without_node(context: &Context<'_>, pod: &Value) -> Option<Finding> {
 /// Its grace period doesn't matter: a StatefulSet and the strategy Recreate wait for that confirmation.
 pub(super) fn stranded(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     // A node confirms with a grace period of zero.
-    if Kind::of(pod) != kind::POD || Pod::new(pod).metadata().deletion_grace_period_seconds() == Some(0) {
+    if Kind::from_object(pod) != kind::POD
+        || Pod::new(pod).metadata().deletion_grace_period_seconds() == Some(0)
+    {
         return None;
     }
     let node = node_of(pod);

@@ -70,7 +70,7 @@ fn judge(context: &Context<'_>, part: Part) -> Option<Finding> {
     let cause = format!("The built-in part {part} is off. {cause}");
     let mut finding = Finding::failing(&format!("{part}-off"), &cause, &remedy);
     finding.problem.severity = severity;
-    Some(finding.evidence(sought).of_cluster().explains_nothing())
+    Some(finding.evidence(sought).for_cluster().explains_nothing())
 }
 
 fn dns_server(context: &Context<'_>) -> Option<Replacement> {

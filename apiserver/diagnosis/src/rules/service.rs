@@ -130,7 +130,7 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
         );
     };
     let name = Reference::to(&owner);
-    if Kind::of(&owner).group() == "batch" {
+    if Kind::from_object(&owner).group() == "batch" {
         None
     } else if Deployment::new(&owner).spec().replicas() == Some(0) {
         (context.unchanged_for(&owner) >= GRACE_PERIOD).then(|| {

@@ -47,7 +47,7 @@ struct Target {
 }
 
 pub(super) fn examine(context: &Context<'_>, object: &Value) -> Option<Finding> {
-    let spec = match Kind::of(object) {
+    let spec = match Kind::from_object(object) {
         kind::POD => Pod::new(object).spec(),
         _ => template(object)?.spec(),
     };

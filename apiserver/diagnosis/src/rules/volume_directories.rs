@@ -27,6 +27,6 @@ pub(super) fn orphans(context: &Context<'_>, node: &Value) -> Option<Finding> {
         Finding::warning("orphaned-volume", &cause, remedy)
             .all_evidence(orphans.iter().map(|name| format!("{parent}/{name}")))
             .explains_nothing()
-            .of_cluster(),
+            .for_cluster(),
     )
 }

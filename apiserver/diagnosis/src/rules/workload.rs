@@ -36,7 +36,7 @@ const REFUSALS: &[Meaning] = &[
 ];
 
 pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding> {
-    let kind = Kind::of(workload);
+    let kind = Kind::from_object(workload);
     let view = Deployment::new(workload);
     let daemons = DaemonSet::new(workload).status();
     let (present, wanted) = match kind {
@@ -106,7 +106,7 @@ pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding
 fn held_rollout(workload: &Value, wanted: i64) -> Option<Finding> {
     let set = StatefulSet::new(workload);
     let daemons = DaemonSet::new(workload).status();
-    let (present, updated) = match Kind::of(workload) {
+    let (present, updated) = match Kind::from_object(workload) {
         kind::DAEMON_SET => (
             daemons.current_number_scheduled(),
             daemons.updated_number_scheduled(),
@@ -148,14 +148,14 @@ pub(super) fn has_newer_template(workload: &Value, pod: &Value) -> bool {
     let strategy = StatefulSet::new(workload).spec().update_strategy();
     let own = metadata(pod).labels().get("controller-revision-hash");
     let newest = workload["status"]["updateRevision"].as_str();
-    Kind::of(workload) == kind::STATEFUL_SET
+    Kind::from_object(workload) == kind::STATEFUL_SET
         && strategy.rolling_update().partition().unwrap_or(0) == 0
         && own.zip(newest).is_some_and(|(own, newest)| own != newest)
 }
 
 /// Whether a workload that is meant to keep running has no ready pod.
 pub(super) fn is_down(workload: &Value) -> bool {
-    match Kind::of(workload) {
+    match Kind::from_object(workload) {
         kind::DAEMON_SET => DaemonSet::new(workload).status().number_ready() == 0,
         kind::DEPLOYMENT | kind::REPLICA_SET | kind::STATEFUL_SET | kind::REPLICATION_CONTROLLER => {
             Deployment::new(workload).status().ready_replicas() == 0
@@ -166,7 +166,7 @@ pub(super) fn is_down(workload: &Value) -> bool {
 
 /// Whether a workload wants pods, and has no ready one apart from those that are deleted, such as `pod`.
 pub(super) fn is_down_without(context: &Context<'_>, workload: &Value, pod: &Value) -> bool {
-    let kind = Kind::of(workload);
+    let kind = Kind::from_object(workload);
     let wanted = match kind {
         kind::DAEMON_SET => DaemonSet::new(workload).status().desired_number_scheduled(),
         _ => Deployment::new(workload).spec().replicas().unwrap_or(1),

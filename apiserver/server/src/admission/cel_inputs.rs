@@ -203,7 +203,7 @@ impl Params for Parameters<'_> {
                 .into_iter()
                 .collect();
         }
-        let filter = Filter::of(namespace, "");
+        let filter = Filter::for_object(namespace, "");
         let all = cache.list(&filter).0;
         let objects = all.iter().map(|entry| entry.shared());
         objects

@@ -187,7 +187,7 @@ impl Objects for ObjectLookup<'_> {
             return Vec::new();
         };
         let cache = self.state.cache_of(&found);
-        let filter = crate::cache::Filter::of(namespace, "");
+        let filter = crate::cache::Filter::for_object(namespace, "");
         let (entries, _) = cache.list(&filter);
         if entries.is_empty() && !namespace.is_empty() {
             let key = [group, resource, namespace, ""].map(str::to_owned).into();

@@ -151,7 +151,7 @@ pub(crate) async fn authenticate_token(
     }
     let own = state.tokens.own_among(audiences);
     if !own.is_empty()
-        && let Some(session) = crate::console::Session::of_token(state, token)
+        && let Some(session) = crate::console::Session::from_token(state, token)
     {
         let certificate = session.certificate();
         if state

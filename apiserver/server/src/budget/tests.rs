@@ -180,8 +180,8 @@ fn new_pods_give_a_full_account_no_new_overdraft() {
 #[test]
 fn a_custom_resource_pays_for_long_lists_only_in_its_metadata() {
     let items = vec![json!({"name": "a"}); 5000];
-    let report = Cost::of_custom(&json!({"metadata": {}, "packages": items}));
-    let owned = Cost::of_custom(&json!({"metadata": {"ownerReferences": items}}));
+    let report = Cost::for_custom_resource(&json!({"metadata": {}, "packages": items}));
+    let owned = Cost::for_custom_resource(&json!({"metadata": {"ownerReferences": items}}));
     assert_eq!(report.memory / report.stored, 2);
     assert!(owned.memory > 20 * owned.stored);
 }

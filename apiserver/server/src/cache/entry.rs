@@ -178,7 +178,7 @@ impl Entry {
         let extent = Extent::measure(&value);
         let (cost, keeps_tree) = match decoding.crd {
             // Its cost doesn't cover a large tree, which a policy would leave behind in its parameters.
-            Some(_) => (Cost::of_custom(&value), !extent.has_long_lists()),
+            Some(_) => (Cost::for_custom_resource(&value), !extent.has_long_lists()),
             None => (extent.cost(object.kind()), !NUMEROUS.contains(&object.kind())),
         };
         Ok(Self {

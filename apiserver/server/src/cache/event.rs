@@ -152,7 +152,7 @@ impl Event {
         line.get_or_init(build).clone()
     }
 
-    /// Like [`Self::line`], for a protobuf watch stream. See [`Messages::of`] for `encoder`.
+    /// Like [`Self::line`], for a protobuf watch stream. See [`Messages::get_or_encode`] for `encoder`.
     pub(crate) fn frame(
         &self,
         change: Change,

@@ -33,7 +33,7 @@ pub(crate) fn key_of(namespace: &str, name: &str) -> String {
 
 impl Filter {
     /// An empty text matches anything.
-    pub(crate) fn of(namespace: &str, name: &str) -> Self {
+    pub(crate) fn for_object(namespace: &str, name: &str) -> Self {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         Self {
             namespace: given(namespace),

@@ -139,7 +139,7 @@ mod tests {
     }
 
     impl Messages {
-        fn of(
+        fn get_or_encode(
             &self,
             entry: &Arc<Entry>,
             form: Form,
@@ -162,7 +162,7 @@ mod tests {
         let _cache = entries.clone();
         let of = |at: usize| {
             messages
-                .of(&entries[at], Form::default(), 7, &encoder())
+                .get_or_encode(&entries[at], Form::default(), 7, &encoder())
                 .expect("a message")
         };
         let (first, second) = (of(0), of(1));
@@ -182,7 +182,11 @@ mod tests {
         };
         let kind = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
         let encoder = Encoder::new(&kind).expect("built in");
-        let reads = [0; 4].map(|_| messages.of(&entry, form, 7, &encoder).expect("a message"));
+        let reads = [0; 4].map(|_| {
+            messages
+                .get_or_encode(&entry, form, 7, &encoder)
+                .expect("a message")
+        });
         assert!(reads.iter().all(|message| *message == reads[0]));
         assert_eq!(
             reads.each_ref().map(|message| message.is_unique()),
@@ -235,7 +239,7 @@ mod tests {
         let (messages, entry) = (Messages::new(0), entry(1));
         let _cache = Arc::clone(&entry);
         for revision in [7, 9, 7] {
-            let message = messages.of(&entry, Form::default(), revision, &encoder());
+            let message = messages.get_or_encode(&entry, Form::default(), revision, &encoder());
             let (_, object) = decode(&encoder().seal(&message.expect("a message"))).expect("protobuf");
             assert_eq!(object["metadata"]["resourceVersion"], *revision.to_string());
         }

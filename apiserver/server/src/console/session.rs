@@ -82,7 +82,7 @@ pub(crate) fn sign_in(state: &State, peer: &Peer, user: &UserInfo) -> Result<Res
 
 impl Session {
     /// Reads a token that [`sign_in`] issued. Returns `None` for other tokens and expired ones.
-    pub(crate) fn of_token(state: &State, token: &str) -> Option<Self> {
+    pub(crate) fn from_token(state: &State, token: &str) -> Option<Self> {
         let session: Self = state.tokens.decode(token).ok()?;
         (session.iss == ISSUER && state.now().as_second() < session.exp).then_some(session)
     }

@@ -33,10 +33,10 @@ pub(super) struct Plane {
 
 /// What is wrong with the store. It is also for programs that query the members themselves.
 pub fn store_problems(health: &StoreHealth) -> Vec<Problem> {
-    Vec::from_iter(of_store(health).map(|finding| finding.problem))
+    Vec::from_iter(for_store(health).map(|finding| finding.problem))
 }
 
-fn of_store(health: &StoreHealth) -> Option<Finding> {
+fn for_store(health: &StoreHealth) -> Option<Finding> {
     let voters = health
         .members
         .iter()
@@ -115,7 +115,7 @@ impl Plane {
             let probing = self.authenticators.failures(&state.authenticators);
             let (health, failures) = futures::future::join(self.store(state), probing).await;
             found.extend(plane::authenticators(&failures).filter(|_| !is_about_objects));
-            found.extend(of_store(&health));
+            found.extend(for_store(&health));
             found.extend(absent_api_servers(state, &health).into_iter().flatten());
         }
         // Without a quorum, no leader can renew its Lease.
@@ -161,7 +161,7 @@ impl Plane {
             return health.clone();
         }
         let health = evaluate(&observe(state.store.members(), |_| None).await);
-        let life = of_store(&health).map_or(HEALTHY_TTL, |_| Duration::ZERO);
+        let life = for_store(&health).map_or(HEALTHY_TTL, |_| Duration::ZERO);
         *last = Some((Instant::now() + life, health.clone()));
         health
     }

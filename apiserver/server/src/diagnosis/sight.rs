@@ -121,7 +121,7 @@ impl<'a> Sight<'a> {
             .collect()
     }
 
-    pub(super) fn of_kind(&self, kind: Kind<'_>) -> Option<&Cached> {
+    pub(super) fn by_kind(&self, kind: Kind<'_>) -> Option<&Cached> {
         self.kinds
             .get(kind.1)?
             .iter()
@@ -159,7 +159,7 @@ impl<'a> Sight<'a> {
         if !self.spend(LOOKUP) || !self.is_allowed(&cached.resource, namespace, name) {
             return false;
         }
-        let failure = match cached.cache.check_readable(&Filter::of(namespace, name)) {
+        let failure = match cached.cache.check_readable(&Filter::for_object(namespace, name)) {
             Err(unreadable) => unreadable.to_string(),
             Ok(()) if cached.cache.revision() == 0 => "this API server hasn't loaded them yet".to_owned(),
             Ok(()) => return true,
@@ -187,7 +187,7 @@ impl<'a> Sight<'a> {
         };
         // A tenant may read its Namespace, but not the Events about it. That says nothing about those in it.
         if namespace.is_empty()
-            && let Some(events) = self.of_kind(kind::EVENT)
+            && let Some(events) = self.by_kind(kind::EVENT)
             && self.rights.borrow_mut().may_read(&events.resource, home, "") == Some(false)
         {
             self.gap("the events of cluster-scoped objects", true, FORBIDDEN);
@@ -196,7 +196,7 @@ impl<'a> Sight<'a> {
         let mut all = self.events.borrow_mut();
         if !all.contains_key(home) {
             let Some(events) = self
-                .of_kind(kind::EVENT)
+                .by_kind(kind::EVENT)
                 .filter(|events| self.can_read(events, home, ""))
             else {
                 return Vec::new();
@@ -219,7 +219,7 @@ impl<'a> Sight<'a> {
     /// Returns at least the objects that match.
     fn candidates(&self, cached: &Cached, namespace: &str, selector: &Selector) -> Vec<Arc<Entry>> {
         let list = || {
-            let entries = cached.cache.list(&Filter::of(namespace, "")).0;
+            let entries = cached.cache.list(&Filter::for_object(namespace, "")).0;
             self.spend(entries.len() * LOOKUP / 10);
             entries
         };
@@ -259,7 +259,7 @@ fn index(entries: Vec<Arc<Entry>>, value_of: &dyn Fn(&Entry) -> Option<&str>) ->
 
 impl Source for Sight<'_> {
     fn get(&self, object: &Reference) -> Lookup {
-        let Some(cached) = self.of_kind(object.kind()) else {
+        let Some(cached) = self.by_kind(object.kind()) else {
             return Lookup::Unknown;
         };
         let namespace = if cached.resource.namespaced {
@@ -285,7 +285,7 @@ impl Source for Sight<'_> {
 
     fn select(&self, kind: Kind<'_>, namespace: &str, selector: &Selector) -> Option<Vec<Reference>> {
         let cached = self
-            .of_kind(kind)
+            .by_kind(kind)
             .filter(|cached| self.can_read(cached, namespace, ""))?;
         let candidates = self.candidates(cached, namespace, selector);
         let matching = candidates.iter().filter(|entry| selector.matches(&entry.labels));
@@ -307,7 +307,7 @@ impl Source for Sight<'_> {
     fn failures(&self, object: &Reference, attempt: Attempt) -> Vec<Failures> {
         match attempt {
             // Denials show what an account's bindings lack.
-            Attempt::Request => match self.of_kind(kind::ROLE_BINDING) {
+            Attempt::Request => match self.by_kind(kind::ROLE_BINDING) {
                 Some(bindings) if self.is_allowed(&bindings.resource, &object.namespace, "") => {
                     denials::lasting(self.state, object)
                 }

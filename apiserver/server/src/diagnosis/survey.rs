@@ -91,9 +91,9 @@ impl<'a> Survey<'a> {
         let is_of_cluster = |cached: &Cached| {
             !cached.resource.custom && OF_CLUSTER.iter().any(|kind| kind.1 == cached.resource.kind)
         };
-        let (of_cluster, others): (Vec<_>, Vec<_>) = self.sight.all().into_iter().partition(is_of_cluster);
+        let (for_cluster, others): (Vec<_>, Vec<_>) = self.sight.all().into_iter().partition(is_of_cluster);
         if !matches!(subject, Subject::Objects { .. }) {
-            for cached in &of_cluster {
+            for cached in &for_cluster {
                 self.scan(cached, "").await?;
             }
             let disabled = self.state.disabled_parts().unwrap_or_default();
@@ -154,7 +154,7 @@ impl<'a> Survey<'a> {
 
     /// The settings of DNS concern every namespace. It is no gap that a tenant can't read them.
     async fn check_dns_settings(&mut self) -> Option<()> {
-        let Some(maps) = self.sight.of_kind(kind::CONFIG_MAP).cloned() else {
+        let Some(maps) = self.sight.by_kind(kind::CONFIG_MAP).cloned() else {
             return Some(());
         };
         loop {
@@ -173,7 +173,7 @@ impl<'a> Survey<'a> {
     /// For a user who may list pods only in some namespaces, scans there what couldn't be listed as a whole.
     async fn scan_own_namespaces(&mut self, kinds: &[Cached]) -> Option<()> {
         let [Some(pods), Some(namespaces)] =
-            [kind::POD, kind::NAMESPACE].map(|kind| self.sight.of_kind(kind).cloned())
+            [kind::POD, kind::NAMESPACE].map(|kind| self.sight.by_kind(kind).cloned())
         else {
             return Some(());
         };
@@ -210,7 +210,7 @@ impl<'a> Survey<'a> {
         if !self.may_list(cached, namespace).await {
             return Vec::new();
         }
-        let filter = Filter::of(namespace, "");
+        let filter = Filter::for_object(namespace, "");
         if !self.sight.can_read(cached, namespace, "")
             && let Err(unreadable) = cached.cache.check_readable(&filter)
         {

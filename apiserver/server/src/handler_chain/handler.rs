@@ -265,7 +265,7 @@ impl HandlerChain {
         if info.path == crate::console::TOKEN_PATH
             && parts.method == Method::DELETE
             && let Some(token) = crate::authn::bearer_token(&parts)
-            && let Some(session) = crate::console::Session::of_token(state, &token)
+            && let Some(session) = crate::console::Session::from_token(state, &token)
         {
             request_state.record_decision(None);
             return within(state.config.limits.request_timeout, Box::pin(session.end(state))).await;
@@ -278,7 +278,7 @@ impl HandlerChain {
             && let Some(client) = connection.identify(&user).inspect_err(|_| peer.retire.cancel())?
         {
             let load = match long_running {
-                true => load::of_long_running(&info, &parts),
+                true => load::for_long_running(&info, &parts),
                 false => Load::default(),
             };
             request_state.claim = Some(client.claim(load)?);
@@ -415,7 +415,7 @@ impl HandlerChain {
             return body;
         }
         let upload =
-            Client::from_extensions(&parts.extensions).map(|client| client.claim(load::of_upload(parts)));
+            Client::from_extensions(&parts.extensions).map(|client| client.claim(load::for_upload(parts)));
         let (Some(Ok(_upload)), Some(seat)) = (upload, seat) else {
             return reading.await;
         };

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 const PARSED_QUERY: usize = 16;
 
 /// Returns the load of a watch or a stream.
-pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
-    of_head(parts).and(if info.verb == "watch" {
+pub(super) fn for_long_running(info: &RequestInfo, parts: &Parts) -> Load {
+    for_head(parts).and(if info.verb == "watch" {
         Load::WATCH
     } else {
         Load::SESSION
@@ -26,12 +26,12 @@ pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
 }
 
 /// Returns the load of a request that waits for its body.
-pub(super) fn of_upload(parts: &Parts) -> Load {
-    of_head(parts).and(Load::UPLOAD)
+pub(super) fn for_upload(parts: &Parts) -> Load {
+    for_head(parts).and(Load::UPLOAD)
 }
 
 /// A request keeps its head, which may be large.
-fn of_head(parts: &Parts) -> Load {
+fn for_head(parts: &Parts) -> Load {
     let headers = parts.headers.iter();
     let headers: usize = headers
         .map(|(name, value)| name.as_str().len() + value.len())

@@ -64,7 +64,7 @@ pub(crate) fn is_workload(kind: &str) -> bool {
 
 impl Cost {
     /// No component decodes more of a custom resource than its metadata. The rest stays text.
-    pub(crate) fn of_custom(object: &Value) -> Self {
+    pub(crate) fn for_custom_resource(object: &Value) -> Self {
         let bytes = object.size().bytes as u64;
         let extent = Extent {
             bytes,

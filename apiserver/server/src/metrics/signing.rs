@@ -30,7 +30,7 @@ pub(crate) struct Issuance {
 
 impl Issuance {
     /// Returns `None` unless the update adds the certificate to such a request.
-    pub(crate) fn of_update(resource: &Resource, new: &Value, old: &Value) -> Option<Self> {
+    pub(crate) fn from_update(resource: &Resource, new: &Value, old: &Value) -> Option<Self> {
         if resource.custom || resource.kind != "CertificateSigningRequest" {
             return None;
         }

@@ -36,7 +36,7 @@ pub(super) async fn charge(
         Pool::Objects
     };
     let cost = |object: &Value| match pool {
-        Pool::Objects if resource.custom => Cost::of_custom(object),
+        Pool::Objects if resource.custom => Cost::for_custom_resource(object),
         Pool::Objects => Extent::measure(object).cost(&resource.kind),
         Pool::Events => Extent::measure(object).cost_of_event(),
     };

@@ -173,7 +173,7 @@ async fn change_from(
     if writer.dry_run {
         return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
     }
-    let issuance = Issuance::of_update(resource, &new, old);
+    let issuance = Issuance::from_update(resource, &new, old);
     let bytes = to_storage(state, &new, resource).await?;
     let mut pending = Pending::new(resource, new, bytes, needs_owners);
     // The old tree is dropped too, unless the new one is kept.

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use chaos_engine::{Duty, Leaders};
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::Api;
@@ -18,9 +18,9 @@ const LEASES: [(&str, Duty); 2] = [
 ];
 
 /// Reads the leases until the run ends. A lease that can't be read keeps its last known holder.
-pub async fn look(client: Client, names: Vec<&'static str>, board: Board, leaders: Shared<Leaders>) {
+pub async fn look(client: Client, names: Vec<&'static str>, run_state: RunState, leaders: Shared<Leaders>) {
     let leases: Api<Lease> = Api::namespaced(client, "kube-system");
-    while board.stage() < Stage::Done {
+    while run_state.stage() < Stage::Done {
         for (name, duty) in LEASES {
             if let Ok(Ok(Some(lease))) = timeout(REQUEST_TIMEOUT, leases.get_opt(name)).await {
                 let holder = lease

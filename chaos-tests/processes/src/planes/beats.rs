@@ -5,7 +5,7 @@
 
 use super::{NAMESPACE, Shared};
 use chaos_store::history::now;
-use chaos_store::stage::Board;
+use chaos_store::stage::RunState;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
@@ -34,12 +34,12 @@ pub struct Asked {
 }
 
 /// Creates beats until the faults are over. Others check whether they are completed.
-pub async fn beat(client: Client, board: Board, asked: Shared<Asked>) {
+pub async fn beat(client: Client, run_state: RunState, asked: Shared<Asked>) {
     let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let sets: Api<ReplicaSet> = Api::namespaced(client, NAMESPACE);
     let mut kept: Vec<String> = Vec::new();
     let mut number = 0;
-    while board.working() {
+    while run_state.working() {
         number += 1;
         let name = format!("beat-{number}");
         let called = now();

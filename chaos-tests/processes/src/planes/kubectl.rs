@@ -3,7 +3,7 @@
 use super::keys::Keys;
 use super::{BALANCER, Shared};
 use chaos_store::history::now;
-use chaos_store::stage::Board;
+use chaos_store::stage::RunState;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -42,9 +42,9 @@ impl Kubectl {
     }
 
     /// Runs commands until the faults are over.
-    pub async fn work(self, board: Board) {
+    pub async fn work(self, run_state: RunState) {
         let mut number = 0;
-        while board.working() {
+        while run_state.working() {
             number += 1;
             let name = format!("kubectl-{number}");
             let value = format!("--from-literal=value={number}");

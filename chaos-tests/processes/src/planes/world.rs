@@ -16,7 +16,7 @@ use crate::report::Report;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::Report as Findings;
 use chaos_store::revision_history::RevisionHistory;
-use chaos_store::stage::{Board, Stage};
+use chaos_store::stage::{RunState, Stage};
 use chaos_store::{Class, Violation};
 use chaos_tests::invariants::{Change, Excuses};
 use chaos_tests::observer::{Endpoints, Observer};
@@ -88,8 +88,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         (Keys::open(&founding::keys(&places, founder)), launches)
     };
     let env = environments(plan.seed, &names, Some(keys.store_client()?));
-    let board = Board::default();
-    let faults = Faults::start(&places, launches, &board)?;
+    let run_state = RunState::default();
+    let faults = Faults::start(&places, launches, &run_state)?;
     let admin = kubeclient::client(&env(), &keys.admin(&apis)?)?;
     prepare::prepare(&admin).await?;
     let mut nodes = Nodes::start(&machines.nodes, &apis, &keys, &plan.base, &env)?;
@@ -103,7 +103,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         endpoints: endpoints.clone(),
         nodes: machines.nodes.clone(),
         history: history.clone(),
-        board: board.clone(),
+        run_state: run_state.clone(),
         report: findings.clone(),
         desired: records.desired.clone(),
     };
@@ -111,22 +111,22 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     tokio::spawn(acting::look(
         admin,
         names.clone(),
-        board.clone(),
+        run_state.clone(),
         faults.leaders.clone(),
     ));
-    while !board.is_up() {
+    while !run_state.is_up() {
         anyhow::ensure!(
-            now() < START_TIMEOUT && board.stage() < Stage::Done,
+            now() < START_TIMEOUT && run_state.stage() < Stage::Done,
             "the nodes don't become ready"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let up_after = now();
     let balancer = start_balancer(&plan, &keys, &apis).await?;
-    let mut users = working(&plan, &env, &keys, &apis, &endpoints, &board, &records)?;
+    let mut users = working(&plan, &env, &keys, &apis, &endpoints, &run_state, &records)?;
     let observed = async {
         let mut compare_at = now();
-        while board.stage() < Stage::Done {
+        while run_state.stage() < Stage::Done {
             if now() >= compare_at {
                 compare_at = now() + COMPARE_INTERVAL;
                 if let Err(violation) = nodes.look() {
@@ -138,8 +138,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         None
     };
     let mut report = faults.run(&steps, &layout, AFTERMATH, observed).await?;
-    // Watchers and recorders end with the board. Later requests fail.
-    board.enter(Stage::Done);
+    // Watchers and recorders end with the run state. Later requests fail.
+    run_state.enter(Stage::Done);
     users.abort_all();
     drop(balancer);
     let (_, recorded) = history.take();
@@ -151,7 +151,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let calls = records.kubectl.lock().clone();
     let mut revision = 0;
     let mut changes = Vec::new();
-    let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
+    let judged = RevisionHistory::from_sessions(&recorded).and_then(|revision_history| {
         revision = revision_history.last();
         changes = invariants::changes(&revision_history);
         invariants::check(&changes, &sessions, Excuses::default())?;
@@ -251,7 +251,7 @@ fn working(
     keys: &Keys,
     servers: &[String],
     endpoints: &Endpoints,
-    board: &Board,
+    run_state: &RunState,
     recorded: &Recorded,
 ) -> anyhow::Result<JoinSet<()>> {
     let mut working = JoinSet::new();
@@ -263,7 +263,7 @@ fn working(
             random: env.random.fork(),
             env,
             config: config.clone(),
-            board: board.clone(),
+            run_state: run_state.clone(),
             desired: recorded.desired.clone(),
         }
     };
@@ -291,16 +291,16 @@ fn working(
     }
     for writer in 0..plan.writers {
         let env = env();
-        let board = board.clone();
+        let run_state = run_state.clone();
         let records = recorded.writes.clone();
         let client = kubeclient::client(&env, &admin)?;
-        working.spawn(writers::write(writer, client, env.random, board, records));
+        working.spawn(writers::write(writer, client, env.random, run_state, records));
     }
     let client = kubeclient::client(&env(), &admin)?;
-    working.spawn(beats::beat(client, board.clone(), recorded.beats.clone()));
+    working.spawn(beats::beat(client, run_state.clone(), recorded.beats.clone()));
     if plan.kubectl {
         let kubectl = Kubectl::new(keys, &plan.base, recorded.kubectl.clone());
-        working.spawn(kubectl.work(board.clone()));
+        working.spawn(kubectl.work(run_state.clone()));
     }
     Ok(working)
 }

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use chaos_store::history::now;
-use chaos_store::stage::Board;
+use chaos_store::stage::RunState;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
@@ -39,12 +39,12 @@ pub async fn write(
     writer: usize,
     client: Client,
     random: Random,
-    board: Board,
+    run_state: RunState,
     records: Shared<Vec<Written>>,
 ) {
     let maps: Api<ConfigMap> = Api::default_namespaced(client);
     let mut number = 0;
-    while board.working() {
+    while run_state.working() {
         number += 1;
         let value = format!("{number} of writer {writer}");
         let called = now();

@@ -35,7 +35,7 @@ impl Program for Arguments {
         if members != 3 && members != 5 {
             bail!("a store has 3 or 5 members here, not {members}");
         }
-        let usual = Options::of_seed(seed, members).trouble;
+        let usual = Options::from_seed(seed, members).trouble;
         let mut changed = usual.clone();
         self.common.change(&mut changed)?;
         let injected_bug = changed.injected_bug.take();

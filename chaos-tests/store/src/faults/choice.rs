@@ -74,7 +74,7 @@ impl Faults {
     /// The members that a fault of this kind hits.
     pub(super) fn members_for(&self, kind: FaultKind) -> Vec<&'static str> {
         let leader = || {
-            self.board
+            self.run_state
                 .leader()
                 .unwrap_or_else(|| self.one_of(&self.targets.victims))
         };
@@ -112,7 +112,7 @@ impl Faults {
             _ if FaultKind::STALLS.contains(&kind) => {
                 let any = self.one_of(&self.members());
                 let hits_leader = self.random.below(0..2) == 0;
-                vec![self.board.leader().filter(|_| hits_leader).unwrap_or(any)]
+                vec![self.run_state.leader().filter(|_| hits_leader).unwrap_or(any)]
             }
             _ if FaultKind::OF_NODES.contains(&kind) => vec![self.one_of(&self.nodes)],
             _ => vec![self.one_of(&self.targets.victims)],

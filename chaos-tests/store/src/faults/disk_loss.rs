@@ -102,7 +102,7 @@ impl Faults {
     fn strike(&mut self, sim: &mut Sim<'_>, kind: FaultKind, members: &[&'static str]) -> Step {
         // In this order, the seed decides whether the leader is hit, whoever has won the election.
         let mut members = members.to_vec();
-        members.sort_by_key(|member| Some(*member) == self.board.leader());
+        members.sort_by_key(|member| Some(*member) == self.run_state.leader());
         let member = self.one_of(&members);
         let disk = self.targets.disks[member].clone();
         if kind == FaultKind::Revert {

@@ -172,13 +172,13 @@ impl Faults {
         if !self.targets.fronts.is_empty() || self.trial.is_some() {
             return Ok(());
         }
-        let Some(leader) = self.board.leader() else {
+        let Some(leader) = self.run_state.leader() else {
             return Ok(());
         };
         let is_overdue = |since: Duration| now > since + self.progress.limit();
         for &member in self.targets.disks.keys() {
             let last = self.progress.caught_up_at(member);
-            if is_overdue(last.max(self.board.term().since))
+            if is_overdue(last.max(self.run_state.term().since))
                 && is_overdue(self.majority_well_since(&[member, leader]))
             {
                 return Err(Violation::liveness(

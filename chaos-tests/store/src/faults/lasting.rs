@@ -16,7 +16,7 @@ impl Faults {
         let members = self.members();
         match kind {
             FaultKind::Bridge => {
-                let leader = self.board.leader().unwrap_or_else(|| self.one_of(&members));
+                let leader = self.run_state.leader().unwrap_or_else(|| self.one_of(&members));
                 let mut others: Vec<&'static str> =
                     members.iter().copied().filter(|m| *m != leader).collect();
                 others.sort_by_cached_key(|_| self.random.u64());

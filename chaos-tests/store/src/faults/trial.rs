@@ -45,7 +45,7 @@ enum Step {
 impl Faults {
     pub(super) fn begin_trial(&mut self, kind: FaultKind, now: Duration) {
         self.weights.retain(|(other, _)| *other != kind);
-        self.board.forbid_transfers(true);
+        self.run_state.forbid_transfers(true);
         self.trial = Some(Trial {
             kind,
             step: Step::Settling,
@@ -73,7 +73,7 @@ impl Faults {
             _ if !self.on.is_empty() || !self.turns.is_empty() => Some(step),
             Step::Settling if behind.is_empty() && is_settled => Some(self.open_trial(sim, kind)),
             Step::Away { member, revision } if self.progress.revision() >= Some(revision) => {
-                self.board.set_load(Load::Small);
+                self.run_state.set_load(Load::Small);
                 self.targets.network_model.narrow(Some((member, NARROW_KBIT)));
                 self.health.lose_data(member, now);
                 self.restart(sim, member);
@@ -81,8 +81,8 @@ impl Faults {
                 Some(Step::Returning { member, snapshots })
             }
             Step::Slow { .. } | Step::Returning { .. } if behind.is_empty() => {
-                self.board.set_load(Load::None);
-                self.board.forbid_transfers(false);
+                self.run_state.set_load(Load::None);
+                self.run_state.forbid_transfers(false);
                 self.targets.network_model.narrow(None);
                 None
             }
@@ -112,14 +112,14 @@ impl Faults {
             let until = now + self.duration_of(kind);
             self.begin_with(sim, Fault { until, kind, members });
             return Step::Slow {
-                term: self.board.term().number,
+                term: self.run_state.term().number,
             };
         }
-        members.retain(|member| Some(*member) != self.board.leader());
+        members.retain(|member| Some(*member) != self.run_state.leader());
         let member = self.one_of(&members);
         self.log.push(format!("{now:?} {kind} of {member}"));
         self.crash(sim, member);
-        self.board.set_load(Load::Ballast);
+        self.run_state.set_load(Load::Ballast);
         let revision = self.progress.revision().unwrap_or(0) + PURGED_AFTER;
         Step::Away { member, revision }
     }
@@ -127,7 +127,7 @@ impl Faults {
     fn check_trial(&self, step: Step, now: Duration) -> Result<(), Violation> {
         let installed = |member: &str| self.targets.disks[member].installed_snapshots();
         match step {
-            Step::Slow { term } if self.board.term().number > term => Err(Violation::liveness(
+            Step::Slow { term } if self.run_state.term().number > term => Err(Violation::liveness(
                 "leadership stays when all members are equally slow",
                 format!("at {now:?}, term {term} has ended"),
             )),

@@ -2,15 +2,15 @@
 
 use crate::client::Client;
 use crate::history::Request;
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::PutRequest;
 use std::time::Duration;
 
 const PACE: Duration = Duration::from_secs(1);
 
 /// Writes about `kib_per_second` until the faults are over.
-pub async fn bulk_writer(mut client: Client, board: Board, kib_per_second: usize) {
-    while board.working() {
+pub async fn bulk_writer(mut client: Client, run_state: RunState, kib_per_second: usize) {
+    while run_state.working() {
         // Random bytes are unique and can't be compressed.
         let mut value = vec![0; kib_per_second << 10];
         client.random.fill(&mut value);

@@ -3,7 +3,7 @@
 use super::{PLAIN, delete_op, prefix_end, put_op, range, range_op};
 use crate::client::Client;
 use crate::history::Request;
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use std::time::Duration;
 const KEYS: u64 = 6;
 
 /// Works until the faults are over.
-pub async fn etcd_user(mut client: Client, board: Board, pace: Duration) {
+pub async fn etcd_user(mut client: Client, run_state: RunState, pace: Duration) {
     let mut count = 0_u64;
-    while board.working() {
+    while run_state.working() {
         count += 1;
         let value = format!("{}-{count}", client.name);
         let request = any_request(&client, &value);

@@ -4,7 +4,7 @@
 use super::{OBJECTS, delete_op, mod_revision_is, prefix_end, put_op, range, range_op};
 use crate::client::Client;
 use crate::history::{Answer, Outcome, Request};
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::mvccpb::KeyValue;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use std::time::Duration;
 const OBJECTS_COUNT: u64 = 5;
 
 /// Works until the faults are over.
-pub async fn kubernetes_user(mut client: Client, board: Board, pace: Duration) {
+pub async fn kubernetes_user(mut client: Client, run_state: RunState, pace: Duration) {
     let mut count = 0_u64;
-    while board.working() {
+    while run_state.working() {
         count += 1;
         let value = format!("{}-{count}", client.name);
         let key = format!("{OBJECTS}{}", client.random.below(0..OBJECTS_COUNT));

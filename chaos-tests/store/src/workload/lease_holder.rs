@@ -3,23 +3,23 @@
 use super::LEASED;
 use crate::client::Client;
 use crate::history::{Answer, Outcome, Request};
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use std::time::Duration;
 
 /// Works until the faults are over.
-pub async fn lease_holder(mut client: Client, board: Board, pace: Duration) {
+pub async fn lease_holder(mut client: Client, run_state: RunState, pace: Duration) {
     let mut count = 0_i64;
-    while board.working() {
+    while run_state.working() {
         count += 1;
         // The id is random, because two holders must not use the same one.
         let id = (client.random.u64() >> 2).cast_signed() + 1;
-        hold(&mut client, &board, id, count, pace).await;
+        hold(&mut client, &run_state, id, count, pace).await;
         client.think(pace * 4).await;
     }
 }
 
-async fn hold(client: &mut Client, board: &Board, id: i64, count: i64, pace: Duration) {
+async fn hold(client: &mut Client, run_state: &RunState, id: i64, count: i64, pace: Duration) {
     let ttl = i64::try_from(client.random.below(1..4)).unwrap_or(1);
     let granted = client.ask(Request::Grant(LeaseGrantRequest { ttl, id })).await;
     let Outcome::Answered {
@@ -40,7 +40,7 @@ async fn hold(client: &mut Client, board: &Board, id: i64, count: i64, pace: Dur
     }
     let renewals = client.random.below(0..6);
     for _ in 0..renewals {
-        if !board.working() {
+        if !run_state.working() {
             return;
         }
         // Renew sometimes early, sometimes at the last moment, and sometimes too late.

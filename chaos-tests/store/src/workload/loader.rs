@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::history::Request;
-use crate::stage::{Board, Load};
+use crate::stage::{Load, RunState};
 use proto::etcdserverpb::PutRequest;
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ const PACE: Duration = Duration::from_millis(10);
 const BALLAST_BYTES: usize = 8 << 10;
 
 /// Works until the faults are over.
-pub(crate) async fn loader(mut client: Client, board: Board) {
+pub(crate) async fn loader(mut client: Client, run_state: RunState) {
     let mut count = 0_u64;
-    while board.working() {
+    while run_state.working() {
         client.think(PACE).await;
         count += 1;
-        let (key, length) = match board.load() {
+        let (key, length) = match run_state.load() {
             Load::None => continue,
             Load::Ballast => (format!("ballast/{count}"), BALLAST_BYTES),
             Load::Small => ("load".to_owned(), 16),

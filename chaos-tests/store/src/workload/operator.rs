@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::history::Request;
 use crate::patience::patience;
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{CompactionRequest, MoveLeaderRequest, StatusRequest};
 use std::time::Duration;
@@ -24,11 +24,11 @@ const PAUSE: Duration = Duration::from_millis(900);
 const CALL: Duration = Duration::from_millis(1_200);
 
 /// Works until the faults are over.
-pub async fn operator(mut client: Client, board: Board, duties: OperatorTasks) {
-    while board.working() {
+pub async fn operator(mut client: Client, run_state: RunState, duties: OperatorTasks) {
+    while run_state.working() {
         client.think(PAUSE).await;
         if duties.compactions && client.chance(40) {
-            let recorded = u64::try_from(board.all_recorded(duties.recorders)).unwrap_or(0);
+            let recorded = u64::try_from(run_state.all_recorded(duties.recorders)).unwrap_or(0);
             let revision = recorded.saturating_sub(client.random.below(0..30));
             if revision > 1 {
                 let compact = CompactionRequest {
@@ -39,13 +39,13 @@ pub async fn operator(mut client: Client, board: Board, duties: OperatorTasks) {
             }
         }
         if duties.transfers && client.chance(40) {
-            transfer(&mut client, &board).await;
+            transfer(&mut client, &run_state).await;
         }
     }
 }
 
 /// Asks the current member to transfer leadership to another one. Only the leader can do this.
-async fn transfer(client: &mut Client, board: &Board) {
+async fn transfer(client: &mut Client, run_state: &RunState) {
     let mut ids = Vec::new();
     let mut leader = None;
     for _ in 0..4 {
@@ -60,7 +60,7 @@ async fn transfer(client: &mut Client, board: &Board) {
             }
         }
     }
-    let Some(leader) = leader.filter(|_| !board.forbids_transfers()) else {
+    let Some(leader) = leader.filter(|_| !run_state.forbids_transfers()) else {
         return;
     };
     let target_id = ids[usize::try_from(client.random.below(0..ids.len() as u64)).unwrap_or(0)];

@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::history::Request;
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::PutRequest;
 use std::ops::Range;
 use std::time::Duration;
@@ -12,10 +12,10 @@ const PATIENCE_MS: Range<u64> = 80..160;
 const PACE: Duration = Duration::from_millis(15);
 
 /// Works until the faults are over.
-pub async fn prober(client: Client, board: Board) {
+pub async fn prober(client: Client, run_state: RunState) {
     let mut client = client.with_patience_ms(PATIENCE_MS);
     let mut count = 0_u64;
-    while board.working() {
+    while run_state.working() {
         count += 1;
         let put = PutRequest {
             key: client.name.clone().into(),

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::members::Replacements;
 use crate::patience::patience;
-use crate::stage::Board;
+use crate::stage::RunState;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
@@ -23,12 +23,12 @@ const CALL: Duration = Duration::from_secs(2);
 pub async fn replacer(
     mut client: Client,
     members: &'static [&'static str],
-    board: Board,
+    run_state: RunState,
     replacements: Replacements,
 ) {
     loop {
         client.think(PAUSE).await;
-        if !board.working() {
+        if !run_state.working() {
             return;
         }
         let number = client.random.below(0..members.len() as u64);

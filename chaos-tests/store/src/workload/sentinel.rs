@@ -5,7 +5,7 @@ use super::{prefix_end, range};
 use crate::client::Client;
 use crate::history::{Outcome, Request, now};
 use crate::progress::Progress;
-use crate::stage::Board;
+use crate::stage::RunState;
 use futures::{StreamExt as _, stream};
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -20,10 +20,10 @@ const PACE: Duration = Duration::from_millis(400);
 const OPENING: Duration = Duration::from_secs(2);
 
 /// Writes through the client's only member until the faults are over.
-pub async fn keep_writing(client: Client, board: Board, progress: Progress) {
+pub async fn keep_writing(client: Client, run_state: RunState, progress: Progress) {
     let mut client = client.with_patience_ms(1_500..2_000);
     let member = client.member();
-    while board.working() {
+    while run_state.working() {
         let called = now();
         let put = PutRequest {
             key: format!("{PREFIX}{member}").into(),
@@ -38,11 +38,11 @@ pub async fn keep_writing(client: Client, board: Board, progress: Progress) {
 }
 
 /// Reads from the client's only member until the faults are over.
-pub(crate) async fn keep_reading(client: Client, board: Board, progress: Progress) {
+pub(crate) async fn keep_reading(client: Client, run_state: RunState, progress: Progress) {
     let mut client = client.with_patience_ms(1_500..2_000);
     let member = client.member();
     let read = || Request::Range(range(format!("{PREFIX}{member}")));
-    while board.working() {
+    while run_state.working() {
         let mut outcome = client.ask_and_stay(read()).await;
         if matches!(outcome, Outcome::Unknown(_)) {
             // If the member is suspended, this read waits in its socket, and begins after writes

@@ -5,7 +5,7 @@ use super::{LEASED, OBJECTS, PLAIN, prefix_end, range};
 use crate::client::Client;
 use crate::history::{Answer, Outcome, Request};
 use crate::patience::patience;
-use crate::stage::{Board, Stage};
+use crate::stage::{RunState, Stage};
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -21,18 +21,18 @@ const SILENCE: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Watches everything on one member, from the first revision until the world ends.
-pub async fn recorder(mut client: Client, board: Board) {
+pub async fn recorder(mut client: Client, run_state: RunState) {
     let member = client.member();
-    while board.stage() < Stage::Done {
+    while run_state.stage() < Stage::Done {
         let create = WatchCreateRequest {
             key: vec![0].into(),
             range_end: vec![0].into(),
-            start_revision: board.recorded_of(member).max(1) + 1,
+            start_revision: run_state.recorded_of(member).max(1) + 1,
             prev_kv: true,
             ..WatchCreateRequest::default()
         };
         let next = create.start_revision;
-        listen(&mut client, &board, create, next, true, None).await;
+        listen(&mut client, &run_state, create, next, true, None).await;
         client.give_up();
         tokio::time::sleep(PAUSE).await;
     }
@@ -40,10 +40,10 @@ pub async fn recorder(mut client: Client, board: Board) {
 
 /// Lists, watches from there, and starts again on another member after a while, sometimes at an
 /// older revision.
-pub async fn watcher(mut client: Client, board: Board) {
+pub async fn watcher(mut client: Client, run_state: RunState) {
     let mut next = 0;
     let mut create = WatchCreateRequest::default();
-    while board.stage() < Stage::Done {
+    while run_state.stage() < Stage::Done {
         if next == 0 {
             let prefix = [PLAIN, OBJECTS, LEASED][usize::try_from(client.random.below(0..3)).unwrap_or(0)];
             let list = RangeRequest {
@@ -74,7 +74,7 @@ pub async fn watcher(mut client: Client, board: Board) {
         }
         create.start_revision = next;
         let long = Duration::from_millis(client.random.below(300..4_000));
-        next = listen(&mut client, &board, create.clone(), next, false, Some(long)).await;
+        next = listen(&mut client, &run_state, create.clone(), next, false, Some(long)).await;
         if client.chance(30) {
             next = 0;
         } else if client.chance(20) {
@@ -90,7 +90,7 @@ pub async fn watcher(mut client: Client, board: Board) {
 /// Runs one watch. Returns the revision from which to continue, or 0 if it was compacted.
 async fn listen(
     client: &mut Client,
-    board: &Board,
+    run_state: &RunState,
     create: WatchCreateRequest,
     mut next: i64,
     recorder: bool,
@@ -133,7 +133,7 @@ async fn listen(
     let silence = patience(SILENCE, u32::from(!recorder));
     let mut asked = false;
     let why = loop {
-        if board.stage() == Stage::Done || tokio::time::Instant::now() >= until {
+        if run_state.stage() == Stage::Done || tokio::time::Instant::now() >= until {
             break "its time was over".to_owned();
         }
         match timeout(silence, responses.message()).await {
@@ -152,7 +152,7 @@ async fn listen(
                 let compacted = response.compact_revision;
                 history.heard(session, response);
                 if recorder {
-                    board.recorded(member, next - 1);
+                    run_state.recorded(member, next - 1);
                 }
                 if canceled {
                     if compacted > 0 {

@@ -169,15 +169,15 @@ pub fn kill_everything(world: &World) {
 
 fn the_user_of_sudo_needs_no_root_afterwards(world: &World, url: &str) {
     const USER: u32 = 65534;
-    let [home, of_root] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let [home, for_root] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     std::os::unix::fs::chown(home.path(), Some(USER), Some(USER)).expect("the user's");
     let mut sudo = world.trireme_command(&["update-context"]);
     sudo.env_remove("KUBECONFIG")
-        .env("HOME", of_root.path())
+        .env("HOME", for_root.path())
         .env("SUDO_HOME", home.path());
     sudo.envs(["SUDO_UID", "SUDO_GID"].map(|name| (name, USER.to_string())));
     succeed(sudo);
-    assert!(of_root.path().join(".kube/config").exists());
+    assert!(for_root.path().join(".kube/config").exists());
     let types = |line: &str| {
         let mut command = Command::new("setpriv");
         command.args([

@@ -297,7 +297,7 @@ impl Expectation {
                 None => may_lack,
             };
             if !is_allowed {
-                differences.push(Difference::of_values(name, path, values));
+                differences.push(Difference::from_values(name, path, values));
             } else if knows_start && self.lasting.contains(&field) && found.changed.contains(path) {
                 differences.push(Difference::new(
                     name,

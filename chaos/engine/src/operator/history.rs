@@ -79,7 +79,7 @@ fn is_terminating(object: &Value) -> bool {
 }
 
 impl ObjectId {
-    fn of(resource: &str, object: &Value) -> Self {
+    fn new(resource: &str, object: &Value) -> Self {
         Self {
             resource: resource.to_owned(),
             namespace: text(object, "/metadata/namespace").to_owned(),
@@ -122,7 +122,7 @@ impl History {
 
     /// Takes all present objects of a resource.
     pub fn list(&mut self, resource: &str, objects: Vec<Value>) {
-        let listed = BTreeSet::from_iter(objects.iter().map(|object| ObjectId::of(resource, object)));
+        let listed = BTreeSet::from_iter(objects.iter().map(|object| ObjectId::new(resource, object)));
         for (id, life) in &mut self.objects {
             if id.resource == resource && life.exists && !listed.contains(id) {
                 life.exists = false;
@@ -138,7 +138,7 @@ impl History {
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("managedFields");
         }
-        let id = ObjectId::of(resource, &object);
+        let id = ObjectId::new(resource, &object);
         let labels = HASH_LABELS.iter().filter(|_| resource == "pods");
         let hashes =
             labels.filter_map(|label| object["metadata"]["labels"][label].as_str()?.rsplit('-').next());
@@ -180,7 +180,7 @@ impl History {
 
     pub fn delete(&mut self, resource: &str, object: &Value) {
         self.deleted.insert(uid(object).to_owned());
-        if let Some(life) = self.objects.get_mut(&ObjectId::of(resource, object)) {
+        if let Some(life) = self.objects.get_mut(&ObjectId::new(resource, object)) {
             life.exists = false;
         }
         self.changes += 1;
@@ -219,7 +219,7 @@ impl History {
     }
 
     /// Returns the `written` objects, those in the trial's namespaces, and all that these own.
-    pub(super) fn of_trial(&self, written: &BTreeSet<ObjectId>) -> Vec<(&ObjectId, &Life)> {
+    pub(super) fn for_trial(&self, written: &BTreeSet<ObjectId>) -> Vec<(&ObjectId, &Life)> {
         let is_made = |id: &&ObjectId| id.resource == "namespaces";
         let mut namespaces = Vec::from_iter(written.iter().filter(is_made).map(|id| &id.name));
         namespaces.push(&self.namespace);
@@ -251,7 +251,7 @@ impl History {
             let is_pod_on_its_way = id.resource == "pods" && (is_terminating(object) || is_starting(object));
             life.exists && (is_pod_on_its_way || (is_garbage && !is_terminating(object)))
         };
-        self.of_trial(written)
+        self.for_trial(written)
             .into_iter()
             .find(is_unfinished)
             .map(|(id, _)| id)
@@ -309,7 +309,7 @@ mod tests {
         history.put("replicasets.apps", object("other", "child", Some("web")));
         history.put("secrets", object("other", "foreign", None));
         history.put("deployments.apps", object("ns", "web", None));
-        let found = history.of_trial(&BTreeSet::new());
+        let found = history.for_trial(&BTreeSet::new());
         assert_eq!(
             Vec::from_iter(found.iter().map(|(id, _)| &*id.name)),
             ["web", "grandchild"]

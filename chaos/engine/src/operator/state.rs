@@ -36,7 +36,7 @@ pub struct State {
 impl State {
     /// Fields at or below the paths in `ignored` are left out.
     pub fn new(history: &History, written: &BTreeSet<ObjectId>, ignored: &[String]) -> Self {
-        let lives = history.of_trial(written);
+        let lives = history.for_trial(written);
         let names = incidental_names(history, &lives);
         let general = |text: &str| {
             let replace = |text: String, (name, general): &(String, String)| match text.contains(name) {

@@ -216,7 +216,7 @@ async fn append_logs(
 ) -> anyhow::Result<()> {
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let mut file = File::options().create(true).append(true).open(log)?;
-    for pod in requests::bounded(pods.list(&of_account(name))).await? {
+    for pod in requests::bounded(pods.list(&for_account(name))).await? {
         let name = pod.name_any();
         for container in pod
             .status
@@ -253,7 +253,7 @@ async fn append_logs(
     Ok(())
 }
 
-fn of_account(name: &str) -> ListParams {
+fn for_account(name: &str) -> ListParams {
     ListParams::default().fields(&format!("spec.serviceAccountName={name}"))
 }
 
@@ -265,7 +265,7 @@ async fn kill_pods(
     name: &str,
 ) -> anyhow::Result<()> {
     let listed =
-        requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account(name))).await?;
+        requests::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&for_account(name))).await?;
     let mut running = Vec::new();
     for pod in &listed {
         running.extend(workloads::sandbox_of(cluster, pod)?.map(|(_, sandbox)| (pod, sandbox)));

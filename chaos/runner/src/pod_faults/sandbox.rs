@@ -53,7 +53,7 @@ impl Sandbox {
             annotations: BTreeMap<String, String>,
         }
         let pid = fs::read_to_string(bundle.join("init.pid"))?;
-        let pause = Identity::of(pid.trim().parse().map_err(io::Error::other)?);
+        let pause = Identity::from_pid(pid.trim().parse().map_err(io::Error::other)?);
         let Some((pause, shim)) = pause.zip(pause.and_then(Identity::parent)) else {
             return Ok(None);
         };
@@ -132,7 +132,7 @@ impl Sandbox {
 
     pub(super) fn has_own_network(&self) -> bool {
         let inode = |process| network_of(process).metadata().map(|namespace| namespace.ino());
-        matches!((inode(self.pause), inode(self.shim)), (Ok(own), Ok(of_node)) if own != of_node)
+        matches!((inode(self.pause), inode(self.shim)), (Ok(own), Ok(for_node)) if own != for_node)
     }
 }
 

@@ -75,7 +75,7 @@ impl fmt::Display for Entrance {
 
 /// Returns an entrance to a Service's port on every node, and the Service's pods.
 /// A node port is preferred to the cluster IP.
-pub async fn of_service(
+pub async fn for_service(
     cluster: &dyn Cluster,
     namespace: &str,
     name: &str,

@@ -27,7 +27,8 @@ pub async fn timings(cluster: &dyn Cluster) -> anyhow::Result<Timings> {
     else {
         return Ok(timings);
     };
-    let is_off = Disabled::of(&system.metadata).is_ok_and(|parts| parts.contains(Part::ServiceFailover));
+    let is_off =
+        Disabled::from_namespace(&system.metadata).is_ok_and(|parts| parts.contains(Part::ServiceFailover));
     timings.service_failover = !is_off;
     let leases: Api<Lease> = Api::namespaced(client, "kube-node-lease");
     for node in cluster.inventory().nodes() {

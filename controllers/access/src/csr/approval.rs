@@ -117,7 +117,7 @@ pub fn plan(
         }
     };
     let approved = status::with_condition(request, "Approved", "AutoApproved", message, now);
-    vec![Action::UpdateSubresource(Body::of(&approved), "approval")].into()
+    vec![Action::UpdateSubresource(Body::for_object(&approved), "approval")].into()
 }
 
 fn pending(request: &CertificateSigningRequest, objection: Option<&Objection>, now: Timestamp) -> Plan {

@@ -33,21 +33,21 @@ pub struct CsrApprovingController {
 impl CsrApprovingController {
     pub fn new(informers: &Informers, api_server_names: &[String]) -> Self {
         Self {
-            requests: informers.of(),
+            requests: informers.cache(),
             waiting: informers
-                .of::<CertificateSigningRequest>()
+                .cache::<CertificateSigningRequest>()
                 .index("waiting-user", |request| {
                     Vec::from_iter(request.spec.username.clone().filter(|_| awaits_approval(request)))
                 }),
-            nodes: informers.of(),
-            servers: informers.of::<Node>().index(SERVERS, |node| {
+            nodes: informers.cache(),
+            servers: informers.cache::<Node>().index(SERVERS, |node| {
                 Vec::from_iter(is_server(node).then(|| SERVERS.to_owned()))
             }),
-            nodes_by_host: informers.of::<Node>().index("host", hosts_of_node),
-            services: informers.of(),
-            services_by_host: informers.of::<Service>().index("host", hosts_of_service),
-            service_ranges: informers.of(),
-            endpoints: informers.of(),
+            nodes_by_host: informers.cache::<Node>().index("host", hosts_of_node),
+            services: informers.cache(),
+            services_by_host: informers.cache::<Service>().index("host", hosts_of_service),
+            service_ranges: informers.cache(),
+            endpoints: informers.cache(),
             api_server_names: api_server_names.to_vec(),
         }
     }
@@ -101,7 +101,7 @@ impl Controller for CsrApprovingController {
             let requests = waiting.get(&format!("system:node:{}", change.key));
             requests
                 .iter()
-                .map(|request| Key::of(&request.metadata))
+                .map(|request| Key::from_meta(&request.metadata))
                 .collect()
         });
     }

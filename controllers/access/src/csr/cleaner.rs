@@ -48,7 +48,7 @@ pub struct CsrCleanerController {
 impl CsrCleanerController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            requests: informers.of(),
+            requests: informers.cache(),
         }
     }
 }

@@ -82,7 +82,7 @@ impl CsrSigningController {
     pub fn new(informers: &Informers, config: &SigningConfig) -> Result<Self, TlsError> {
         Ok(Self {
             ca: CertificateAuthority::from_pem(&config.cert_pem, &config.key_pem)?,
-            requests: informers.of(),
+            requests: informers.cache(),
             max_validity: config.duration,
         })
     }

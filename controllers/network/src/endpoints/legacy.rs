@@ -87,7 +87,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if current.is_some_and(|current| is_same(current, &wanted)) {
         return Plan::nothing();
     }
-    let time = trigger_time::of(service, &observed.pods, current.map(listed), listed(&wanted));
+    let time = trigger_time::compute(service, &observed.pods, current.map(listed), listed(&wanted));
     trigger_time::annotate(&mut wanted.metadata, time);
     let (write, reason, what) = match current {
         None => (
@@ -103,7 +103,7 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     let mut plan = Plan::nothing();
     if let Some(error) = &observed.failure {
-        let message = format!("Failed to {what} {}: {error}", Key::of(&service.metadata));
+        let message = format!("Failed to {what} {}: {error}", Key::from_meta(&service.metadata));
         plan.push(Action::record(&wanted, true, reason, message));
     }
     plan.push(write);
@@ -243,10 +243,10 @@ pub struct EndpointsController {
 impl EndpointsController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            services: informers.of(),
-            pods: informers.of(),
-            labeled_pods: Labeled::new(&informers.of()),
-            endpoints: informers.of(),
+            services: informers.cache(),
+            pods: informers.cache(),
+            labeled_pods: Labeled::new(&informers.cache()),
+            endpoints: informers.cache(),
         }
     }
 }
@@ -258,7 +258,7 @@ impl Controller for EndpointsController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
-        watches.objects_paced(&self.endpoints, Urgency::of_output);
+        watches.objects_paced(&self.endpoints, Urgency::for_output);
         // Endpoints don't list terminating pods.
         watch_pods(watches, &self.pods, &self.services, |_, _| true);
     }

@@ -46,7 +46,14 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
     let mut skipped = 0;
-    for subset in repack(endpoints.subsets.iter().flatten().map(Subset::of).collect()) {
+    for subset in repack(
+        endpoints
+            .subsets
+            .iter()
+            .flatten()
+            .map(Subset::from_stored)
+            .collect(),
+    ) {
         skipped += subset.addresses.len().saturating_sub(CAPACITY);
         mirror(subset, &mut groups);
     }
@@ -145,10 +152,10 @@ pub struct EndpointSliceMirroringController {
 impl EndpointSliceMirroringController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            services: informers.of(),
-            endpoints: informers.of(),
-            slices: informers.of(),
-            labeled_slices: Labeled::new(&informers.of()),
+            services: informers.cache(),
+            endpoints: informers.cache(),
+            slices: informers.cache(),
+            labeled_slices: Labeled::new(&informers.cache()),
         }
     }
 }
@@ -162,7 +169,7 @@ impl Controller for EndpointSliceMirroringController {
         watches.objects(&self.services);
         let services = self.services.clone();
         watches.related(&self.endpoints, move |endpoints| {
-            let key = Key::of(&endpoints.metadata);
+            let key = Key::from_meta(&endpoints.metadata);
             services
                 .get(&key)
                 .is_none_or(|service| is_manual(&service))

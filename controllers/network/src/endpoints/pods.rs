@@ -155,7 +155,7 @@ pub fn inherited_labels(service: &Service) -> BTreeMap<String, String> {
 pub fn matters(old: &Pod, new: &Pod) -> bool {
     addresses(old) != addresses(new)
         || pod_state::is_ready(old) != pod_state::is_ready(new)
-        || Silence::of(old) != Silence::of(new)
+        || Silence::for_pod(old) != Silence::for_pod(new)
         || pod_state::is_finished(old) != pod_state::is_finished(new)
         || old.metadata.is_terminating() != new.metadata.is_terminating()
         || old.metadata.labels != new.metadata.labels

@@ -117,7 +117,7 @@ pub fn plan(observed: &Observed) -> Plan {
         .collect();
     let stored = mine.iter().flat_map(|slice| slice.endpoints.iter().flatten());
     let stored = (!mine.is_empty()).then_some(stored.map(listed));
-    let time = trigger_time::of(
+    let time = trigger_time::compute(
         service,
         &observed.pods,
         stored,
@@ -128,7 +128,7 @@ pub fn plan(observed: &Observed) -> Plan {
         let event = |(address_type, outcome)| topology_event(service, &mine, address_type, outcome);
         actions.extend(assigned.into_iter().filter_map(event));
         if let Some(error) = &observed.failure {
-            let key = Key::of(&service.metadata);
+            let key = Key::from_meta(&service.metadata);
             let message = format!("Error updating Endpoint Slices for Service {key}: {error}");
             actions.prepend([Action::record(
                 service,
@@ -293,12 +293,12 @@ pub struct EndpointSliceController {
 impl EndpointSliceController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            services: informers.of(),
-            pods: informers.of(),
-            slices: informers.of(),
-            nodes: informers.of(),
-            labeled_pods: Labeled::new(&informers.of()),
-            labeled_slices: Labeled::new(&informers.of()),
+            services: informers.cache(),
+            pods: informers.cache(),
+            slices: informers.cache(),
+            nodes: informers.cache(),
+            labeled_pods: Labeled::new(&informers.cache()),
+            labeled_slices: Labeled::new(&informers.cache()),
         }
     }
 }
@@ -396,10 +396,10 @@ impl Controller for EndpointSliceController {
             let services = with_topology.get("");
             services
                 .iter()
-                .map(|service| Key::of(&service.metadata))
+                .map(|service| Key::from_meta(&service.metadata))
                 .collect()
         });
-        watches.paced(&self.slices, Urgency::of_output, |change| {
+        watches.paced(&self.slices, Urgency::for_output, |change| {
             services_of_slice(change, MANAGER)
         });
     }

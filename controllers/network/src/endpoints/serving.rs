@@ -56,7 +56,7 @@ impl<'a> Serving<'a> {
 }
 
 fn may_work(pod: &Pod) -> bool {
-    Silence::of(pod) == Some(Silence::Short)
+    Silence::for_pod(pod) == Some(Silence::Short)
 }
 
 /// Whether clients ask for this pod by its name, or for the pods of its node.

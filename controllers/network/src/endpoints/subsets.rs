@@ -17,7 +17,7 @@ pub(super) struct Subset {
 }
 
 impl Subset {
-    pub(super) fn of(stored: &EndpointSubset) -> Self {
+    pub(super) fn from_stored(stored: &EndpointSubset) -> Self {
         let mut addresses = Vec::new();
         for (list, is_ready) in [(&stored.addresses, true), (&stored.not_ready_addresses, false)] {
             addresses.extend(list.iter().flatten().map(|address| (address.clone(), is_ready)));

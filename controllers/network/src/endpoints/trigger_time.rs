@@ -17,7 +17,7 @@ pub type Listed<'a> = (Option<&'a ObjectReference>, bool);
 
 /// Returns the Service's creation time if nothing is stored for it. Otherwise returns the earliest transition
 /// of `Ready` among the pods that are new or have changed their readiness.
-pub fn of<'a>(
+pub fn compute<'a>(
     service: &Service,
     pods: &[Arc<Pod>],
     stored: Option<impl Iterator<Item = Listed<'a>>>,

@@ -381,11 +381,11 @@ fn is_excluded(node: &Node) -> bool {
 /// Finds a port in `ports` that another Service holds, as a NodePort or as a LoadBalancer with precedence.
 fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
     let own = &observed.service.metadata;
-    let standing = Standing::of(&observed.service);
+    let standing = Standing::from_service(&observed.service);
     let others = observed.services.iter().map(AsRef::as_ref);
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     others.find_map(|other| {
-        let rival = Standing::of(other);
+        let rival = Standing::from_service(other);
         let competes =
             is_balanced(other) && !has_other_balancer(other) && left_to_others(other, observed).is_none();
         let served = competes.then(|| service_ports(other)).into_iter().flatten();
@@ -403,7 +403,7 @@ struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    fn of(service: &'a Service) -> Self {
+    fn from_service(service: &'a Service) -> Self {
         Self {
             service,
             held: held_ports(service),
@@ -429,7 +429,7 @@ impl<'a> Standing<'a> {
 fn taken_by_external_ips(observed: &Observed, current: &[IpAddr]) -> BTreeMap<IpAddr, (Port, String)> {
     let service = observed.service.as_ref();
     let wanted = service_ports(service);
-    let standing = Standing::of(service);
+    let standing = Standing::from_service(service);
     let mut taken = BTreeMap::new();
     let others = observed.services.iter();
     for other in others.filter(|other| other.metadata.namespace() != service.metadata.namespace()) {

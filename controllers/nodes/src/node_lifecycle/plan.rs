@@ -307,7 +307,7 @@ pub fn due_marks(observed: &Observed, is_fully_disrupted: bool) -> BTreeMap<&str
 
 /// Whether the pod was ready at its node's last report, and doesn't have this mark yet.
 pub fn lacks_mark(pod: &Pod, mark: Silence) -> bool {
-    let has_earlier = Silence::of(pod).is_some_and(|has| has < mark);
+    let has_earlier = Silence::for_pod(pod).is_some_and(|has| has < mark);
     pod_state::is_ready(pod) || (has_earlier && pod_state::is_active(pod))
 }
 

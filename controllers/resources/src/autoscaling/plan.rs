@@ -176,7 +176,7 @@ fn rescale(target: &Target, autoscaler: &HorizontalPodAutoscaler, replicas: i32)
     let body = Body {
         resource: target.resource.clone(),
         key: Key::new(autoscaler.metadata.namespace(), scale.metadata.name()),
-        ..Body::of(&scale)
+        ..Body::for_object(&scale)
     };
     Action::UpdateSubresource(body, "scale")
 }

@@ -65,7 +65,7 @@ fn observed(
         "spec": {"replicas": replicas}, "status": {"replicas": replicas, "selector": "app=web"}}),
     );
     let target = Target {
-        resource: ResourceType::of::<Deployment>(),
+        resource: ResourceType::for_kind::<Deployment>(),
         scale: scale.as_ref().clone(),
     };
     Observed {
@@ -328,7 +328,7 @@ fn overhead_counts_only_for_pods_with_pod_level_requests() {
 }
 
 /// A metric of an object with a target of 10, and an `averageValue` that its type doesn't choose.
-fn of_object() -> Value {
+fn for_object() -> Value {
     json!({"type": "Object", "object": {"metric": {"name": "hits"},
         "describedObject": {"kind": "Service", "name": "web"},
         "target": {"type": "Value", "value": "10", "averageValue": "1k"}}})
@@ -336,7 +336,7 @@ fn of_object() -> Value {
 
 #[test]
 fn a_value_target_scales_the_ready_pods_and_fails_without_pods() {
-    let scaler = autoscaler(json!({"spec": {"metrics": [of_object()]}}));
+    let scaler = autoscaler(json!({"spec": {"metrics": [for_object()]}}));
     let mut seen = observed(&scaler, pods(2, &json!({})), Ok(Reading::Value(20_000)));
     assert_eq!(size(&plan(&seen, &mut History::default())), Some(4));
     seen.pods = Ok(Vec::new());
@@ -347,7 +347,7 @@ fn a_value_target_scales_the_ready_pods_and_fails_without_pods() {
 #[test]
 fn the_only_value_of_a_target_counts_whatever_its_type_says() {
     let metric = merged(
-        of_object(),
+        for_object(),
         json!({"object": {"target": {"value": null, "averageValue": "5"}}}),
     );
     let scaler = autoscaler(json!({"spec": {"metrics": [metric]}}));
@@ -357,7 +357,7 @@ fn the_only_value_of_a_target_counts_whatever_its_type_says() {
 
 #[test]
 fn a_metric_that_fails_keeps_its_place_in_the_status() {
-    let scaler = autoscaler(json!({"spec": {"metrics": [of_object(), of_object()]}}));
+    let scaler = autoscaler(json!({"spec": {"metrics": [for_object(), for_object()]}}));
     let mut seen = observed(&scaler, pods(2, &json!({})), Err(anyhow::anyhow!("no adapter")));
     seen.readings.push(Ok(Reading::Value(20_000)));
     let written = status(&plan(&seen, &mut History::default()));

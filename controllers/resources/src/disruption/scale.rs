@@ -47,10 +47,10 @@ pub struct Workloads {
 impl Workloads {
     pub fn new(informers: &Informers, monitor: &Arc<Monitor>) -> Self {
         Self {
-            replica_sets: informers.of(),
-            deployments: informers.of(),
-            stateful_sets: informers.of(),
-            replication_controllers: informers.of(),
+            replica_sets: informers.cache(),
+            deployments: informers.cache(),
+            stateful_sets: informers.cache(),
+            replication_controllers: informers.cache(),
             monitor: Arc::clone(monitor),
         }
     }

@@ -56,7 +56,9 @@ pub struct StaleConditionController {
 
 impl StaleConditionController {
     pub fn new(informers: &Informers) -> Self {
-        Self { pods: informers.of() }
+        Self {
+            pods: informers.cache(),
+        }
     }
 }
 

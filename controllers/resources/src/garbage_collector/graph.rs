@@ -145,7 +145,7 @@ impl Graph {
     }
 
     /// The objects of one resource, in the order of their uids. This visits all objects.
-    pub fn of_resource(&self, resource: &ResourceType) -> Vec<SharedMeta> {
+    pub fn for_resource(&self, resource: &ResourceType) -> Vec<SharedMeta> {
         let items = self.items.values().filter(|item| *item.resource == *resource);
         let mut found: Vec<SharedMeta> = items.map(|item| item.meta.clone()).collect();
         found.sort_by(|a, b| a.uid().cmp(b.uid()));

@@ -127,7 +127,7 @@ impl Feed {
 
     fn forget(&self) {
         let mut graph = self.graph.lock();
-        for meta in graph.of_resource(&self.resource) {
+        for meta in graph.for_resource(&self.resource) {
             self.counts.add(meta.namespace(), &self.counted_as, -1);
             for uid in graph.forget(meta.uid()) {
                 self.enqueue(graph.key(&uid));
@@ -156,11 +156,11 @@ impl Monitor {
 
     /// Reads this kind from the controllers' cache instead of watching it. Must be called before [`Monitor::start`].
     pub fn share<K: Object>(&self, informers: &Informers) {
-        let store = informers.of::<K>().store().clone();
+        let store = informers.cache::<K>().store().clone();
         let follow: SharedCache = Box::new(move |feed| Box::pin(feed.follow(store.clone())));
         let mut state = self.state.lock();
-        state.shared.insert(ResourceType::of::<K>(), follow);
-        state.requests.push(|informers| drop(informers.of::<K>()));
+        state.shared.insert(ResourceType::for_kind::<K>(), follow);
+        state.requests.push(|informers| drop(informers.cache::<K>()));
     }
 
     /// Makes the controller that is being constructed wait for the caches that have been shared.

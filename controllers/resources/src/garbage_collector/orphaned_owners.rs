@@ -26,7 +26,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub struct OrphanedOwners(pub Option<ConfigMap>);
 
 pub fn is_their_map(resource: &ResourceType, meta: &ObjectMeta) -> bool {
-    meta.name() == NAME && meta.namespace() == NAMESPACE && *resource == ResourceType::of::<ConfigMap>()
+    meta.name() == NAME && meta.namespace() == NAMESPACE && *resource == ResourceType::for_kind::<ConfigMap>()
 }
 
 impl OrphanedOwners {
@@ -70,7 +70,7 @@ impl OrphanedOwners {
         let size: usize = self.entries().map(|(uid, names)| uid.len() + names.len()).sum();
         // The patch has no resourceVersion, so that additions don't conflict with each other.
         (size < MAX_BYTES || self.contains(uid)).then(|| Action::Patch {
-            target: Target::of(map),
+            target: Target::for_object(map),
             patch: json!({"metadata": {"uid": map.metadata.uid()}, "data": {uid: names}}),
             subresource: None,
         })

@@ -290,7 +290,7 @@ fn patch(item: &Item, mut metadata: Value) -> Action {
 fn target(item: &Item) -> Target {
     Target {
         resource: ResourceType::clone(&item.resource),
-        key: Key::of(&item.meta),
+        key: Key::from_meta(&item.meta),
         uid: item.meta.uid().to_owned(),
     }
 }

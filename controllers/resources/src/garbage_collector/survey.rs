@@ -68,7 +68,7 @@ impl Survey {
             }
         };
         let parts: Vec<Self> = stream::iter(wanted)
-            .map(|found| Self::of_resource(client, owners, namespace, found))
+            .map(|found| Self::for_resource(client, owners, namespace, found))
             .buffered(CONCURRENT_LISTS)
             .collect()
             .await;
@@ -79,7 +79,7 @@ impl Survey {
         Ok(survey)
     }
 
-    async fn of_resource(
+    async fn for_resource(
         client: &Client,
         owners: &BTreeSet<String>,
         namespace: &str,

@@ -59,11 +59,11 @@ fn orphaned(data: Value) -> OrphanedOwners {
 }
 
 fn sets() -> Arc<ResourceType> {
-    Arc::new(ResourceType::of::<ReplicaSet>())
+    Arc::new(ResourceType::for_kind::<ReplicaSet>())
 }
 
 fn pods() -> Arc<ResourceType> {
-    Arc::new(ResourceType::of::<Pod>())
+    Arc::new(ResourceType::for_kind::<Pod>())
 }
 
 #[test]

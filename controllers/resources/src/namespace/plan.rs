@@ -125,7 +125,7 @@ fn release(observed: &Observed, status: Option<Action>) -> Plan {
         plan.push(status);
         return plan;
     }
-    vec![Action::UpdateSubresource(Body::of(&released), "finalize")].into()
+    vec![Action::UpdateSubresource(Body::for_object(&released), "finalize")].into()
 }
 
 fn deletions(namespace: &str, contents: &Contents) -> Vec<Action> {
@@ -141,7 +141,7 @@ fn deletions(namespace: &str, contents: &Contents) -> Vec<Action> {
         };
         Action::Delete(Deletion {
             propagation: Some(Propagation::Background),
-            ..Deletion::of(target)
+            ..Deletion::new(target)
         })
     });
     if !contents.by_collection {
@@ -319,8 +319,8 @@ mod tests {
 
     #[test]
     fn pods_go_first_then_the_rest_then_the_finalizer() {
-        let pods = ResourceType::of::<Pod>();
-        let maps = ResourceType::of::<ConfigMap>();
+        let pods = ResourceType::for_kind::<Pod>();
+        let maps = ResourceType::for_kind::<ConfigMap>();
         let both = plan(&observed(vec![
             some(maps.clone(), false, true),
             some(pods.clone(), false, true),
@@ -347,12 +347,12 @@ mod tests {
             }],
             ..observed(contents)
         };
-        let maps = || vec![some(ResourceType::of::<ConfigMap>(), false, true)];
-        let rest = plan(&without(ResourceType::of::<Secret>(), maps()));
+        let maps = || vec![some(ResourceType::for_kind::<ConfigMap>(), false, true)];
+        let rest = plan(&without(ResourceType::for_kind::<Secret>(), maps()));
         assert_eq!(story(&rest), ["status Namespace shop; delete all ConfigMap shop"]);
-        let pods_may_run = plan(&without(ResourceType::of::<Pod>(), maps()));
+        let pods_may_run = plan(&without(ResourceType::for_kind::<Pod>(), maps()));
         assert_eq!(story(&pods_may_run), ["status Namespace shop"]);
-        let last = without(ResourceType::of::<Secret>(), Vec::new());
+        let last = without(ResourceType::for_kind::<Secret>(), Vec::new());
         assert_eq!(story(&plan(&last)), ["status Namespace shop"]);
         let conditions = super::describe(&last).status.unwrap().conditions.unwrap();
         assert_eq!(

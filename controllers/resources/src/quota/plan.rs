@@ -47,7 +47,7 @@ impl PodUsage {
     pub fn add(&mut self, quota: &ResourceQuota, pods: &[Arc<Pod>], now: Timestamp) {
         let spec = quota.spec.clone().unwrap_or_default();
         for pod in pods {
-            let usage = Usage::of_pod(&with_containers(pod), Some(now));
+            let usage = Usage::for_pod(&with_containers(pod), Some(now));
             if usage.is_in_scope(&spec) {
                 add(&mut self.amounts, usage.amounts);
                 let wait = expiry(pod).and_then(|expiry| Duration::try_from(expiry.duration_since(now)).ok());
@@ -73,13 +73,13 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         }
     };
     for service in &observed.services {
-        count(Usage::of_service(service));
+        count(Usage::for_service(service));
     }
     for claim in &observed.claims {
-        count(Usage::of_claim(claim));
+        count(Usage::for_claim(claim));
     }
     for claim in &observed.device_claims {
-        count(Usage::of_device_claim(claim));
+        count(Usage::for_device_claim(claim));
     }
     let so_far = before.used.clone().unwrap_or_default();
     let mut used: BTreeMap<String, Text> = BTreeMap::new();

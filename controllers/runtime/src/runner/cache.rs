@@ -121,7 +121,7 @@ async fn take_turns(handled: usize) {
 
 fn keys<K: Object>(objects: &[Arc<K>], wanted: impl Fn(&K) -> bool) -> Vec<Key> {
     let objects = objects.iter().filter(|object| wanted(object));
-    objects.map(|object| Key::of(object.meta())).collect()
+    objects.map(|object| Key::from_meta(object.meta())).collect()
 }
 
 /// Parses a resourceVersion. Since Kubernetes 1.35, versions of one resource can be compared as numbers.

@@ -456,7 +456,7 @@ impl Executor {
         } else {
             EventKind::Normal
         };
-        self.events.of_component(event_source(controller)).event(
+        self.events.with_component(event_source(controller)).event(
             event.regarding.clone(),
             kind,
             event.reason.clone(),

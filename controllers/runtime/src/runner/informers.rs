@@ -54,14 +54,14 @@ impl Informers {
 
     /// The cache of a kind. Pods and nodes are [trimmed](crate::trimming).
     /// The first call for a kind starts its informer; must be called inside a runtime.
-    pub fn of<K: Object>(&self) -> Cache<K> {
+    pub fn cache<K: Object>(&self) -> Cache<K> {
         self.selected("")
     }
 
     /// The cache of the objects that a field selector selects.
     /// The runner doesn't wait for writes to reach this cache.
     pub fn selected<K: Object>(&self, fields: &str) -> Cache<K> {
-        let id = (ResourceType::of::<K>(), fields.to_owned());
+        let id = (ResourceType::for_kind::<K>(), fields.to_owned());
         self.requested.lock().insert(id.clone());
         let mut caches = self.caches.lock();
         let entry = caches.entry(id).or_insert_with(|| {
@@ -110,7 +110,7 @@ impl Informers {
     /// The cache of a kind, if a controller has asked for it.
     pub fn existing<K: Object>(&self) -> Option<Cache<K>> {
         let caches = self.caches.lock();
-        let entry = caches.get(&(ResourceType::of::<K>(), String::new()))?;
+        let entry = caches.get(&(ResourceType::for_kind::<K>(), String::new()))?;
         entry.typed.downcast_ref().cloned()
     }
 

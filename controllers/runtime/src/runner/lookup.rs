@@ -110,7 +110,7 @@ impl<K: Object> Children<K> {
     }
 
     /// The objects of the namespace whose controller has this uid.
-    pub fn of(&self, namespace: &str, uid: &str) -> Vec<Arc<K>> {
+    pub fn owned_by(&self, namespace: &str, uid: &str) -> Vec<Arc<K>> {
         let mut children = self.index.get(uid);
         children.retain(|child| child.meta().namespace() == namespace);
         children
@@ -128,7 +128,11 @@ impl<K: Object> Children<K> {
                 .controller()
                 .is_none_or(|other| other.uid == meta.uid())
         });
-        distinct(self.of(meta.namespace(), meta.uid()).into_iter().chain(selected))
+        distinct(
+            self.owned_by(meta.namespace(), meta.uid())
+                .into_iter()
+                .chain(selected),
+        )
     }
 }
 

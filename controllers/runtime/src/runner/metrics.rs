@@ -54,7 +54,7 @@ impl QueueMetrics {
         Ok(metrics)
     }
 
-    pub(super) fn of_queue(&self, controller: &str) -> QueueMeters {
+    pub(super) fn for_queue(&self, controller: &str) -> QueueMeters {
         QueueMeters {
             adds: self.adds.with_label_values(&[controller]),
             depth: self.depth.with_label_values(&[controller]),

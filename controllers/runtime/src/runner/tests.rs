@@ -37,7 +37,11 @@ impl Controller for Scripted {
                         .map(|age| Key::new("default", &format!("gone-{age}"))),
                 );
             }
-            change.new.iter().map(|map| Key::of(&map.metadata)).collect()
+            change
+                .new
+                .iter()
+                .map(|map| Key::from_meta(&map.metadata))
+                .collect()
         });
     }
 
@@ -77,7 +81,7 @@ async fn run_in(
     let env = world.env();
     let informers = Arc::new(Informers::new(client.clone(), &env));
     let controller = Arc::new(Scripted {
-        maps: informers.of(),
+        maps: informers.cache(),
         api: world.api.clone(),
         script,
         plans: AtomicUsize::new(0),
@@ -150,7 +154,7 @@ fn only_a_collection_that_is_not_served_gets_its_fallback() {
     let (api, _) = run(&["boats", "pods"], |name, api| {
         let resource = ResourceType {
             plural: name.to_owned(),
-            ..ResourceType::of::<ConfigMap>()
+            ..ResourceType::for_kind::<ConfigMap>()
         };
         vec![Action::DeleteCollection {
             resource,

@@ -20,7 +20,7 @@ pub enum Urgency {
 
 impl Urgency {
     /// For an object with a `generation`: a change of only its status is progress.
-    pub fn of_object<K: Object>(change: &Change<K>) -> Self {
+    pub fn for_object<K: Object>(change: &Change<K>) -> Self {
         match (
             change.old.as_deref().map(K::meta),
             change.new.as_deref().map(K::meta),
@@ -33,15 +33,15 @@ impl Urgency {
     }
 
     /// For a set of replicas, whose own status never leads to a further step.
-    pub fn of_replica_owner<K: Object>(change: &Change<K>) -> Self {
-        match Self::of_object(change) {
+    pub fn for_replica_owner<K: Object>(change: &Change<K>) -> Self {
+        match Self::for_object(change) {
             Self::Soon => Self::Later,
             other => other,
         }
     }
 
     /// For an object that the controller writes itself: only its deletion is urgent.
-    pub fn of_output<K>(change: &Change<K>) -> Self {
+    pub fn for_output<K>(change: &Change<K>) -> Self {
         if change.new.is_some() {
             Self::Later
         } else {
@@ -50,7 +50,7 @@ impl Urgency {
     }
 
     /// For controllers that count pods: the steps of a pod's start are progress, and any loss is urgent.
-    pub fn of_pod(change: &Change<Pod>) -> Self {
+    pub fn for_pod(change: &Change<Pod>) -> Self {
         let Some(new) = change.new.as_deref().filter(|new| pod_state::is_active(new)) else {
             return Self::Now;
         };
@@ -69,7 +69,7 @@ impl Urgency {
             Self::Now
         } else if ready_since.0 != ready_since.1
             || pod_state::phase(old) != pod_state::phase(new)
-            || Silence::of(old) != Silence::of(new)
+            || Silence::for_pod(old) != Silence::for_pod(new)
             // A plan may have seen a ready pod between two unready states.
             || (pod_state::phase(new) == "Running" && ready_changed_at(old) != ready_changed_at(new))
         {
@@ -81,10 +81,10 @@ impl Urgency {
 
     /// For controllers that replace a pod as soon as it terminates.
     /// Between that loss and the readiness of the replacement, all steps are intermediate.
-    pub fn of_replica(change: &Change<Pod>) -> Self {
+    pub fn for_replica(change: &Change<Pod>) -> Self {
         let old = change.old.as_deref();
         let new = change.new.as_deref();
-        match Self::of_pod(change) {
+        match Self::for_pod(change) {
             // The removal of a rejected pod ends its owner's backoff.
             _ if pod_state::was_terminating(old, new) && !old.is_some_and(pod_state::is_rejected) => {
                 Self::Later
@@ -170,7 +170,7 @@ mod tests {
                 old: old.map(state),
                 new: new.map(state),
             };
-            assert_eq!(Urgency::of_replica(&change), expected, "{old:?} to {new:?}");
+            assert_eq!(Urgency::for_replica(&change), expected, "{old:?} to {new:?}");
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
                 old: state(old),
                 new: state(new),
             };
-            assert_eq!(Urgency::of_pod(&change), expected, "case {at}");
+            assert_eq!(Urgency::for_pod(&change), expected, "case {at}");
         }
     }
 }

@@ -30,7 +30,7 @@ impl<'a> Watches<'a> {
     pub fn objects_paced<K: Object>(&mut self, cache: &Cache<K>, urgency: fn(&Change<K>) -> Urgency) {
         self.paced(cache, urgency, |change| {
             let object = change.new.as_deref().or(change.old.as_deref());
-            Vec::from_iter(object.map(|object| Key::of(object.meta())))
+            Vec::from_iter(object.map(|object| Key::from_meta(object.meta())))
         });
     }
 
@@ -38,7 +38,7 @@ impl<'a> Watches<'a> {
     pub fn objects_where<K: Object>(&mut self, cache: &Cache<K>, wanted: fn(&K) -> bool) {
         self.on(cache, move |change| {
             let object = change.new.as_deref().filter(|object| wanted(object));
-            Vec::from_iter(object.map(|object| Key::of(object.meta())))
+            Vec::from_iter(object.map(|object| Key::from_meta(object.meta())))
         });
     }
 
@@ -86,7 +86,7 @@ impl<'a> Watches<'a> {
                     None => {
                         let candidates = owners.candidates(meta);
                         let adopters = candidates.iter().filter(|owner| adopts(owner, child));
-                        keys.extend(adopters.map(|owner| Key::of(owner.meta())));
+                        keys.extend(adopters.map(|owner| Key::from_meta(owner.meta())));
                     }
                 }
             }

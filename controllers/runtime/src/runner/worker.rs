@@ -102,7 +102,7 @@ impl Runner {
         let meters = self
             .metrics
             .as_ref()
-            .map(|all| all.of_queue(self.controller.name()));
+            .map(|all| all.for_queue(self.controller.name()));
         let _measured = meters.map(|meters| self.intake.queue.measure(meters));
         let _leading = self.intake.lead();
         let workers = (0..self.intake.queue.max_workers()).map(|_| async {

@@ -109,8 +109,8 @@ fn usage_restarts_and_ends_of_containers_are_those_of_the_whole_pod() {
         let pod = whole(json!({"status": {"containerStatuses": statuses}}));
         let cached = trimmed(&pod);
         assert_eq!(
-            Usage::of_pod(&with_containers(&cached), None),
-            Usage::of_pod(&pod, None)
+            Usage::for_pod(&with_containers(&cached), None),
+            Usage::for_pod(&pod, None)
         );
         assert_eq!(
             crate::pod_state::restarts(&cached),

@@ -43,8 +43,8 @@ impl AttachmentController {
     pub fn new(informers: &Informers) -> Self {
         Self {
             caches: Caches::new(informers),
-            pods: informers.of(),
-            drivers: informers.of(),
+            pods: informers.cache(),
+            drivers: informers.cache(),
             unused_since: Mutex::default(),
         }
     }
@@ -111,7 +111,7 @@ impl Controller for AttachmentController {
         });
         watches.on(&self.caches.volumes, |change| {
             let volumes = change.old.iter().chain(&change.new);
-            let disks = volumes.filter_map(|volume| Disk::of(volume));
+            let disks = volumes.filter_map(|volume| Disk::from_volume(volume));
             disks
                 .map(|disk| disk.key())
                 .chain([Key::cluster(&change.key)])

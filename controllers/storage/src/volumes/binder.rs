@@ -36,14 +36,14 @@ impl VolumeBinder {
         Self {
             pods_by_claim: pods_by_claim(informers),
             claims_by_volume: claims_by_volume(informers),
-            volumes_by_claim: informers.of::<PersistentVolume>().index("claim", |volume| {
+            volumes_by_claim: informers.cache::<PersistentVolume>().index("claim", |volume| {
                 vec![claim_key(volume).map_or_else(|| UNCLAIMED.to_owned(), |claim| claim.to_string())]
             }),
-            claims: informers.of(),
-            volumes: informers.of(),
-            classes: informers.of(),
-            pods: informers.of(),
-            nodes: informers.of(),
+            claims: informers.cache(),
+            volumes: informers.cache(),
+            classes: informers.cache(),
+            pods: informers.cache(),
+            nodes: informers.cache(),
         }
     }
 
@@ -91,7 +91,9 @@ impl VolumeBinder {
         if !named_volume(claim).is_empty() {
             return Vec::new();
         }
-        let pods = self.pods_by_claim.get(&Key::of(&claim.metadata).to_string());
+        let pods = self
+            .pods_by_claim
+            .get(&Key::from_meta(&claim.metadata).to_string());
         let waiting = pods.iter().filter(|pod| {
             pod_state::node(pod).is_empty() && !pod.metadata.is_terminating() && !pod_state::is_finished(pod)
         });
@@ -159,7 +161,7 @@ impl Controller for VolumeBinder {
             // A PV may point to a PVC that never names it, because that is deleted or gets another PV.
             let mut keys = keys_of(&volumes.get(&change.key));
             for claim in [&change.old, &change.new].into_iter().flatten() {
-                keys.push(Key::of(&claim.metadata));
+                keys.push(Key::from_meta(&claim.metadata));
                 let volume = named_volume(claim);
                 if !volume.is_empty() {
                     keys.push(Key::cluster(volume));

@@ -35,7 +35,7 @@ impl Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let claim = observed.claim.as_ref();
-    if let Some(write) = migration::of_claim(claim) {
+    if let Some(write) = migration::for_claim(claim) {
         return vec![write].into();
     }
     if claim.metadata.annotation(BIND_COMPLETED).is_some() {

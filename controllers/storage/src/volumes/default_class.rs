@@ -20,8 +20,8 @@ const NAME: &str = kuberules::folder_volumes::DEFAULT_CLASS;
 const MADE: &str = "trireme.io/default-storage-class";
 
 pub fn plan(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
-    let is_off =
-        Disabled::of(&namespace.metadata).map(|disabled| disabled.contains(Part::DefaultStorageClass));
+    let is_off = Disabled::from_namespace(&namespace.metadata)
+        .map(|disabled| disabled.contains(Part::DefaultStorageClass));
     match (is_off, namespace.metadata.annotation(MADE)) {
         (Ok(false), None) => create(namespace, classes),
         (Ok(true), Some(_)) => remove(namespace, classes),
@@ -89,8 +89,8 @@ pub struct DefaultClassController {
 impl DefaultClassController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            namespaces: informers.of(),
-            classes: informers.of(),
+            namespaces: informers.cache(),
+            classes: informers.cache(),
         }
     }
 }

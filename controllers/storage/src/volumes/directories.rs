@@ -253,11 +253,11 @@ pub struct DirectoryProvisioner {
 impl DirectoryProvisioner {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            claims: informers.of(),
-            volumes: informers.of(),
-            classes: informers.of(),
-            nodes: informers.of(),
-            pods: informers.of(),
+            claims: informers.cache(),
+            volumes: informers.cache(),
+            classes: informers.cache(),
+            nodes: informers.cache(),
+            pods: informers.cache(),
             pods_by_claim: pods_by_claim(informers),
             claims_by_volume: claims_by_volume(informers),
         }

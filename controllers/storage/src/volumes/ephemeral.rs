@@ -79,9 +79,9 @@ pub struct EphemeralVolumeController {
 impl EphemeralVolumeController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            pods: informers.of(),
+            pods: informers.cache(),
             pods_by_claim: pods_by_claim(informers),
-            claims: informers.of(),
+            claims: informers.cache(),
         }
     }
 }
@@ -95,7 +95,7 @@ impl Controller for EphemeralVolumeController {
         watches.on(&self.pods, |change| {
             let has_claims = |pod: &&Arc<Pod>| claims_of(pod).any(|(_, ephemeral)| ephemeral);
             let pod = created_object(change).filter(has_claims);
-            pod.map(|pod| Key::of(&pod.metadata)).into_iter().collect()
+            pod.map(|pod| Key::from_meta(&pod.metadata)).into_iter().collect()
         });
         let pods = self.pods_by_claim.clone();
         watches.on(&self.claims, move |change| {

@@ -22,7 +22,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     if !is_bound(volume, claim) || bytes(wanted) <= bytes(has) {
         return Plan::nothing();
     }
-    if let Some(plugin) = Plugin::of(volume) {
+    if let Some(plugin) = Plugin::for_volume(volume) {
         return hand_over(claim, plugin).into();
     }
     if !directories::is_directory(volume) {
@@ -68,8 +68,8 @@ pub struct VolumeExpander {
 impl VolumeExpander {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            claims: informers.of(),
-            volumes: informers.of(),
+            claims: informers.cache(),
+            volumes: informers.cache(),
         }
     }
 }
@@ -86,7 +86,10 @@ impl Controller for VolumeExpander {
             let same = created_object(change).is_none()
                 && change.old.as_deref().map(ask) == change.new.as_deref().map(ask);
             let claim = change.new.as_ref().filter(|_| !same);
-            claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
+            claim
+                .map(|claim| Key::from_meta(&claim.metadata))
+                .into_iter()
+                .collect()
         });
         // A claim may have been planned before the cache showed its volume as bound.
         watches.on(&self.volumes, |change| {

@@ -13,7 +13,7 @@ pub const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
 /// The finalizer that keeps a PV until an in-tree plugin has deleted its storage.
 const IN_TREE_FINALIZER: &str = "kubernetes.io/pv-controller";
 
-pub fn of_claim(claim: &PersistentVolumeClaim) -> Option<Action> {
+pub fn for_claim(claim: &PersistentVolumeClaim) -> Option<Action> {
     let meta = &claim.metadata;
     annotate(
         claim,
@@ -23,7 +23,7 @@ pub fn of_claim(claim: &PersistentVolumeClaim) -> Option<Action> {
 }
 
 /// The next write that the volume needs.
-pub fn of_volume(volume: &PersistentVolume) -> Option<Action> {
+pub fn for_volume(volume: &PersistentVolume) -> Option<Action> {
     let provisioner = volume.metadata.annotation(PROVISIONED_BY)?;
     let is_obsolete = volume.metadata.has_finalizer(IN_TREE_FINALIZER)
         && provisioner.starts_with(IN_TREE)

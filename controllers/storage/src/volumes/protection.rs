@@ -59,8 +59,8 @@ pub struct ClaimProtection {
 impl ClaimProtection {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            claims: informers.of(),
-            pods: informers.of(),
+            claims: informers.cache(),
+            pods: informers.cache(),
             pods_by_claim: pods_by_claim(informers),
             live: LivePods::default(),
         }
@@ -119,7 +119,7 @@ pub struct VolumeProtection {
 impl VolumeProtection {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            volumes: informers.of(),
+            volumes: informers.cache(),
         }
     }
 }
@@ -150,9 +150,9 @@ pub struct AttributesClassProtection {
 impl AttributesClassProtection {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            classes: informers.of(),
-            claims: informers.of(),
-            volumes: informers.of(),
+            classes: informers.cache(),
+            claims: informers.cache(),
+            volumes: informers.cache(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub struct Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let volume = observed.volume.as_ref();
-    if let Some(write) = migration::of_volume(volume) {
+    if let Some(write) = migration::for_volume(volume) {
         return vec![write].into();
     }
     if claim_uid(volume).is_none() {

@@ -295,7 +295,7 @@ fn history(spec: &CronJobSpec, mine: &[&Arc<Job>]) -> Vec<Action> {
 fn delete(job: &Job) -> Action {
     Action::Delete(Deletion {
         propagation: Some(Propagation::Background),
-        ..Deletion::of(Target::of(job))
+        ..Deletion::new(Target::for_object(job))
     })
 }
 

@@ -193,7 +193,7 @@ fn place_pods<'a>(
     for pod in ended {
         let set = observed.set.as_ref();
         let node = on_node.node;
-        let key = Key::of(&pod.metadata);
+        let key = Key::from_meta(&pod.metadata);
         if pod_state::phase(pod) == "Succeeded" {
             let message = format!("Found succeeded daemon pod {key} on node {node}, will try to delete it");
             plan.push(Action::record(set, false, "SucceededDaemonPod", message));

@@ -131,7 +131,7 @@ struct Hashed {
 
 impl Names {
     /// The name of a ReplicaSet of the current template.
-    pub fn of(&self, deployment: &Deployment, spec: &DeploymentSpec) -> String {
+    pub fn name(&self, deployment: &Deployment, spec: &DeploymentSpec) -> String {
         let collisions = collisions(deployment);
         let is_same = |known: &&Hashed| known.collisions == collisions && known.template == spec.template;
         if let Some(known) = self.0.lock().iter().find(is_same) {

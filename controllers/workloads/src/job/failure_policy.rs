@@ -34,7 +34,7 @@ pub fn apply_failure_policy(spec: &JobSpec, pod: &Pod) -> Verdict {
 /// Describes how the pod matches the rule. Returns `None` if it doesn't.
 fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
-    let key = Key::of(&pod.metadata);
+    let key = Key::from_meta(&pod.metadata);
     if let Some(codes) = &rule.on_exit_codes {
         let containers = status
             .container_statuses

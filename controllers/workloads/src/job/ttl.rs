@@ -34,7 +34,9 @@ pub struct TtlAfterFinishedController {
 
 impl TtlAfterFinishedController {
     pub fn new(informers: &Informers) -> Self {
-        Self { jobs: informers.of() }
+        Self {
+            jobs: informers.cache(),
+        }
     }
 }
 

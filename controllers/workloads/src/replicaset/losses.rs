@@ -65,7 +65,7 @@ impl Losses {
             let node = (around.failing_node)(pod_state::node(pod));
             let due = node.and_then(|node| replaced_at(pod, set, &node));
             if due.is_none()
-                && (Silence::of(pod).is_none() || default_tolerations::short(pod, Some(set)).is_empty())
+                && (Silence::for_pod(pod).is_none() || default_tolerations::short(pod, Some(set)).is_empty())
             {
                 continue;
             }
@@ -86,7 +86,7 @@ impl Losses {
         losses
     }
 
-    pub(super) fn of(&self, pod: &Pod) -> Option<Loss> {
+    pub(super) fn get(&self, pod: &Pod) -> Option<Loss> {
         self.by_name.get(pod.metadata.name()).copied()
     }
 }

@@ -69,7 +69,7 @@ pub fn decide(
     let wanted = usize::try_from(replicas.count).unwrap_or(0);
     let counted = active
         .iter()
-        .filter(|pod| replicas.losses.of(pod) != Some(Loss::Likely));
+        .filter(|pod| replicas.losses.get(pod) != Some(Loss::Likely));
     let missing = wanted.saturating_sub(counted.count());
     let victims = surplus(replicas, &active, siblings, wanted, now);
     let failure = failed
@@ -122,7 +122,7 @@ pub fn decide(
 
 /// Lets the early replacements that found no node preempt other pods, once their predecessors are gone.
 fn promotions(losses: &Losses, active: &[&Arc<Pod>]) -> Vec<Action> {
-    let lost = active.iter().filter(|pod| losses.of(pod).is_some()).count();
+    let lost = active.iter().filter(|pod| losses.get(pod).is_some()).count();
     active
         .iter()
         .filter(|pod| pod_state::node(pod).is_empty() && pod.metadata.annotation(EARLY_REPLACEMENT).is_some())
@@ -147,7 +147,7 @@ fn surplus<'a>(
     let (lost, present): (Vec<_>, Vec<_>) = active
         .iter()
         .copied()
-        .partition(|pod| replicas.losses.of(pod).is_some());
+        .partition(|pod| replicas.losses.get(pod).is_some());
     let taken = present.iter().filter(|pod| {
         pod_state::is_available(pod, replicas.min_ready_seconds, now)
             || replicas.losses.injected_bug.is(support::Bug::LostPodDeletedEarly)

@@ -44,7 +44,7 @@ fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord 
     (
         (!node.is_empty(), phase, ready.is_some()),
         // A pod that was ready when its node fell silent may still work.
-        (Silence::of(pod).is_some(), cost(pod)),
+        (Silence::for_pod(pod).is_some(), cost(pod)),
         // An early replacement that isn't ready goes before the pod that it was to replace.
         ready.is_some() || pod.metadata.annotation(EARLY_REPLACEMENT).is_none(),
         Reverse(on_node.get(node).copied().unwrap_or(0)),

@@ -90,9 +90,9 @@ pub struct ReplicationControllerController {
 impl ReplicationControllerController {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            controllers: informers.of(),
-            pods: informers.of(),
-            owned_pods: Children::new(&informers.of()),
+            controllers: informers.cache(),
+            pods: informers.cache(),
+            owned_pods: Children::new(&informers.cache()),
         }
     }
 }
@@ -103,11 +103,11 @@ impl Controller for ReplicationControllerController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.controllers, Urgency::of_replica_owner);
+        watches.objects_paced(&self.controllers, Urgency::for_replica_owner);
         watches.children_paced(
             &self.pods,
             &self.controllers,
-            Urgency::of_replica,
+            Urgency::for_replica,
             |controller, pod| {
                 let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
                 wanted.is_some_and(|wanted| {

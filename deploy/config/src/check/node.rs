@@ -31,7 +31,7 @@ pub struct NodeFacts {
 type Node<'a> = (&'a Agent, Option<&'a Server>);
 
 /// Returns what is wrong `after` a change, and wasn't `before`. A new node has no `before`.
-pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> Findings {
+pub fn for_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> Findings {
     let Some(before) = before else {
         let mut findings = check_settings(after, facts);
         shares(&after.0.runtime, facts)
@@ -68,7 +68,7 @@ pub fn of_node(before: Option<Node<'_>>, after: Node<'_>, facts: &NodeFacts) -> 
 }
 
 /// Returns what some nodes may have, but not all.
-pub fn of_all_nodes(agent: &Agent) -> Findings {
+pub fn for_all_nodes(agent: &Agent) -> Findings {
     let mut findings = Findings::default();
     for taint in &agent.runtime.register_with_taints {
         if taint.ends_with(":NoSchedule") || taint.ends_with(":NoExecute") {

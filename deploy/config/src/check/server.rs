@@ -32,7 +32,7 @@ pub struct Configured<'a> {
 }
 
 /// Returns what is wrong `after` a change, and wasn't `before`. A new cluster has no `before`.
-pub fn of_server(before: Option<Configured<'_>>, after: Configured<'_>, facts: &ClusterFacts) -> Findings {
+pub fn for_server(before: Option<Configured<'_>>, after: Configured<'_>, facts: &ClusterFacts) -> Findings {
     let mut findings = after.findings(facts);
     if let Some(before) = before {
         findings = findings.without(&before.findings(facts));

@@ -110,7 +110,7 @@ impl Source {
     }
 
     fn load(&self) -> anyhow::Result<Kubeconfig> {
-        let mut config = merged(&self.file.clone().map_or_else(of_user, |file| vec![file]))?;
+        let mut config = merged(&self.file.clone().map_or_else(for_user, |file| vec![file]))?;
         if let Some(context) = &self.context {
             config.current_context.clone_from(context);
         }
@@ -131,7 +131,7 @@ impl Destination {
     }
 }
 
-fn of_user() -> Vec<PathBuf> {
+fn for_user() -> Vec<PathBuf> {
     let mut files = match named().and(std::env::var_os("KUBECONFIG")) {
         Some(list) => std::env::split_paths(&list).collect(),
         None => Vec::from_iter(path()),

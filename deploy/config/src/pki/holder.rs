@@ -20,7 +20,7 @@ pub struct Names {
 
 impl Names {
     /// Returns the full DNS name of the Service `default/kubernetes`.
-    pub(super) fn of_service(&self) -> String {
+    pub(super) fn for_service(&self) -> String {
         format!("kubernetes.default.svc.{}", self.domain)
     }
 
@@ -93,7 +93,7 @@ impl Holder {
                 "kubernetes",
                 "kubernetes.default",
                 "kubernetes.default.svc",
-                &called.of_service(),
+                &called.for_service(),
             ]
             .map(str::to_owned)
             .into_iter()

@@ -55,7 +55,7 @@ impl Pki {
 
     /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by
     /// their form and age.
-    pub fn of_other_tools(&self) -> Vec<PathBuf> {
+    pub fn foreign_files(&self) -> Vec<PathBuf> {
         let birth = |name: &str| {
             let chain = certificates(&files::read(&self.path(name))?)?;
             let time = parse(&chain[0])?.validity().not_before;

@@ -10,7 +10,7 @@ use trireme_machines::cli::DEFAULT_PROFILE;
 
 pub fn gather(flags: &Flags) -> Facts {
     let before_sudo = match kubeconfig::paths().as_deref() {
-        Ok([of_user, _of_root]) => read(&Source::from_file(of_user), flags),
+        Ok([for_user, _of_root]) => read(&Source::from_file(for_user), flags),
         _ => None,
     };
     Facts {

@@ -43,7 +43,7 @@ impl Cluster {
         integrity::check_before_bootstrap(&pki, &self.profile.store())?;
         let file = config(&pki, Part::Server);
         let mut values = settings(args);
-        let data = server_data::of_flags(&self.profile.store(), &pki)?;
+        let data = server_data::from_flags(&self.profile.store(), &pki)?;
         values.insert("data".to_owned(), data.to_string_lossy().into());
         if !file.try_exists()? && !self.disabled.is_empty() {
             values.insert("disable".to_owned(), self.disabled.to_string().into());

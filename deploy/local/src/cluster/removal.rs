@@ -97,7 +97,7 @@ impl Cluster {
             profile.name
         );
         let address = |machine: &Machine| profile.address_of(machine).to_string();
-        let (overview, _) = Overview::of_control_plane(&self.access()?).await;
+        let (overview, _) = Overview::for_control_plane(&self.access()?).await;
         let is_here = |endpoint: &str| endpoint.starts_with(&format!("{}:", address(server)));
         let voters = overview.store.iter().filter(|member| !member.learner);
         let voters = Vec::from_iter(voters.map(|member| (is_here(&member.endpoint), member.healthy)));

@@ -46,7 +46,9 @@ async fn answer(mut stream: UnixStream) -> anyhow::Result<()> {
             let code = run(job, streams, &mut stream).await;
             return wire::reply(&mut stream, code, &[]).await;
         }
-        (ToHolder::Describe, _) => return wire::reply(&mut stream, Contents::of(Path::new("/")), &[]).await,
+        (ToHolder::Describe, _) => {
+            return wire::reply(&mut stream, Contents::read(Path::new("/")), &[]).await;
+        }
         (ToHolder::Dial(target), _) => {
             let dial = async {
                 anyhow::Ok(

@@ -27,7 +27,7 @@ pub async fn ship(client: &kube::Client, server: &Server, settings: &Settings) {
     while settings.policy.bucket().is_some() {
         let (own, settings) = (server.clone(), settings.clone());
         let shipping = Box::pin(async move {
-            let client = api::of_server(&Env::production(), &own)?;
+            let client = api::for_server(&Env::production(), &own)?;
             shipping::run(&client, &OwnServer(own), &settings).await
         });
         if let Err(error) = threads::apart(|| threads::with_threads("backups", 1), shipping).await {

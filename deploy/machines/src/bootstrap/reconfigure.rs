@@ -170,7 +170,7 @@ async fn check(
     }
     let server = server.map(|server| &server.after);
     let agent = agent.map(|agent| &agent.after);
-    doctor::require_to_start(&Subject::of_machine(&directories.pki, server, agent)).await
+    doctor::require_to_start(&Subject::for_machine(&directories.pki, server, agent)).await
 }
 
 /// Fails if the server's member still runs at its old address, so that a cloned machine can't take its place.

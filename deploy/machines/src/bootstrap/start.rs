@@ -111,7 +111,7 @@ async fn start_units(
     let mut started = Vec::new();
     for part in directories.parts() {
         let is_new_unit = systemd::install(directories, part)?;
-        let running = processes::of_part(pki, part);
+        let running = processes::for_part(pki, part);
         let is_current = running.as_ref().is_some_and(|process| process.is_this_program());
         if is_current && !is_new_unit && Local::new(pki, part).is_unchanged() {
             continue;
@@ -133,7 +133,7 @@ async fn start_units(
 async fn works(server: &Server) -> bool {
     let env = Env::production();
     if !server.store_only {
-        return async { api::ready(&api::of_server(&env, server)?).await }
+        return async { api::ready(&api::for_server(&env, server)?).await }
             .await
             .is_ok();
     }

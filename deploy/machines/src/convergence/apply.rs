@@ -124,7 +124,7 @@ impl Cluster {
         if file.has(Section::Servers) {
             self.check_encryption(&wanted, options.is_dry_run).await?;
         }
-        let before = Rollout::of(record, state, &nodes).await?;
+        let before = Rollout::from_record(record, state, &nodes).await?;
         let deviating = before
             .machines
             .iter()

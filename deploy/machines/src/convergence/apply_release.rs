@@ -44,7 +44,7 @@ async fn check_binary(binary: &Binary, wanted: &str) -> anyhow::Result<()> {
         let (path, _directory) = download::provide(&binary.from).await?;
         let found = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
         ensure!(found == binary.sha256, "here it has the digest {found}");
-        architecture::of(&path)
+        architecture::detect(&path)
     };
     match reading.await {
         Ok(Some(found)) if found != wanted => {

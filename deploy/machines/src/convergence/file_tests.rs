@@ -201,7 +201,7 @@ fn backups_are_not_given_up_without_a_question() {
 fn an_exported_file_has_the_whole_state() {
     let state = state(USUAL);
     assert_eq!(
-        state.nodes.of("w1")["node-labels"],
+        state.nodes.for_node("w1")["node-labels"],
         serde_json::json!(["a=b", "c=d"])
     );
     let text = yaml::to_string(&Exported::new(&state, Vec::new())).unwrap();

@@ -38,7 +38,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Returns the agent's memory of the desired state, if `init` or `join` has set it up.
 pub fn local(agent: &Agent) -> Option<Local> {
-    Local::of_process(agent.ca.parent()?, Part::Agent, &agent.file)
+    Local::for_process(agent.ca.parent()?, Part::Agent, &agent.file)
 }
 
 pub struct Follower<'a> {
@@ -260,7 +260,7 @@ impl<'a> Follower<'a> {
             env, agent, local, ..
         } = self;
         let revision = directive.settings.revision;
-        let values = directive.settings.of(&agent.name);
+        let values = directive.settings.for_node(&agent.name);
         let former = memory.applied.clone().unwrap_or_default();
         let mut taken = settings::to_take(&former.settings.values, &values, values.keys());
         let is_way_back = directive.stage == Stage::Undone(former.revision);
@@ -299,8 +299,8 @@ impl<'a> Follower<'a> {
             Ok(planned) => planned,
             Err(error) => return Ok(Response::Objection(explain(&error))),
         };
-        let changes = settings::changes(&self.running()?, &settings::of_text(Part::Agent, &new_text)?);
-        memory.displaced = settings::of_text(Part::Agent, &text)?;
+        let changes = settings::changes(&self.running()?, &settings::from_text(Part::Agent, &new_text)?);
+        memory.displaced = settings::from_text(Part::Agent, &text)?;
         memory.displaced.retain(|key, _| taken.contains_key(key));
         let edit = Edit {
             path: local.config(),

@@ -41,7 +41,7 @@ pub(super) struct Facts {
 /// Checks the file from which `init` or `up` is about to create a cluster.
 pub fn check_new_cluster(file: &ClusterFile, pki: &Path) -> anyhow::Result<()> {
     let state = State::first(Settings {
-        values: settings::of_server(&settings::server_with(&file.servers)?)?,
+        values: settings::for_server(&settings::server_with(&file.servers)?)?,
         ..Settings::default()
     });
     let mut findings = findings(&Wanted::new(file, &state, pki)?, None, &Facts::from_file(file))?;
@@ -66,7 +66,7 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
     let mut all = Findings::default();
     all.include(
         "servers",
-        check::of_server(before, Configured { server, read }, &facts.cluster),
+        check::for_server(before, Configured { server, read }, &facts.cluster),
     );
 
     let agents = |before: Option<Values>, after: Values| {
@@ -74,7 +74,7 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
         anyhow::Ok((before, settings::agent_from(&after, server)?))
     };
     let of_node = |(before, after): &(Option<_>, _), facts: &NodeFacts| {
-        check::of_node(
+        check::for_node(
             before.as_ref().map(|agent| (agent, former.as_ref())),
             (after, Some(server)),
             facts,
@@ -84,15 +84,20 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
         present.map(|state| state.nodes.all.clone()),
         wanted.nodes.all.clone(),
     )?;
-    let known = common.0.as_ref().map(check::of_all_nodes).unwrap_or_default();
-    all.include("nodes", check::of_all_nodes(&common.1).without(&known));
+    let known = common.0.as_ref().map(check::for_all_nodes).unwrap_or_default();
+    all.include("nodes", check::for_all_nodes(&common.1).without(&known));
     let of_all = of_node(&common, &NodeFacts::default());
     all.include("nodes", of_all.clone());
     for name in BTreeSet::from_iter(facts.nodes.keys().chain(wanted.nodes.machines.keys())) {
         let has_own = wanted.nodes.machines.contains_key(name)
             || present.is_some_and(|state| state.nodes.machines.contains_key(name));
         let own = has_own
-            .then(|| agents(present.map(|state| state.nodes.of(name)), wanted.nodes.of(name)))
+            .then(|| {
+                agents(
+                    present.map(|state| state.nodes.for_node(name)),
+                    wanted.nodes.for_node(name),
+                )
+            })
             .transpose()?;
         let found = of_node(
             own.as_ref().unwrap_or(&common),
@@ -111,7 +116,7 @@ pub(super) fn check_own_node(pki: &Path, wanted: &Wanted, present: &State) -> an
     }
     let text = files::read(&file)?;
     let name = agent_of(&text)?.name;
-    let (former, values) = (present.nodes.of(&name), wanted.nodes.of(&name));
+    let (former, values) = (present.nodes.for_node(&name), wanted.nodes.for_node(&name));
     let taken = settings::to_take(&former, &values, values.keys());
     let agent = agent_of(&settings::write_into(Part::Agent, &text, &taken)?)?;
     match check_agent(&agent) {

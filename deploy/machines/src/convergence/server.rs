@@ -44,7 +44,7 @@ struct Follower<'a> {
 /// Follows the desired state, and returns once the server must restart.
 pub async fn follow(env: &Env, server: &Server) -> Restart {
     let local =
-        Local::of_process(&server.keys.pki, Part::Server, &server.file).filter(|_| !server.store_only);
+        Local::for_process(&server.keys.pki, Part::Server, &server.file).filter(|_| !server.store_only);
     let (Some(local), Ok(running)) = (local, files::settings_of(server)) else {
         return std::future::pending().await;
     };
@@ -87,7 +87,7 @@ impl Follower<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        while async { api::ready(&api::of_server(self.env, self.server)?).await }
+        while async { api::ready(&api::for_server(self.env, self.server)?).await }
             .await
             .is_err()
         {
@@ -107,7 +107,7 @@ impl Follower<'_> {
             );
             self.local.accept(&mut memory, trial.tried)?;
         }
-        let connect = || Record::new(env, server, api::of_server(env, server)?);
+        let connect = || Record::new(env, server, api::for_server(env, server)?);
         let record = self.record.take().map_or_else(connect, Ok)?;
         let stored = record.read_or_create(server).await?;
         let state = &stored.state;
@@ -244,7 +244,7 @@ impl Plan {
         contents: &Contents,
     ) -> anyhow::Result<Self> {
         let text = trireme_host::files::read(&local.config())?;
-        let own = settings::of_text(Part::Server, &text)?;
+        let own = settings::from_text(Part::Server, &text)?;
         let is_enforced = former.enforced != wanted.enforced;
         let former = &former.settings;
         let wanted = &wanted.settings;
@@ -256,7 +256,7 @@ impl Plan {
         let new_text = settings::write_into(Part::Server, &text, &taken)?;
         let server = server_of(&new_text)?;
         server.api.check()?;
-        let changes = settings::changes(&running.values, &settings::of_server(&server)?);
+        let changes = settings::changes(&running.values, &settings::for_server(&server)?);
         let mut restarts = changes.iter().any(|change| taken.contains_key(&change.key));
         let mut edits = Vec::new();
         for (path, new) in &wanted.files {
@@ -299,7 +299,7 @@ pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Op
     let Some(Stored { state, .. }) = record.read().await? else {
         return Ok(None);
     };
-    let own = settings::of_server(server)?;
+    let own = settings::for_server(server)?;
     let wanted = &state.servers;
     let taken = settings::to_take(&own, &wanted.values, std::iter::empty());
     let server = server_of(&settings::write_into(

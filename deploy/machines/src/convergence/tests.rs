@@ -15,12 +15,12 @@ use trireme_config::saved::server_of;
 
 const BASE: &str = "# Ours\npki: /p\naddress: 10.0.0.1\n";
 
-fn of(more: &str) -> (Settings, Contents) {
+fn declared(more: &str) -> (Settings, Contents) {
     settings_of(&server_of(&format!("{BASE}{more}")).unwrap()).unwrap()
 }
 
 fn settings(more: &str) -> Settings {
-    of(more).0
+    declared(more).0
 }
 
 fn server(revision: u64, running: &Settings) -> Reporter {
@@ -135,7 +135,7 @@ fn a_trial_that_crashes_puts_configuration_and_files_back() {
     let file = directory.path().join("profiles");
     let line = format!("scheduler-config: {}\n", file.display());
     write(&file, "new").unwrap();
-    let (new, contents) = of(&format!("{line}api-faults: true"));
+    let (new, contents) = declared(&format!("{line}api-faults: true"));
     write(&file, "old").unwrap();
     write(local.config(), format!("{BASE}{line}")).unwrap();
     let former = applied(1, 0, settings(&line));

@@ -16,7 +16,7 @@ use trireme_host::steps::Waiting;
 
 /// Returns the titles of the machines that are down, which get the settings when they return.
 pub(super) async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<String> {
-    let (overview, _) = Overview::of_control_plane(access).await;
+    let (overview, _) = Overview::for_control_plane(access).await;
     // Some server has just answered. If none is well, the new settings may be what repairs them.
     let is_any_well = (rollout.machines.iter())
         .any(|machine| machine.part == Part::Server && overview.is_well(&machine.address).is_ok());
@@ -58,7 +58,7 @@ pub(super) async fn wait(
             let has_ended = progress
                 .is_none_or(|(progress, _)| progress.nodes == present.nodes && progress.stage.has_ended());
             let nodes = access.real_nodes().await?;
-            let mut rollout = Rollout::of(record, &present, &nodes).await?;
+            let mut rollout = Rollout::from_record(record, &present, &nodes).await?;
             for machine in &mut rollout.machines {
                 let enforced = match machine.part {
                     Part::Server => state.enforced,

@@ -37,14 +37,14 @@ impl Wanted {
                 server_settings(&file.servers, state, pki).context("servers")?;
         }
         if file.has(Section::Nodes) {
-            wanted.nodes.all = settings::of_nodes(&file.nodes, &Flags::new()).context("nodes")?;
+            wanted.nodes.all = settings::for_nodes(&file.nodes, &Flags::new()).context("nodes")?;
         }
         if file.has(Section::Machines) {
             wanted.nodes.machines.clear();
         }
         let common = settings::flags_of(&wanted.nodes.all);
         for machine in &file.machines {
-            let own = settings::of_nodes(&machine.flags, &common).with_context(|| machine.name.clone())?;
+            let own = settings::for_nodes(&machine.flags, &common).with_context(|| machine.name.clone())?;
             if !own.is_empty() {
                 wanted.nodes.machines.insert(machine.name.clone(), own);
             }
@@ -63,7 +63,7 @@ impl Wanted {
         add("nodes", changes(&before.all, &after.all));
         for name in BTreeSet::from_iter(before.machines.keys().chain(after.machines.keys())) {
             let listed = [before, after].map(|nodes| nodes.machines.get(name));
-            let mut own = changes(&before.of(name), &after.of(name));
+            let mut own = changes(&before.for_node(name), &after.for_node(name));
             own.retain(|change| {
                 listed
                     .iter()
@@ -126,6 +126,6 @@ fn server_settings(flags: &Flags, state: &State, pki: &Path) -> anyhow::Result<(
         bail!("there is no file {} on this machine", path.display());
     }
     let (mut servers, contents) = files::settings_of(&server)?;
-    servers.values = settings::of_servers(flags, &state.servers.values)?;
+    servers.values = settings::for_servers(flags, &state.servers.values)?;
     Ok((servers, contents))
 }

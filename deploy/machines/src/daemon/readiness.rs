@@ -26,11 +26,11 @@ const STOP_MARGIN: Duration = Duration::from_secs(15);
 const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Notifies systemd and cancels `ready` once the server's API server is ready.
-pub async fn of_server(server: Server, ready: CancellationToken) {
+pub async fn for_server(server: Server, ready: CancellationToken) {
     let env = Env::production();
     let mut warn_at = Instant::now() + WARNING_INTERVAL;
     // The probe uses credentials, because anonymous requests may be disabled.
-    while let Err(error) = async { api::ready(&api::of_server(&env, &server)?).await }.await {
+    while let Err(error) = async { api::ready(&api::for_server(&env, &server)?).await }.await {
         if Instant::now() >= warn_at {
             warn_at += WARNING_INTERVAL;
             tracing::warn!(
@@ -46,7 +46,7 @@ pub async fn of_server(server: Server, ready: CancellationToken) {
 }
 
 /// Notifies systemd once the agent that started at `since` has reported its node as ready.
-pub async fn of_agent(agent: Agent, since: Timestamp) {
+pub async fn for_agent(agent: Agent, since: Timestamp) {
     let env = Env::production();
     while node_reports(&env, &agent, since, None).await.is_err() {
         sleep(POLL_INTERVAL).await;

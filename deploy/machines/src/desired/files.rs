@@ -40,7 +40,7 @@ pub fn settings_of(server: &Server) -> anyhow::Result<(Settings, Contents)> {
             contents.0.insert(digest(&content), content);
         }
     }
-    let values = settings::of_server(server)?;
+    let values = settings::for_server(server)?;
     Ok((Settings { values, files }, contents))
 }
 

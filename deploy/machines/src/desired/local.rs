@@ -113,7 +113,7 @@ impl Local {
 
     /// Returns `None` for a process that doesn't run from its configuration file in `pki`.
     /// Whoever starts it decides on its settings.
-    pub fn of_process(pki: &Path, part: Part, file: &ConfigFile) -> Option<Self> {
+    pub fn for_process(pki: &Path, part: Part, file: &ConfigFile) -> Option<Self> {
         (file.config.as_deref() == Some(&config(pki, part))).then(|| Self::new(pki, part))
     }
 

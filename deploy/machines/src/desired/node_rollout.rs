@@ -117,7 +117,7 @@ impl NodeRollout {
         let mut keys = BTreeSet::from_iter(self.servers.differences(&state.servers));
         if state.nodes != self.nodes {
             let names = self.nodes.machines.keys().chain(state.nodes.machines.keys());
-            let own = names.flat_map(|name| changes(&self.nodes.of(name), &state.nodes.of(name)));
+            let own = names.flat_map(|name| changes(&self.nodes.for_node(name), &state.nodes.for_node(name)));
             keys.extend(
                 own.chain(changes(&self.nodes.all, &state.nodes.all))
                     .map(|change| change.key),
@@ -209,8 +209,8 @@ impl NodeRollout {
         let revision = self.nodes.revision;
         let change = |node: &Participant| {
             to_take(
-                &self.proven.of(&node.name),
-                &self.nodes.of(&node.name),
+                &self.proven.for_node(&node.name),
+                &self.nodes.for_node(&node.name),
                 std::iter::empty(),
             )
         };

@@ -42,7 +42,7 @@ pub(crate) struct PendingUpgrade {
 }
 
 impl PendingUpgrade {
-    async fn of(record: &Record, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
+    async fn from_record(record: &Record, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
         let Some(order) = Order::read(&record.store).await? else {
             return Ok(None);
         };
@@ -111,7 +111,7 @@ pub(crate) fn open(access: &Access) -> anyhow::Result<Option<(Server, Record)>> 
 
 impl Rollout {
     /// Returns `None` away from a server, and for a cluster without a desired state.
-    pub async fn of_cluster(access: &Access, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
+    pub async fn for_cluster(access: &Access, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
         let Some((_, record)) = open(access)? else {
             return Ok(None);
         };
@@ -125,12 +125,12 @@ impl Rollout {
             .filter_map(|node| Some((node.name_any(), report_of(node)?.upgrade?)));
         Ok(Some(Self {
             failed_upgrade: failed_upgrade(of_servers.chain(of_nodes).collect()),
-            pending_upgrade: PendingUpgrade::of(&record, nodes).await?,
-            ..Self::of(&record, &stored.state, nodes).await?
+            pending_upgrade: PendingUpgrade::from_record(&record, nodes).await?,
+            ..Self::from_record(&record, &stored.state, nodes).await?
         }))
     }
 
-    pub(crate) async fn of(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
+    pub(crate) async fn from_record(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
         let servers = record
             .servers()
             .await

@@ -48,17 +48,17 @@ pub fn is_shared(key: &str) -> bool {
 }
 
 /// Returns the shared values of a server that aren't defaults.
-pub fn of_server(server: &Server) -> anyhow::Result<Values> {
+pub fn for_server(server: &Server) -> anyhow::Result<Values> {
     let mut values: Values = serde_json::from_value(serde_json::to_value(server)?)?;
     let defaults = serde_json::to_value(server_with(&Flags::new())?)?;
     values.retain(|key, value| is_shared(key) && defaults[key] != *value);
     Ok(values)
 }
 
-/// Returns the values of a configuration file in the form in which [`of_server`] and [`of_nodes`] give them.
-pub fn of_text(part: Part, text: &str) -> anyhow::Result<Values> {
+/// Returns the values of a configuration file in the form in which [`for_server`] and [`for_nodes`] give them.
+pub fn from_text(part: Part, text: &str) -> anyhow::Result<Values> {
     match part {
-        Part::Server => of_server(&server_of(text)?),
+        Part::Server => for_server(&server_of(text)?),
         Part::Agent => Ok(settings(part, text)?.into_iter().collect()),
     }
 }
@@ -75,8 +75,8 @@ pub fn server_with(flags: &Flags) -> anyhow::Result<Server> {
 ///
 /// # Errors
 /// Fails if the flags contradict each other, or would change what is fixed.
-pub fn of_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
-    let mut values = of_server(&server_with(flags)?)?;
+pub fn for_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
+    let mut values = for_server(&server_with(flags)?)?;
     // JSON has no infinity and no NaN.
     if let Some((key, _)) = values.iter().find(|(_, value)| value.is_null()) {
         bail!("{key}: expected a finite number");
@@ -130,7 +130,7 @@ pub fn flags_of(values: &Values) -> Flags {
 
 /// Returns the values of the keys in `flags` that a running node can get.
 /// `inherited` has flags that they may need.
-pub fn of_nodes(flags: &Flags, inherited: &Flags) -> anyhow::Result<Values> {
+pub fn for_nodes(flags: &Flags, inherited: &Flags) -> anyhow::Result<Values> {
     let mut all = inherited.clone();
     all.extend(flags.clone());
     all.retain(|key, _| is_shared(key));
@@ -191,7 +191,7 @@ pub fn to_take<'a>(
 /// Writes `values` into the text of a configuration file. Comments and other keys stay.
 pub fn write_into(part: Part, text: &str, values: &Values) -> anyhow::Result<String> {
     let role = role(part);
-    let present = of_text(part, text)?;
+    let present = from_text(part, text)?;
     yaml_edit::edit(text, &|key| is_switch(&role, key), |file| {
         for (key, value) in values {
             if present.get(key).unwrap_or(&Value::Null) == value {

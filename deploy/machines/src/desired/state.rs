@@ -55,7 +55,7 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    pub fn of(&self, node: &str) -> Values {
+    pub fn for_node(&self, node: &str) -> Values {
         fn texts(value: &Value) -> Vec<&str> {
             entries(value).iter().filter_map(Value::as_str).collect()
         }

@@ -29,7 +29,7 @@ const CLUSTER: Check = Check("cluster");
 /// The other machines that this one must be able to reach are added to `subject`.
 pub async fn examine(source: &Source, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::from_source(source)?;
-    let mut overview = Overview::of(&access, &[]).await;
+    let mut overview = Overview::read(&access, &[]).await;
     let own = subject.address.map(|address| address.to_string());
     let is_other = |address: &str| Some(address) != own.as_deref();
     let servers = overview.servers.iter().map(|server| server.name.clone());

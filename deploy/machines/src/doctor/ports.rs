@@ -73,7 +73,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
             if !listeners.iter().any(|(_, owner, _)| *owner == part) {
                 continue;
             }
-            let runs = processes::of_part(pki, part).is_some();
+            let runs = processes::for_part(pki, part).is_some();
             findings.push(service(part, runs));
             listeners.retain(|(_, owner, _)| !(runs && *owner == part));
         }

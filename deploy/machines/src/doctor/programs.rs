@@ -24,7 +24,7 @@ const GET_KUBECTL: &str =
 pub async fn examine(subject: &Subject) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(node) = &subject.node {
-        findings.push(of_node(node));
+        findings.push(for_node(node));
         if !PROTOCOLS.iter().any(|file| Path::new(file).exists()) {
             let problem = "/etc/protocols is missing, so nft can't look up the names of protocols";
             findings.push(PROGRAMS.warning(problem, distribution().installation(&["netbase"])));
@@ -53,11 +53,11 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
     findings
 }
 
-pub fn of_node(node: &Node) -> Finding {
+pub fn for_node(node: &Node) -> Finding {
     judge(&missing(&node.runtime.needs()))
 }
 
-pub fn of_local_clusters() -> Finding {
+pub fn for_local_clusters() -> Finding {
     judge(&missing(&[
         Need::Always,
         Need::OwnRuntime,
@@ -95,7 +95,7 @@ pub fn kubectl() -> Finding {
     // Google's kubectl asks the current context's server for its version even with `--client`, and waits for
     // seconds if that cluster is stopped. A context that doesn't exist has no server.
     let args = ["version", "--client", "--context=trireme:none"];
-    of_kubectl(version("kubectl", &args))
+    for_kubectl(version("kubectl", &args))
 }
 
 /// Runs a program and returns its standard output, or `None` if it is missing or fails.
@@ -135,7 +135,7 @@ fn containerd(version: Option<Version>) -> Finding {
     }
 }
 
-fn of_kubectl(version: Option<Version>) -> Finding {
+fn for_kubectl(version: Option<Version>) -> Finding {
     let check = Check("kubectl");
     match version {
         None => check.unknown("kubectl doesn't tell its version"),
@@ -150,7 +150,7 @@ fn of_kubectl(version: Option<Version>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict;
-    use super::{Need, Version, containerd, judge, of_kubectl};
+    use super::{Need, Version, containerd, for_kubectl, judge};
     use nodeagent_server::programs::PROGRAMS;
 
     #[test]
@@ -160,9 +160,9 @@ mod tests {
         let new = "Client Version: v1.32.4-dispatcher\nKustomize Version: v5.5.0";
         let debian = "containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3";
         for (finding, verdict) in [
-            (of_kubectl(Version::find(old)), Verdict::Warning),
-            (of_kubectl(Version::find(new)), Verdict::Ok),
-            (of_kubectl(Version::find("no such flag.")), Verdict::Unknown),
+            (for_kubectl(Version::find(old)), Verdict::Warning),
+            (for_kubectl(Version::find(new)), Verdict::Ok),
+            (for_kubectl(Version::find("no such flag.")), Verdict::Unknown),
             (containerd(Version::find(debian)), Verdict::Ok),
             (
                 containerd(Version::find(

@@ -36,7 +36,7 @@ pub struct Node {
 
 impl Subject {
     /// Describes a machine that is already set up with this server and agent configuration.
-    pub fn of_machine(pki: &Path, server: Option<&Server>, agent: Option<&Agent>) -> Self {
+    pub fn for_machine(pki: &Path, server: Option<&Server>, agent: Option<&Agent>) -> Self {
         let mut subject = Self::planned(server, agent);
         subject.pki = Some(pki.to_owned());
         subject.follows_address = subject.address.is_some_and(|own| address::is_detected(pki, own));

@@ -50,5 +50,8 @@ fn with_argument(path: &Path) -> Vec<Identity> {
         let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
     };
-    process::pids().filter(is_ours).filter_map(Identity::of).collect()
+    process::pids()
+        .filter(is_ours)
+        .filter_map(Identity::from_pid)
+        .collect()
 }

@@ -99,13 +99,14 @@ fn clients(known: &[KnownMember]) -> Vec<String> {
 /// Returns the id of this server's member if it is the next to leave during a migration to
 /// dedicated store machines.
 fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
-    let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
+    let (dedicated, for_servers): (Vec<&Member>, Vec<&Member>) = members
         .iter()
         .partition(|member| KnownMember::from(*member).is_dedicated());
     let voters = dedicated.iter().filter(|member| !member.is_learner).count();
-    let last = of_servers.iter().max_by(|a, b| a.name.cmp(&b.name))?;
+    let last = for_servers.iter().max_by(|a, b| a.name.cmp(&b.name))?;
     let is_own = last.peer_ur_ls.contains(&server.peer_url());
-    (voters > 0 && voters >= of_servers.len() && is_own && server.external.urls.is_empty()).then_some(last.id)
+    (voters > 0 && voters >= for_servers.len() && is_own && server.external.urls.is_empty())
+        .then_some(last.id)
 }
 
 async fn check_members(store: &Members) -> anyhow::Result<()> {

@@ -65,7 +65,7 @@ fn only_a_failure_of_the_cluster_or_of_the_diagnosis_makes_it_unhealthy() {
     let one = |scope, severity| report(json!([{"scope": scope, "severity": severity, "cause": "It broke."}]));
     let none = || report(json!([]));
     let silent = || Err(Error::Unavailable("no response".to_owned()));
-    for (of_cluster, everything, is_healthy, wanted) in [
+    for (for_cluster, everything, is_healthy, wanted) in [
         (none(), none(), true, "problems: none"),
         (none(), one("workload", "failing"), true, "FAILING It broke."),
         (one("cluster", "warning"), none(), true, "warning It broke."),
@@ -81,7 +81,7 @@ fn only_a_failure_of_the_cluster_or_of_the_diagnosis_makes_it_unhealthy() {
     ] {
         let mut overview = cluster(&[true], &[true]);
         overview.add_reports(Reports {
-            cluster: of_cluster,
+            cluster: for_cluster,
             everything: Some(everything),
         });
         overview.add_own_problems();

@@ -15,7 +15,7 @@ const DRAFT: &str = ".trireme.new";
 pub fn find(place: Place, directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = match place {
         Place::Keys => having_name(directory, |name| pki::file_names().any(|known| known == name))?,
-        Place::Server => of_store(directory)?,
+        Place::Server => for_store(directory)?,
         Place::Agent => {
             let mut state = having_name(directory, |name| nodeagent_server::DATA_ENTRIES.contains(&name))?;
             state.retain(|path| path.is_file());
@@ -38,7 +38,7 @@ pub fn is_deleted_volume(path: &Path) -> bool {
 }
 
 /// Lists the store's entries in a server's data directory.
-pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub fn for_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     having_name(directory, |name| kvstore_server::is_store_entry(name.as_ref()))
 }
 

@@ -66,7 +66,7 @@ impl Exchange {
         lock.try_lock()
             .context("another `trireme backup restore` is running on this machine")?;
         files::chosen_directory(&directories.server_data)?;
-        for path in names::of_store(&directories.server_data)? {
+        for path in names::for_store(&directories.server_data)? {
             ensure!(
                 !disk::is_mount_point(&path)?,
                 "{} is a mount point, so it can't be set aside; unmount it first",
@@ -200,7 +200,7 @@ impl Exchange {
 
     fn former_store(&self) -> anyhow::Result<Vec<PathBuf>> {
         let data = &self.directories.server_data;
-        let mut former = names::of_store(data)?;
+        let mut former = names::for_store(data)?;
         former.extend(names::matching(data, r"trireme-keys\.json")?);
         Ok(former)
     }

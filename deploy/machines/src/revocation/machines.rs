@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let name = &options.name;
     let (server, store) = open(&options.pki)?;
-    let client = api::of_server(&Env::production(), &server)?;
+    let client = api::for_server(&Env::production(), &server)?;
     let nodes = kube::Api::<Node>::all(client.clone());
     let get = async || api::bounded(nodes.get_opt(name)).await;
     let node = if options.force {

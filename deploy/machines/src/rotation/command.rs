@@ -270,7 +270,7 @@ impl Rotation {
             .get(address)
             .filter(|done| done.id == record.id && done.step == record.step);
         if let Some(done) = done {
-            let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
+            let (overview, _) = Overview::for_control_plane(&access(&self.pki)?).await;
             let is_listed = overview
                 .servers
                 .iter()

@@ -67,7 +67,7 @@ impl Nodes<'_> {
             Self::AsNode(env, agent) => {
                 as_node(env, agent)?.context("the cluster hasn't admitted this node")?
             }
-            Self::AsServer(env, server) => api::of_server(env, server)?,
+            Self::AsServer(env, server) => api::for_server(env, server)?,
         };
         Ok(Api::namespaced(client, SYSTEM))
     }

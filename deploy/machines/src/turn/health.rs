@@ -22,7 +22,7 @@ pub async fn can_restart(env: &Env, server: &Server) -> anyhow::Result<()> {
 /// Checks that this server works.
 pub async fn is_ready(env: &Env, server: &Server) -> anyhow::Result<()> {
     if !server.store_only {
-        api::ready(&api::of_server(env, server)?).await?;
+        api::ready(&api::for_server(env, server)?).await?;
     }
     // Check the local member too, because the API server can be ready using only the other members.
     if server.external.urls.is_empty() {
@@ -37,7 +37,7 @@ pub async fn control_plane(env: &Env, server: &Server) -> anyhow::Result<Overvie
         return store(env, server).await;
     }
     let access = Access::by_kubeconfig(&admin_conf(&server.keys.pki))?;
-    Ok(Overview::of_control_plane(&access).await.0)
+    Ok(Overview::for_control_plane(&access).await.0)
 }
 
 async fn store(env: &Env, server: &Server) -> anyhow::Result<Overview> {

@@ -198,7 +198,7 @@ async fn a_second_command_on_a_machine_waits_until_the_first_has_died() {
     let cluster = Cluster::new();
     let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
     let mut first = cluster.turn("a", UPGRADE);
-    first.process = Identity::of(child.id().cast_signed());
+    first.process = Identity::from_pid(child.id().cast_signed());
     acquire(&mut first).await.unwrap();
     cluster.turn("a", UPGRADE).release().await.unwrap();
     let has_waited = cluster.acquire("a", UPGRADE).await.is_err();

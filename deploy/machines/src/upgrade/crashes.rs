@@ -55,7 +55,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_process_that_ends_or_is_absent_counts() {
-        let own = Identity::of(std::process::id() as i32);
+        let own = Identity::from_pid(std::process::id() as i32);
         assert!(timeout(RESTART_TIMEOUT * 20, noticed(|| own)).await.is_err());
         assert!(
             noticed(|| None)
@@ -68,7 +68,7 @@ mod tests {
             .arg("60")
             .spawn()
             .expect("started");
-        let gone = Identity::of(child.id() as i32);
+        let gone = Identity::from_pid(child.id() as i32);
         child.kill().expect("it runs");
         child.wait().expect("collected");
         assert!(noticed(|| gone).await.to_string().contains("2 times"));

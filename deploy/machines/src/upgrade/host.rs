@@ -35,7 +35,7 @@ impl Hosted for Local<'_> {
 
     fn can_spare<'a>(&'a self, address: &'a str) -> Work<'a> {
         Box::pin(async move {
-            let (overview, _) = Overview::of_control_plane(self.access).await;
+            let (overview, _) = Overview::for_control_plane(self.access).await;
             anyhow::Ok(overview.can_spare(address)?)
         })
     }

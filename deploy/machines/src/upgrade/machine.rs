@@ -213,7 +213,7 @@ impl Machine {
         if let Config::Server(server) = &self.services[0].config {
             health::can_spare(&self.env, server, &server.address.to_string()).await?;
             if !server.store_only {
-                offer_to_nodes(&api::of_server(&self.env, server)?).await?;
+                offer_to_nodes(&api::for_server(&self.env, server)?).await?;
             }
         }
         Ok(())

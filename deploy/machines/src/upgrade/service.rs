@@ -73,7 +73,7 @@ impl Service {
             (None, Some(command)) => (Supervisor::Foreground(command.clone()), command.program()),
             (None, None) => (Supervisor::Unknown, None),
         };
-        let program = program.or_else(|| processes::of_part(pki, part)?.program());
+        let program = program.or_else(|| processes::for_part(pki, part)?.program());
         Ok(Some(Self {
             part,
             config,
@@ -85,7 +85,7 @@ impl Service {
     }
 
     pub fn running(&self) -> Option<Running> {
-        processes::of_part(&self.pki, self.part)
+        processes::for_part(&self.pki, self.part)
     }
 
     /// Whether something is expected to start the new binary: true if this service is running or has a known

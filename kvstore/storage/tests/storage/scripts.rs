@@ -46,7 +46,7 @@ impl Stage {
 
     /// Runs a command and returns its output.
     fn run(&self, line: &str) -> String {
-        let words = Words::of(line);
+        let words = Words::parse(line);
         let answer = match words.verb() {
             "txn" => self.txn(line.trim_start_matches("txn").trim()),
             "get" => {
@@ -232,7 +232,7 @@ impl Stage {
             let part = part.unwrap_or_default();
             let ops = part.split(';').map(str::trim).filter(|op| !op.is_empty());
             ops.map(|op| {
-                let words = Words::of(op);
+                let words = Words::parse(op);
                 let request = match words.verb() {
                     "put" => Request::RequestPut(words.put()),
                     "get" => Request::RequestRange(words.range()),
@@ -302,7 +302,7 @@ fn compare(line: &str) -> Compare {
 struct Words(Vec<String>);
 
 impl Words {
-    fn of(line: &str) -> Self {
+    fn parse(line: &str) -> Self {
         Self(line.split_whitespace().map(str::to_owned).collect())
     }
 

@@ -23,7 +23,7 @@ fn visit(env: &Env, node: &Node, mut in_format: bool, issues: &mut Vec<Issue>) {
         Kind::Bind(bind) if bind.is_written && !env.bindings => issues.push(undeclared(node, "cel")),
         Kind::Call(call) => {
             in_format |= call.function == "format";
-            issues.extend(of_call(env, node, call));
+            issues.extend(for_call(env, node, call));
         }
         Kind::List(items) if !in_format => {
             issues.extend(mixed(items.iter().map(|item| (&item.value, item.optional))));
@@ -67,7 +67,7 @@ fn text(node: &Node) -> Option<&str> {
     }
 }
 
-fn of_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
+fn for_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
     let message = match call.function.as_str() {
         "jsonpatch.escapeKey" if !env.mutations => return Some(undeclared(node, "jsonpatch")),
         "sign" if call.target.is_some() => {

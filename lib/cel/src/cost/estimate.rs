@@ -102,7 +102,7 @@ impl Place<'_> {
 }
 
 impl Parts {
-    fn of_list(items: CostEstimate) -> Self {
+    fn for_list(items: CostEstimate) -> Self {
         Self {
             is_list: true,
             keys: ONE,
@@ -210,7 +210,7 @@ impl<'e> Estimator<'e> {
                 NodeEstimate {
                     cost: total(&items).add(CostEstimate::fixed(LIST)),
                     size: Some(CostEstimate::fixed(items.len() as u64)),
-                    parts: Some(Parts::of_list(either_sizes(&items))),
+                    parts: Some(Parts::for_list(either_sizes(&items))),
                     place: Place::Computed,
                 }
             }
@@ -300,7 +300,7 @@ impl<'e> Estimator<'e> {
                 .add(range.size().times(round)),
             size: Some(if made { range.size() } else { ONE }),
             // The loop starts with an empty list, whose items count as empty.
-            parts: items.map(|items| Parts::of_list(items.either(fixed(0)))),
+            parts: items.map(|items| Parts::for_list(items.either(fixed(0)))),
             place: Place::Computed,
         }
     }
@@ -318,7 +318,7 @@ impl<'e> Estimator<'e> {
         let mut cost = CostEstimate::new(u64::MAX, 0);
         let mut size: Option<CostEstimate> = None;
         for overload in &call.overloads {
-            let (own, result) = calls::of_overload(call, overload, &args);
+            let (own, result) = calls::for_overload(call, overload, &args);
             cost = cost.either(own);
             size = result
                 .map(|result| size.map_or(result, |size| size.either(result)))

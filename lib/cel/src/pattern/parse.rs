@@ -88,11 +88,11 @@ pub(super) fn parse(text: &str) -> Parsed<Machine> {
             .as_ref()
             .is_some_and(|last| last.depth >= MAX_DEPTH)
         {
-            return Err(Fault::TooDeep.of(text));
+            return Err(Fault::TooDeep.in_part(text));
         }
     }
     if !parser.outer.is_empty() {
-        return Err(Fault::MissingParenthesis.of(text));
+        return Err(Fault::MissingParenthesis.in_part(text));
     }
     Ok(Machine {
         code: parser.group.finish().instructions,
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
     fn grow(&mut self, size: usize) -> Parsed<()> {
         self.size += size;
         if self.size > MAX_SIZE {
-            return Err(Fault::TooLarge.of(self.whole));
+            return Err(Fault::TooLarge.in_part(self.whole));
         }
         Ok(())
     }
@@ -227,7 +227,7 @@ impl<'a> Parser<'a> {
             Some('(') => self.open(start),
             Some(')') => {
                 let outer = self.outer.pop();
-                let outer = outer.ok_or_else(|| Fault::UnexpectedParenthesis.of(self.whole))?;
+                let outer = outer.ok_or_else(|| Fault::UnexpectedParenthesis.in_part(self.whole))?;
                 let inner = std::mem::replace(&mut self.group, outer);
                 self.group.push(inner.finish());
                 Ok(())
@@ -265,7 +265,10 @@ impl<'a> Parser<'a> {
         let mut flags = self.group.flags;
         let mut captures = true;
         if self.eat("?P<") || self.eat("?<") {
-            let (name, rest) = self.rest.split_once('>').ok_or_else(|| Fault::Name.of(start))?;
+            let (name, rest) = self
+                .rest
+                .split_once('>')
+                .ok_or_else(|| Fault::Name.in_part(start))?;
             if name.is_empty() || !name.chars().all(|c| c == '_' || c.is_ascii_alphanumeric()) {
                 return Err(Fault::Name.between(start, rest));
             }
@@ -304,7 +307,7 @@ impl<'a> Parser<'a> {
     /// Reads the character after a backslash. `start` is the text from the backslash on.
     fn escape(&mut self, start: &str) -> Parsed<u32> {
         let is_octal = |c: char| c.is_digit(8);
-        let code = match self.next().ok_or_else(|| Fault::TrailingBackslash.of(""))? {
+        let code = match self.next().ok_or_else(|| Fault::TrailingBackslash.in_part(""))? {
             c if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c.into()),
             // A single digit other than 0 would be a backreference.
             c if c == '0' || (is_octal(c) && self.rest.starts_with(is_octal)) => {
@@ -351,7 +354,7 @@ impl<'a> Parser<'a> {
         let mut negated = lower != letter;
         let class = if lower == "p" {
             let (name, rest) = match rest.strip_prefix('{') {
-                Some(rest) => rest.split_once('}').ok_or_else(|| Fault::Range.of(start))?,
+                Some(rest) => rest.split_once('}').ok_or_else(|| Fault::Range.in_part(start))?,
                 None => rest.split_at(rest.chars().next().map_or(0, char::len_utf8)),
             };
             self.rest = rest;
@@ -424,7 +427,7 @@ impl<'a> Parser<'a> {
     fn range_end(&mut self, whole: &str) -> Parsed<u32> {
         let start = self.rest;
         match self.next() {
-            None => Err(Fault::MissingBracket.of(whole)),
+            None => Err(Fault::MissingBracket.in_part(whole)),
             Some('\\') => self.escape(start),
             Some(c) => Ok(c.into()),
         }

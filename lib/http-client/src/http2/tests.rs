@@ -83,7 +83,7 @@ async fn ask(alpn: &[&str], path: &str, host: &str) -> Result<Response, HttpErro
         std::future::ready(Ok(Box::new(client) as BoxedIo)).boxed()
     };
     let headers = headers(&[("Host".to_owned(), host.to_owned())], "test")?;
-    probe(&dial, &mut Url::of_action(true, "pod", 443, path), headers).await
+    probe(&dial, &mut Url::from_action(true, "pod", 443, path), headers).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +125,7 @@ async fn no_task_outlives_a_probe() {
 async fn a_server_that_stops_reading_cannot_keep_the_connection() {
     // The pipe has room for the preface, but not for the request.
     let (client, _server) = duplex(32);
-    let url = Url::of_action(true, "pod", 443, "/");
+    let url = Url::from_action(true, "pod", 443, "/");
     let request = crate::request(http::Method::GET, &url, http::HeaderMap::new()).unwrap();
     assert!(
         timeout(SECOND, super::send(Box::new(client), request))

@@ -70,7 +70,7 @@ impl Map {
         match self.0.as_deref() {
             Some(Node::Lazy(source, _)) => source.size(),
             Some(Node::Built(_, size)) => size.get().copied().unwrap_or_else(|| {
-                let measured = Size::of_members(self);
+                let measured = Size::for_members(self);
                 if measured.values < MIN_VALUES_OF_KEPT_SIZE {
                     measured
                 } else {

@@ -49,7 +49,7 @@ impl Value {
 
 impl Size {
     #[inline]
-    pub(super) fn of_members(map: &Map) -> Self {
+    pub(super) fn for_members(map: &Map) -> Self {
         let mut size = Self {
             objects: 1,
             ..Self::default()

@@ -34,7 +34,7 @@ impl Limit {
         if self.recent.len() >= GENERATION {
             self.older = std::mem::take(&mut self.recent);
         }
-        let key = Digest::of([&object.kind, &object.namespace, &object.name, &object.uid]);
+        let key = Digest::new([&object.kind, &object.namespace, &object.name, &object.uid]);
         let known = self.older.remove(&key).unwrap_or(now);
         let full_at = self.recent.entry(key).or_insert(known);
         let later = (*full_at).max(now) + REFILL_INTERVAL;

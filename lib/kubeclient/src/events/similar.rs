@@ -48,7 +48,7 @@ impl Similar {
         let (Some(uid), None) = (&object.uid, &object.field_path) else {
             return Some(occurrence);
         };
-        let topic = Digest::of((uid, &occurrence.reason));
+        let topic = Digest::new((uid, &occurrence.reason));
         if self.is_separate(topic, &occurrence.message, now) {
             return Some(occurrence);
         }
@@ -87,7 +87,7 @@ impl Similar {
         if now - std::mem::replace(&mut messages.last, now) > AGGREGATION_WINDOW {
             messages.hashes.clear();
         }
-        let hash = Digest::of(message);
+        let hash = Digest::new(message);
         if messages.hashes.len() < SEPARATE && !messages.hashes.contains(&hash) {
             messages.hashes.push(hash);
         }

@@ -21,7 +21,7 @@ pub(super) enum Scopes {
 }
 
 impl Scopes {
-    pub(super) fn of_pod(pod: &Pod) -> Self {
+    pub(super) fn for_pod(pod: &Pod) -> Self {
         let spec = pod.spec.as_ref();
         let recorded = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
         let class = recorded.filter(|class| !class.is_empty());
@@ -35,7 +35,7 @@ impl Scopes {
         }
     }
 
-    pub(super) fn of_claim(claim: &PersistentVolumeClaim) -> Self {
+    pub(super) fn for_claim(claim: &PersistentVolumeClaim) -> Self {
         let spec = claim.spec.as_ref();
         let status = claim.status.as_ref();
         let change = status.and_then(|status| status.modify_volume_status.as_ref());

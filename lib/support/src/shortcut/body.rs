@@ -41,7 +41,7 @@ enum Source {
 }
 
 impl Body {
-    pub(super) fn of_request<B>(body: B) -> Self
+    pub(super) fn from_request<B>(body: B) -> Self
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
@@ -50,7 +50,7 @@ impl Body {
         )))
     }
 
-    pub(super) fn of_response(pieces: UnboundedReceiver<Piece>) -> Self {
+    pub(super) fn from_response(pieces: UnboundedReceiver<Piece>) -> Self {
         Self(Source::Response(pieces))
     }
 }

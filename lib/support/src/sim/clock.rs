@@ -35,7 +35,7 @@ pub struct SimClock {
 
 impl SimClock {
     /// Creates the clock of a machine with this skew.
-    pub fn of(skew: &Skew) -> Self {
+    pub fn new(skew: &Skew) -> Self {
         Self { skew: skew.clone() }
     }
 }

@@ -155,7 +155,7 @@ impl Drop for TraceExporter {
 mod tests {
     use super::{TraceError, TraceExport};
 
-    fn of(variables: &[(&str, &str)]) -> Result<Option<TraceExport>, TraceError> {
+    fn export_from(variables: &[(&str, &str)]) -> Result<Option<TraceExport>, TraceError> {
         TraceExport::from_variables("service", |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
@@ -165,19 +165,22 @@ mod tests {
     #[test]
     fn traces_are_exported_only_when_the_environment_names_a_collector() {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector");
-        let found = of(&[endpoint]).expect("valid").expect("a collector");
+        let found = export_from(&[endpoint]).expect("valid").expect("a collector");
         assert_eq!(
             found.address().expect("an address"),
             ("collector:4317".to_owned(), false)
         );
-        assert_eq!(of(&[]).expect("valid"), None);
-        assert_eq!(of(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "")]).expect("valid"), None);
+        assert_eq!(export_from(&[]).expect("valid"), None);
         assert_eq!(
-            of(&[endpoint, ("OTEL_SDK_DISABLED", "true")]).expect("valid"),
+            export_from(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "")]).expect("valid"),
             None
         );
         assert_eq!(
-            of(&[endpoint, ("OTEL_TRACES_EXPORTER", "none")]).expect("valid"),
+            export_from(&[endpoint, ("OTEL_SDK_DISABLED", "true")]).expect("valid"),
+            None
+        );
+        assert_eq!(
+            export_from(&[endpoint, ("OTEL_TRACES_EXPORTER", "none")]).expect("valid"),
             None
         );
     }
@@ -185,10 +188,10 @@ mod tests {
     #[test]
     fn addresses_and_protocols_that_cannot_work_are_rejected() {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317");
-        let found = of(&[endpoint]).expect("valid").expect("a collector");
+        let found = export_from(&[endpoint]).expect("valid").expect("a collector");
         assert!(matches!(found.address(), Err(TraceError::Address(_))));
         let rejected =
-            of(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
+            export_from(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
         assert!(rejected.to_string().contains("http/protobuf"), "{rejected}");
     }
 }

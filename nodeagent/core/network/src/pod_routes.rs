@@ -173,7 +173,7 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
     };
     let requests = nodes
         .iter()
-        .filter_map(|node| Some((node.metadata.name.as_deref()?, OverlayPeers::of(node)?)));
+        .filter_map(|node| Some((node.metadata.name.as_deref()?, OverlayPeers::from_node(node)?)));
     let requests: BTreeMap<&str, OverlayPeers> = requests.collect();
     let own = owners.granted.iter().find(|claim| claim.is_here);
     plan.overlay_peers = own

@@ -235,7 +235,7 @@ impl PodModel {
         self.containers.iter().find(|c| c.spec.name == name)
     }
 
-    pub fn of_kind(&self, kind: ContainerKind) -> impl Iterator<Item = &PodContainer> {
+    pub fn by_kind(&self, kind: ContainerKind) -> impl Iterator<Item = &PodContainer> {
         self.containers.iter().filter(move |c| c.kind == kind)
     }
 

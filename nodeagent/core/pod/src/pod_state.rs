@@ -446,11 +446,11 @@ impl PodState {
             };
             code.filter(|code| !container.restarts_after(*code, model.restart_policy))
         };
-        let mut init = model.of_kind(ContainerKind::Init);
+        let mut init = model.by_kind(ContainerKind::Init);
         if init.any(|init| final_exit_code(init).is_some_and(|code| code != 0)) {
             return true;
         }
-        let mut regular = model.of_kind(ContainerKind::Regular).peekable();
+        let mut regular = model.by_kind(ContainerKind::Regular).peekable();
         regular.peek().is_some()
             && regular.all(|c| !self.starting.contains(c.name()) && final_exit_code(c).is_some())
     }

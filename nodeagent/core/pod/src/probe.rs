@@ -27,7 +27,7 @@ pub enum ProbeKind {
 }
 
 impl ProbeKind {
-    pub fn of(self, container: &PodContainer) -> Option<&Probe> {
+    pub fn probe(self, container: &PodContainer) -> Option<&Probe> {
         match self {
             Self::Startup => container.spec.startup_probe.as_ref(),
             Self::Readiness => container.spec.readiness_probe.as_ref(),

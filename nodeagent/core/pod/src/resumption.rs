@@ -14,8 +14,8 @@ pub fn may_resume(record: &PodModel, observed: &PodObservation) -> bool {
     };
     let may_overlap = may_overlap(record);
     let mut lasting = record
-        .of_kind(ContainerKind::Regular)
-        .chain(record.of_kind(ContainerKind::Sidecar));
+        .by_kind(ContainerKind::Regular)
+        .chain(record.by_kind(ContainerKind::Sidecar));
     lasting.all(|container| {
         observed
             .latest_in(container.name(), &sandbox.id)

@@ -17,7 +17,7 @@ pub enum Relabeling {
 impl Relabeling {
     /// `is_provisioned` tells whether the built-in provisioner has made the volume.
     /// Earlier releases made those as `hostPath` volumes.
-    pub fn of(volume: &Volume, mounted: &MountedVolume, is_provisioned: bool) -> Self {
+    pub fn for_volume(volume: &Volume, mounted: &MountedVolume, is_provisioned: bool) -> Self {
         if volume.empty_dir.is_some() || has_files(volume) {
             return Self::Always;
         }
@@ -80,7 +80,7 @@ mod tests {
             };
             let parsed = serde_json::from_value(volume.clone()).expect("a volume");
             assert_eq!(
-                Relabeling::of(&parsed, &mounted, is_provisioned),
+                Relabeling::for_volume(&parsed, &mounted, is_provisioned),
                 expected,
                 "{volume} at {path}"
             );

@@ -38,7 +38,7 @@ fn model(volume: &Value) -> PodModel {
     PodModel::new(Arc::new(from_value(pod).unwrap()))
 }
 
-fn of_pod(volume: &Value) -> Result<String, VolumeError> {
+fn for_pod(volume: &Value) -> Result<String, VolumeError> {
     let objects = json!({"o": {"data": {"k": "eA=="}}});
     let sources = EnvironmentSources {
         config_maps: from_value(objects.clone()).unwrap(),
@@ -138,7 +138,7 @@ fn each_field_of_a_pods_volume_has_an_effect_or_is_refused() {
     check(
         spec_of("Pod").and_then(|spec| spec.field("volumes")?.item()),
         &samples,
-        of_pod,
+        for_pod,
     );
 }
 

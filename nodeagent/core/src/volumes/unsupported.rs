@@ -29,7 +29,7 @@ macro_rules! without_driver {
     };
 }
 
-pub(super) fn of_pod(volume: &Volume) -> VolumeError {
+pub(super) fn for_pod(volume: &Volume) -> VolumeError {
     if volume.git_repo.is_some() {
         return VolumeError::Unsupported("gitRepo", "clone into an emptyDir in an init container");
     }

@@ -48,18 +48,18 @@ pub fn as_inherited<T>(spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 mod tests {
     use super::{SmallPages, as_inherited, io};
 
-    fn of_child() -> io::Result<Vec<u8>> {
+    fn child_output() -> io::Result<Vec<u8>> {
         let mut grep = std::process::Command::new("grep");
         Ok(grep.args(["THP_enabled", "/proc/self/status"]).output()?.stdout)
     }
 
     #[test]
     fn the_runtime_and_a_restarted_agent_get_the_inherited_setting() {
-        let inherited = of_child().unwrap();
+        let inherited = child_output().unwrap();
         let pages = SmallPages::prefer();
-        assert_eq!(as_inherited(of_child).unwrap(), inherited);
-        assert_eq!(of_child().unwrap(), b"THP_enabled:\t0\n");
+        assert_eq!(as_inherited(child_output).unwrap(), inherited);
+        assert_eq!(child_output().unwrap(), b"THP_enabled:\t0\n");
         drop(pages);
-        assert_eq!(of_child().unwrap(), inherited);
+        assert_eq!(child_output().unwrap(), inherited);
     }
 }

@@ -38,7 +38,7 @@ pub fn follow(context: Arc<Context>) -> BoxFuture<'static, ()> {
         loop {
             while changes.try_recv().is_some() {}
             let namespace = informer.store().list().pop().unwrap_or_default();
-            match Disabled::of(&namespace.metadata) {
+            match Disabled::from_namespace(&namespace.metadata) {
                 Ok(disabled) => {
                     set(&context, disabled);
                     let names = Vec::from_iter(disabled.parts().map(|part| part.name().to_owned()));

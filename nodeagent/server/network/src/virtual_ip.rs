@@ -88,7 +88,7 @@ impl Candidate {
     }
 
     async fn keep(&self, address: &impl Address, cancel: &CancellationToken) {
-        let keeper = Keeper {
+        let candidacy = Candidacy {
             candidate: self,
             address,
             proxy: watch::Sender::new(address.proxy(&self.env).await),
@@ -97,13 +97,13 @@ impl Candidate {
         };
         tokio::select! {
             biased;
-            () = keeper.compete(cancel) => {}
-            () = keeper.watch_proxy() => {}
-            () = keeper.assign() => {}
+            () = candidacy.compete(cancel) => {}
+            () = candidacy.watch_proxy() => {}
+            () = candidacy.assign() => {}
         }
         // Services need the address until a successor has it. Without one, it expires.
         for _ in 0..PARTING_PROBES {
-            if !keeper.forwards() || matches!(address.probe().await, Ok(Neighbours::Owner)) {
+            if !candidacy.forwards() || matches!(address.probe().await, Ok(Neighbours::Owner)) {
                 address.release().await;
                 break;
             }
@@ -112,7 +112,7 @@ impl Candidate {
 }
 
 /// The loops of one candidate, and what they tell each other.
-struct Keeper<'a, A> {
+struct Candidacy<'a, A> {
     candidate: &'a Candidate,
     address: &'a A,
     proxy: watch::Sender<Proxy>,
@@ -121,7 +121,7 @@ struct Keeper<'a, A> {
     is_usable: watch::Sender<bool>,
 }
 
-impl<A: Address> Keeper<'_, A> {
+impl<A: Address> Candidacy<'_, A> {
     fn forwards(&self) -> bool {
         *self.proxy.borrow() != Proxy::Absent
     }

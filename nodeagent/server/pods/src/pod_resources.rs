@@ -55,7 +55,7 @@ impl Lister {
         let mut containers = Vec::new();
         for container in model.containers.iter().filter(|c| has_own(c.kind)) {
             let plugins = &self.context.device_plugins;
-            let given = plugins.of_container(&model.uid, container.name());
+            let given = plugins.for_container(&model.uid, container.name());
             let claimed = self.context.device_claims.devices(model, container);
             containers.push(ContainerResources {
                 name: container.name().to_owned(),

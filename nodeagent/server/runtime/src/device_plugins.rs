@@ -193,7 +193,7 @@ impl DevicePlugins {
     pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), DriverError> {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
             let state = self.state.lock();
-            let given = state.table.of_container(&model.uid, container.name());
+            let given = state.table.for_container(&model.uid, container.name());
             let plugin = |(resource, given): (&String, &AllocatedDevices)| {
                 let plugin = state.offers.any_plugin(resource)?;
                 Some((plugin, given.ids.clone()))
@@ -240,8 +240,8 @@ impl DevicePlugins {
     }
 
     /// The devices of a container.
-    pub fn of_container(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
-        self.state.lock().of_container(pod, container)
+    pub fn for_container(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
+        self.state.lock().for_container(pod, container)
     }
 
     /// Returns all healthy devices.

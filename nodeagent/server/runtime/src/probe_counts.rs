@@ -23,7 +23,7 @@ impl ProbeCounts {
         *pod.entry((container.to_owned(), kind, result)).or_default() += 1;
     }
 
-    pub fn of_pod(&self, uid: &str) -> BTreeMap<Series, u64> {
+    pub fn for_pod(&self, uid: &str) -> BTreeMap<Series, u64> {
         let counts = self.0.lock();
         counts.get(uid).cloned().unwrap_or_default()
     }

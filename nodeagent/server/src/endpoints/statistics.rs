@@ -100,7 +100,7 @@ impl RunningPod {
 impl PodCgroupStatistics {
     /// Returns a cgroup with a process in the pod's network namespace.
     /// With CRI-O, most sandboxes have no process.
-    fn of_network(&self, sandbox_id: &str) -> Option<&CgroupStatistics> {
+    fn for_network(&self, sandbox_id: &str) -> Option<&CgroupStatistics> {
         let mut candidates = self.0.get(sandbox_id).into_iter().chain(self.0.values());
         candidates.find(|cgroup| !cgroup.interfaces.is_empty())
     }

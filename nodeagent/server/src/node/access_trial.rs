@@ -68,14 +68,14 @@ async fn attempt_api_service(context: &Context, pods: &PodManager, turn: usize) 
     let network = built_in_network(context, &pod).await?;
     // This sends nothing. It fails if the pod has lost its route, which is another fault.
     connect_udp(&network, address).await.ok()?;
-    let (mut of_pod, mut of_node) = (Vec::new(), Vec::new());
-    while of_pod.len() < SERVICE_CONNECTIONS && !of_pod.contains(&true) {
-        of_pod.push(can_connect(&network, address, TIMEOUT).await.ok()?);
-        if !of_pod.contains(&true) {
+    let (mut for_pod, mut of_node) = (Vec::new(), Vec::new());
+    while for_pod.len() < SERVICE_CONNECTIONS && !for_pod.contains(&true) {
+        for_pod.push(can_connect(&network, address, TIMEOUT).await.ok()?);
+        if !for_pod.contains(&true) {
             of_node.push(can_connect(&PodNetwork::Node, address, TIMEOUT).await.ok()?);
         }
     }
-    Some(judge_connections(*address.ip(), &of_pod, &of_node))
+    Some(judge_connections(*address.ip(), &for_pod, &of_node))
 }
 
 async fn built_in_network(context: &Context, pod: &PodView) -> Option<PodNetwork> {

@@ -97,7 +97,7 @@ impl Measurements {
 
     fn shortfalls(&self, config: &NodeAgentConfig) -> Shortfalls {
         let capacity = config.size.part_of(self.capacity);
-        let mut all = self.of_room(config, capacity);
+        let mut all = self.capacity_shortfalls(config, capacity);
         let used = self.usage.working_set_bytes;
         let mut load = self.load;
         load.memory_available_bytes = load.memory_available_bytes.min(capacity.memory_bytes - used);
@@ -120,7 +120,7 @@ impl Measurements {
         all
     }
 
-    fn of_room(&self, config: &NodeAgentConfig, capacity: NodeResources) -> Shortfalls {
+    fn capacity_shortfalls(&self, config: &NodeAgentConfig, capacity: NodeResources) -> Shortfalls {
         let room = capacity.allocatable(config.reserved, &config.eviction);
         let needed = self
             .pods

@@ -197,7 +197,7 @@ impl Housekeeper {
             });
         }
         if let Some(index) = victim(&candidates, scarce) {
-            let used = usage::of_containers(context, &active[index], &containers, scarce).await;
+            let used = usage::for_containers(context, &active[index], &containers, scarce).await;
             let message = candidates[index].message(shortage, &used);
             METRICS.evictions.with_label_values(&[scarce.name()]).inc();
             self.end(&active[index], message, Some(shortage.level)).await;

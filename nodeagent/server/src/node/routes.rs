@@ -107,7 +107,7 @@ async fn publish(context: &Context, nodes: &Store<Node>, key: PublicKey) -> kube
     let name = &context.config.node_name;
     if nodes
         .get(name)
-        .is_some_and(|node| PublicKey::of_node(&node) != Some(key))
+        .is_some_and(|node| PublicKey::for_node(&node) != Some(key))
     {
         let patch = Patch::Merge(json!({"metadata": {"annotations": {KEY_ANNOTATION: key.to_string()}}}));
         let api: Api<Node> = Api::all(context.client.clone());

@@ -131,7 +131,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
         note_zone(&context, stored.as_deref());
         announce(
             &context,
-            transitions::of_cordon(&mut is_cordoned, stored.as_deref()),
+            transitions::for_cordon(&mut is_cordoned, stored.as_deref()),
         );
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
             || has_vanished
@@ -151,7 +151,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             Ok(Written::Nothing) => written = Written::Nothing,
             Ok(result) => {
                 written = result;
-                announce(&context, transitions::of_conditions(old, &status));
+                announce(&context, transitions::for_conditions(old, &status));
                 let volumes = status.volumes_in_use.clone();
                 context.volumes_reported.send_replace(volumes.unwrap_or_default());
                 // Spread the reports of nodes that have started together.

@@ -15,7 +15,7 @@ const CONDITIONS: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns the reasons of the events for a new status. In the first one, the absence of pressure is no news.
-pub(super) fn of_conditions(old: Option<&NodeStatus>, new: &NodeStatus) -> Vec<&'static str> {
+pub(super) fn for_conditions(old: Option<&NodeStatus>, new: &NodeStatus) -> Vec<&'static str> {
     let mut reasons = Vec::new();
     for (kind, if_true, if_false) in CONDITIONS {
         let holds = |status: &NodeStatus| {
@@ -31,7 +31,7 @@ pub(super) fn of_conditions(old: Option<&NodeStatus>, new: &NodeStatus) -> Vec<&
 }
 
 /// Returns the reason of the event if the node has been cordoned or uncordoned, and updates `is_cordoned`.
-pub(super) fn of_cordon(is_cordoned: &mut bool, stored: Option<&Node>) -> Option<&'static str> {
+pub(super) fn for_cordon(is_cordoned: &mut bool, stored: Option<&Node>) -> Option<&'static str> {
     let now = stored?.spec.as_ref()?.unschedulable == Some(true);
     let reason = if now {
         "NodeNotSchedulable"
@@ -50,7 +50,7 @@ pub(super) fn reboot(stored: &NodeStatus, new: &NodeStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Node, NodeStatus, of_conditions, of_cordon, reboot};
+    use super::{Node, NodeStatus, for_conditions, for_cordon, reboot};
     use serde_json::{from_value, json};
 
     #[test]
@@ -59,9 +59,9 @@ mod tests {
             let all = json!([{"type": "Ready", "status": "True"}, {"type": "DiskPressure", "status": disk}]);
             from_value::<NodeStatus>(json!({"conditions": all})).unwrap()
         });
-        assert_eq!(of_conditions(None, &calm), ["NodeReady"]);
-        assert_eq!(of_conditions(Some(&calm), &full), ["NodeHasDiskPressure"]);
-        assert_eq!(of_conditions(Some(&full), &calm), ["NodeHasNoDiskPressure"]);
+        assert_eq!(for_conditions(None, &calm), ["NodeReady"]);
+        assert_eq!(for_conditions(Some(&calm), &full), ["NodeHasDiskPressure"]);
+        assert_eq!(for_conditions(Some(&full), &calm), ["NodeHasNoDiskPressure"]);
     }
 
     #[test]
@@ -69,7 +69,7 @@ mod tests {
         let mut is_cordoned = false;
         let told = [false, true, true, false].map(|flag| {
             let node: Node = from_value(json!({"spec": {"unschedulable": flag}})).unwrap();
-            of_cordon(&mut is_cordoned, Some(&node))
+            for_cordon(&mut is_cordoned, Some(&node))
         });
         assert_eq!(
             told,

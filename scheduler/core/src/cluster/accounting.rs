@@ -120,7 +120,7 @@ impl Cluster {
             self.index_topology(key);
         }
         let node = self.slot_of(node);
-        let class = self.classes.of(&info);
+        let class = self.classes.classify(&info);
         let slot = self.free_pods.pop().unwrap_or(self.pods.len());
         if slot == self.pods.len() {
             self.pods.push(None);

@@ -65,7 +65,7 @@ impl PodClass {
 
 impl PodClasses {
     /// Returns the pod's equivalence class, creating an empty one if needed.
-    pub(super) fn of(&mut self, pod: &PodInfo) -> ClassId {
+    pub(super) fn classify(&mut self, pod: &PodInfo) -> ClassId {
         let key = ClassKey {
             namespace: pod.namespace.clone(),
             labels: pod.labels.clone(),
@@ -220,7 +220,7 @@ mod tests {
             for namespace in ["a", "b"] {
                 let labels = json!({"tier": "web", "app": number.to_string()});
                 let pod = json!({"metadata": {"namespace": namespace, "labels": labels}});
-                ids.push(classes.of(&PodInfo::new(&serde_json::from_value(pod).unwrap())));
+                ids.push(classes.classify(&PodInfo::new(&serde_json::from_value(pod).unwrap())));
             }
         }
         let visited = |labels: &[(&str, &str)]| {

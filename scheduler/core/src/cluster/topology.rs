@@ -15,7 +15,7 @@ pub struct Topology {
 
 impl Topology {
     /// The id of the node's label value, or [`NO_VALUE`].
-    pub fn of(&self, node: NodeSlot) -> u32 {
+    pub fn domain(&self, node: NodeSlot) -> u32 {
         self.of_node.get(node).copied().unwrap_or(NO_VALUE)
     }
 

@@ -181,7 +181,7 @@ impl Pools {
     }
 
     /// The pools with devices for a node. Those with binding conditions come last: pods wait for them.
-    pub(super) fn of_node(&self, node: &str, labels: &Labels) -> Vec<NodePool<'_>> {
+    pub(super) fn for_node(&self, node: &str, labels: &Labels) -> Vec<NodePool<'_>> {
         let own = self.of_node.get(node).into_iter().flat_map(BTreeMap::keys);
         let ids: BTreeSet<&PoolId> = own.chain(self.elsewhere.keys()).collect();
         let pools = ids.into_iter().filter_map(|id| self.pools.get_key_value(id));

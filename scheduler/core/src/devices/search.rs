@@ -72,7 +72,7 @@ impl<'a> Search<'a> {
         Self {
             devices,
             pending,
-            pools: devices.pools.of_node(node, labels),
+            pools: devices.pools.for_node(node, labels),
             chosen: Vec::new(),
             steps: 0,
             effort,

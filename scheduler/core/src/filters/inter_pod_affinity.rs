@@ -75,7 +75,7 @@ fn rejected(cluster: &Cluster, pod: &PodInfo) -> BTreeMap<String, Vec<bool>> {
                 .entry(term.topology_key.clone())
                 .or_insert_with(|| vec![false; topology.len()]);
             for on in class.nodes() {
-                if let Some(rejected) = values.get_mut(topology.of(on.node) as usize) {
+                if let Some(rejected) = values.get_mut(topology.domain(on.node) as usize) {
                     *rejected = true;
                 }
             }
@@ -108,7 +108,7 @@ fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
                 continue;
             };
             for on in class.nodes() {
-                if let Some(count) = counts.get_mut(topology.of(on.node) as usize) {
+                if let Some(count) = counts.get_mut(topology.domain(on.node) as usize) {
                     *count += i64::from(on.pods);
                 }
             }
@@ -130,7 +130,7 @@ fn anti(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<bool>)> {
                     continue;
                 }
                 for on in class.nodes() {
-                    let value = topology.map_or(NO_VALUE, |topology| topology.of(on.node));
+                    let value = topology.map_or(NO_VALUE, |topology| topology.domain(on.node));
                     if let Some(taken) = taken.get_mut(value as usize) {
                         *taken = true;
                     }

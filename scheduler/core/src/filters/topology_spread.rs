@@ -36,7 +36,7 @@ impl SpreadState {
                 };
                 let mut nodes = vec![false; cluster.nodes.len()];
                 for (slot, node) in cluster.nodes.iter().enumerate() {
-                    let value = topology.of(slot);
+                    let value = topology.domain(slot);
                     if let Some(info) = &node.info
                         && value != NO_VALUE
                         && counted(slot, info)
@@ -51,7 +51,7 @@ impl SpreadState {
                     }
                     for on in class.nodes() {
                         if nodes[on.node]
-                            && let Some(count) = &mut counts[topology.of(on.node) as usize]
+                            && let Some(count) = &mut counts[topology.domain(on.node) as usize]
                         {
                             *count += on.staying();
                         }

@@ -38,7 +38,7 @@ pub(super) fn score(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Opt
     for (key, counts) in &values {
         if let Some(topology) = cluster.topology(key) {
             for (score, &slot) in scores.iter_mut().zip(nodes) {
-                *score += counts.get(topology.of(slot) as usize).copied().unwrap_or(0);
+                *score += counts.get(topology.domain(slot) as usize).copied().unwrap_or(0);
             }
         }
     }
@@ -68,7 +68,7 @@ fn count<'a>(
         .entry(&term.topology_key)
         .or_insert_with(|| vec![0; topology.len()]);
     for on in class.nodes() {
-        if let Some(count) = counts.get_mut(topology.of(on.node) as usize) {
+        if let Some(count) = counts.get_mut(topology.domain(on.node) as usize) {
             *count += weight * i64::from(on.pods);
         }
     }

@@ -38,7 +38,7 @@ pub(super) fn score(
         let counts = counts(cluster, constraint, pod, &is_ignored);
         let mut seen = vec![false; topology.len()];
         for (&slot, _) in nodes.iter().zip(&ignored).filter(|(_, ignored)| !**ignored) {
-            if let Some(seen) = seen.get_mut(topology.of(slot) as usize) {
+            if let Some(seen) = seen.get_mut(topology.domain(slot) as usize) {
                 *seen = true;
             }
         }
@@ -46,7 +46,7 @@ pub(super) fn score(
         let size = seen.iter().filter(|&&seen| seen).count();
         let weight = ((size + 2) as f64).ln();
         for (sum, &slot) in sums.iter_mut().zip(nodes) {
-            if let Some(&count) = counts.get(topology.of(slot) as usize) {
+            if let Some(&count) = counts.get(topology.domain(slot) as usize) {
                 *sum += count as f64 * weight + (constraint.max_skew - 1) as f64;
             }
         }
@@ -94,7 +94,7 @@ fn counts(
                 .is_some_and(|info| counts_node(cluster, constraint, pod, on.node, info));
             if counted
                 && !is_ignored(on.node)
-                && let Some(count) = counts.get_mut(topology.of(on.node) as usize)
+                && let Some(count) = counts.get_mut(topology.domain(on.node) as usize)
             {
                 *count += on.staying();
             }

@@ -68,10 +68,10 @@ impl Volumes {
         };
         let mut volumes: BTreeSet<(&str, String)> = cluster
             .pods_on(slot)
-            .flat_map(|placed| self.of_drivers(&placed.info))
+            .flat_map(|placed| self.driver_volumes(&placed.info))
             .chain(self.attached_to(cluster.node_name(slot)))
             .collect();
-        let new: BTreeSet<(&str, String)> = self.of_drivers(pod).collect();
+        let new: BTreeSet<(&str, String)> = self.driver_volumes(pod).collect();
         let growing: BTreeSet<&str> = new.difference(&volumes).map(|(driver, _)| *driver).collect();
         volumes.extend(new);
         growing.into_iter().any(|driver| {
@@ -91,7 +91,7 @@ impl Volumes {
 
     /// The drivers and volumes of the pod's claims.
     /// A volume that doesn't exist yet is identified by its claim.
-    fn of_drivers(&self, pod: &PodInfo) -> impl Iterator<Item = (&str, String)> {
+    fn driver_volumes(&self, pod: &PodInfo) -> impl Iterator<Item = (&str, String)> {
         pod.claims.iter().filter_map(|name| {
             let key = format!("{}/{name}", pod.namespace);
             let claim = self.claims.get(&key)?;
@@ -147,7 +147,7 @@ mod tests {
         let pod = PodInfo::new(&read(
             json!({"metadata": {"namespace": "d"}, "spec": {"volumes": mounts}}),
         ));
-        let drivers: Vec<&str> = volumes.of_drivers(&pod).map(|(driver, _)| driver).collect();
+        let drivers: Vec<&str> = volumes.driver_volumes(&pod).map(|(driver, _)| driver).collect();
         assert_eq!(drivers, ["ebs.csi.aws.com"; 2]);
     }
 

@@ -56,7 +56,7 @@ fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
         return;
     }
     let of_containers = |side, wanted: &dyn Fn(&str) -> bool| -> Vec<(String, Value)> {
-        let all = SpecResources(spec.view()).of_containers(side).into_iter();
+        let all = SpecResources(spec.view()).for_containers(side).into_iter();
         let missing = all.filter(|(name, _)| wanted(name) && !given.requests().contains_key(name));
         missing
             .map(|(name, amount)| (name, amount.to_stable_string().into()))

@@ -23,7 +23,7 @@ pub struct Blanks {
 
 impl Blanks {
     /// Finds the blanks of an object that hasn't been normalized. What it shares with `old` has none.
-    pub fn of(object: &Value, old: &Value, schema: Option<Schema<'_>>) -> Self {
+    pub fn new(object: &Value, old: &Value, schema: Option<Schema<'_>>) -> Self {
         let Some(schema) = schema.filter(|schema| is_built_in(*schema)) else {
             return Self::default();
         };

@@ -43,7 +43,7 @@ impl PodResources for SpecResources<'_> {
 
 impl SpecResources<'_> {
     /// Returns what the containers need together, without pod-level resources and overhead.
-    pub fn of_containers(&self, side: Side) -> Amounts {
+    pub fn for_containers(&self, side: Side) -> Amounts {
         let options = Options {
             skip_pod_level: true,
             exclude_overhead: true,

@@ -37,7 +37,7 @@ fn with(path: &[&str], value: Value) -> Value {
     pod
 }
 
-fn of_container(field: &str, value: Value) -> Value {
+fn for_container(field: &str, value: Value) -> Value {
     let mut pod = strict();
     apiserver_objects_core::tree::set(&mut pod["spec"]["containers"][0], &[field], value);
     pod
@@ -90,7 +90,7 @@ fn the_baseline_level_knows_all_twelve_checks() {
              \"container.apparmor.security.beta.kubernetes.io/c=\"unconfined\"\")",
         ),
         (
-            of_container("securityContext", json!({"capabilities": {"add": ["SYS_ADMIN"]}})),
+            for_container("securityContext", json!({"capabilities": {"add": ["SYS_ADMIN"]}})),
             "non-default capabilities (container \"c\" must not include \"SYS_ADMIN\" in \
              securityContext.capabilities.add)",
         ),
@@ -99,22 +99,22 @@ fn the_baseline_level_knows_all_twelve_checks() {
             "host namespaces (hostPID=true)",
         ),
         (
-            of_container("ports", json!([{"containerPort": 80, "hostPort": 80}])),
+            for_container("ports", json!([{"containerPort": 80, "hostPort": 80}])),
             "hostPort (container \"c\" uses hostPort 80)",
         ),
         (
-            of_container(
+            for_container(
                 "livenessProbe",
                 json!({"httpGet": {"host": "192.0.2.1", "port": 80}}),
             ),
             "probe or lifecycle host (container \"c\" uses probe or lifecycle host \"192.0.2.1\")",
         ),
         (
-            of_container("securityContext", json!({"privileged": true})),
+            for_container("securityContext", json!({"privileged": true})),
             "privileged (container \"c\" must not set securityContext.privileged=true)",
         ),
         (
-            of_container("securityContext", json!({"procMount": "Unmasked"})),
+            for_container("securityContext", json!({"procMount": "Unmasked"})),
             "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\")",
         ),
         (
@@ -144,7 +144,7 @@ fn the_baseline_level_knows_all_twelve_checks() {
 
 #[test]
 fn the_standard_is_that_of_the_version_that_the_namespace_asks_for() {
-    let probe = of_container("livenessProbe", json!({"httpGet": {"host": "h", "port": 80}}));
+    let probe = for_container("livenessProbe", json!({"httpGet": {"host": "h", "port": 80}}));
     assert_eq!(violations(&probe, at(Level::Baseline, Some(33))), None);
     assert!(violations(&probe, at(Level::Baseline, Some(34))).is_some());
     // Since 1.35, root is allowed in a pod that has its own user namespace.

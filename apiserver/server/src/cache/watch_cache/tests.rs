@@ -467,7 +467,7 @@ async fn the_ledger_follows_lists_changes_and_the_end_of_a_cache() {
         let mut objects = Objects::default();
         objects.insert(Arc::clone(&listed));
         cache.fill(objects, BTreeMap::new(), 10);
-        assert_eq!(ledger.read(|all| all.of("ns")), listed.cost);
+        assert_eq!(ledger.read(|all| all.cost("ns")), listed.cost);
     }
     put(&cache, "b", "front", 11);
     put(&cache, "b", &long, 12);

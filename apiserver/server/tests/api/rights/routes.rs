@@ -18,7 +18,7 @@ pub struct Route {
 pub async fn all(root: &mut Session) -> Vec<Route> {
     let mut routes = Vec::new();
     for resource in Registry::built_in().iter() {
-        routes.extend(of_resource(root, resource).await);
+        routes.extend(for_resource(root, resource).await);
     }
     let more = std::fs::read_to_string(data_file("paths.txt")).expect("paths");
     let more = more.lines().filter(|line| line.starts_with('/'));
@@ -31,7 +31,7 @@ pub async fn all(root: &mut Session) -> Vec<Route> {
     routes
 }
 
-async fn of_resource(root: &mut Session, resource: &Resource) -> Vec<Route> {
+async fn for_resource(root: &mut Session, resource: &Resource) -> Vec<Route> {
     let plural = resource.gvr.resource.as_str();
     let api = if resource.gvr.group.is_empty() {
         "api"

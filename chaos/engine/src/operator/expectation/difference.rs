@@ -31,7 +31,7 @@ impl Difference {
     }
 
     /// Shows the values of a field, unless they are a Secret's.
-    pub(super) fn of_values(name: &Name, path: &str, values: [Option<&String>; 2]) -> Self {
+    pub(super) fn from_values(name: &Name, path: &str, values: [Option<&String>; 2]) -> Self {
         let is_secret = name.0 == SECRETS && !path.starts_with("metadata.labels");
         let [this, that] = values.map(|value| value.map_or("", String::as_str));
         let equal = this

@@ -24,19 +24,19 @@ pub struct Caches {
 
 impl Caches {
     pub fn new(informers: &Informers) -> Self {
-        let volumes = informers.of::<PersistentVolume>();
-        let attachments = informers.of::<VolumeAttachment>();
+        let volumes = informers.cache::<PersistentVolume>();
+        let attachments = informers.cache::<VolumeAttachment>();
         Self {
             attachments_by_node: attachments.index("node", |found| vec![found.spec.node_name.clone()]),
             attachments_by_volume: attachments.index("volume", |found| {
                 Vec::from_iter(volume_of(found).map(str::to_owned))
             }),
             volumes_by_disk: volumes.index("disk", |volume| {
-                Vec::from_iter(Disk::of(volume).map(|disk| disk.unique_name()))
+                Vec::from_iter(Disk::from_volume(volume).map(|disk| disk.unique_name()))
             }),
             pods_by_claim: pods_by_claim(informers),
-            claims: informers.of(),
-            nodes: informers.of(),
+            claims: informers.cache(),
+            nodes: informers.cache(),
             volumes,
             attachments,
         }
@@ -45,7 +45,7 @@ impl Caches {
     /// The disk of the PV with this name.
     pub fn disk_of(&self, volume: &str) -> Option<Disk> {
         let volume = self.volumes.get(&Key::cluster(volume))?;
-        Disk::of(&volume)
+        Disk::from_volume(&volume)
     }
 
     /// The key of the attachment's disk. If its PV is gone, it is the key of that PV.
@@ -56,7 +56,7 @@ impl Caches {
         let Some(volume) = self.volumes.get(&key) else {
             return is_own(attachment).then_some(key);
         };
-        let disk = Disk::of(&volume)?;
+        let disk = Disk::from_volume(&volume)?;
         disk.has(attachment).then(|| disk.key())
     }
 

@@ -17,7 +17,7 @@ pub struct Disk {
 
 impl Disk {
     /// `None` if no CSI driver can use the PV.
-    pub fn of(volume: &PersistentVolume) -> Option<Self> {
+    pub fn from_volume(volume: &PersistentVolume) -> Option<Self> {
         let volume = csi_migration::translate(volume).ok()?;
         let source = volume.spec.as_ref()?.csi.as_ref()?;
         Some(Self {

@@ -148,7 +148,7 @@ fn an_in_tree_volume_is_attached_as_its_driver_sees_it() {
     let migrated =
         volume(json!({"csi": null, "gcePersistentDisk": {"pdName": "d"}, "accessModes": ["ReadWriteMany"]}));
     let planned = plan(&Observed {
-        disk: Disk::of(&migrated),
+        disk: Disk::from_volume(&migrated),
         users: using(&migrated, &[("a", "n1"), ("b", "n2")]),
         ..observed(&[], &[])
     });

@@ -192,7 +192,7 @@ impl chaos::Cluster for Adapter {
                     ready.with_context(|| format!("{name} isn't ready"))?;
                 }
             }
-            let overview = Overview::of(&access, &[]).await;
+            let overview = Overview::read(&access, &[]).await;
             if let Some(problem) = overview
                 .diagnosis
                 .problems

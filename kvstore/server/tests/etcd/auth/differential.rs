@@ -44,16 +44,16 @@ enum Step {
 struct Generator(Random);
 
 impl Generator {
-    fn of<T: Copy, const N: usize>(&self, choices: [T; N]) -> T {
+    fn choose<T: Copy, const N: usize>(&self, choices: [T; N]) -> T {
         choices[self.0.below(0..N as u64) as usize]
     }
 
     fn step(&self) -> Step {
-        let user = self.of(USERS);
-        let role = self.of(ROLES);
-        let key = self.of(KEYS);
-        let end = self.of(ENDS);
-        let password = self.of(["pw", "pw", "pw2"]);
+        let user = self.choose(USERS);
+        let role = self.choose(ROLES);
+        let key = self.choose(KEYS);
+        let end = self.choose(ENDS);
+        let password = self.choose(["pw", "pw", "pw2"]);
         // An empty range is rejected only since 3.5.
         let end = if end.is_empty() || end == "\0" || end > key {
             end
@@ -71,7 +71,7 @@ impl Generator {
             17 => Step::Revoke(user, role),
             18..=21 => Step::Allow(
                 role,
-                self.of([Type::Read, Type::Write, Type::Readwrite]),
+                self.choose([Type::Read, Type::Write, Type::Readwrite]),
                 key,
                 end,
             ),

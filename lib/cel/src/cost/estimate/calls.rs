@@ -7,7 +7,7 @@ use crate::library::Overload;
 use crate::types::Type;
 
 /// Estimates the cost of a call without its arguments, and the size of its result.
-pub(super) fn of_overload(
+pub(super) fn for_overload(
     call: &Call,
     overload: &Overload,
     args: &[NodeEstimate<'_>],

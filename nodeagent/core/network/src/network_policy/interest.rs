@@ -123,7 +123,7 @@ fn peers(policy: &NetworkPolicy) -> impl Iterator<Item = &NetworkPolicyPeer> {
 }
 
 fn isolates(policy: &NetworkPolicy, direction: Direction) -> bool {
-    Direction::of(policy).any(|isolated| isolated == direction)
+    Direction::for_policy(policy).any(|isolated| isolated == direction)
 }
 
 /// Whether an egress rule has a named port, and destinations that no selector describes.

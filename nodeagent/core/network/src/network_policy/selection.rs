@@ -17,7 +17,7 @@ pub struct PolicyScope {
 }
 
 impl PolicyScope {
-    pub fn of(policy: &NetworkPolicy) -> Self {
+    pub fn from_policy(policy: &NetworkPolicy) -> Self {
         let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.clone());
         Self {
             namespace: namespace(&policy.metadata).to_owned(),
@@ -55,7 +55,7 @@ pub(super) enum Direction {
 
 impl Direction {
     /// The directions in which a policy isolates.
-    pub fn of(policy: &NetworkPolicy) -> impl Iterator<Item = Self> + use<> {
+    pub fn for_policy(policy: &NetworkPolicy) -> impl Iterator<Item = Self> + use<> {
         let spec = policy.spec.as_ref();
         let types = spec
             .and_then(|spec| spec.policy_types.as_deref())
@@ -91,7 +91,7 @@ impl<'a> Selection<'a> {
             let mut selected = Vec::new();
             for (index, local) in neighbours.filter(|(_, local)| local.is_isolated_by(policy)) {
                 selected.extend(local.pod.as_ref().map(|_| index));
-                isolated.extend(Direction::of(policy).map(|direction| (index, direction)));
+                isolated.extend(Direction::for_policy(policy).map(|direction| (index, direction)));
             }
             if !selected.is_empty() {
                 policies.entry(own).or_default().push((policy, selected));

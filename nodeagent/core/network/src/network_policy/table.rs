@@ -122,7 +122,7 @@ fn policy_chains(
             let selected: &[_] = &Vec::from_iter(selected);
             let expanded = budget.spend(|meter| {
                 let mut expanded = Vec::new();
-                for direction in Direction::of(policy) {
+                for direction in Direction::for_policy(policy) {
                     let rules = AllowRules {
                         policy,
                         direction,

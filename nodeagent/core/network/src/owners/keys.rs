@@ -16,7 +16,7 @@ impl PublicKey {
         STANDARD.decode(text).ok()?.try_into().ok().map(Self)
     }
 
-    pub fn of_node(node: &Node) -> Option<Self> {
+    pub fn for_node(node: &Node) -> Option<Self> {
         Self::parse(node.metadata.annotations.as_ref()?.get(KEY_ANNOTATION)?)
     }
 }

@@ -11,7 +11,7 @@ use netlink::{Change, Link, Verb};
 /// Returns the present owners of pod CIDRs and keys. `routes` is as for [`super::route_changes`].
 pub fn held(routes: &[netlink::Route], tunnel: &TunnelState, links: &Links) -> Held {
     let mut held = Held::default();
-    for route in routes.iter().filter_map(Route::of_kernel) {
+    for route in routes.iter().filter_map(Route::from_kernel) {
         if let Target::Gateway(address) | Target::Overlay(address) = route.target {
             held.routes.insert((route.range, address));
         }
@@ -45,7 +45,7 @@ pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &[netlink::Route], l
     };
     let mut changes = Vec::new();
     let mut freed = Vec::new();
-    for route in routes.iter().filter_map(Route::of_kernel) {
+    for route in routes.iter().filter_map(Route::from_kernel) {
         if route.table == Table::Main && route.target != Target::Unreachable && is_harmful(&route.range) {
             changes.push(route.change(Verb::Delete));
             freed.push(route.range);

@@ -25,7 +25,7 @@ impl Default for OverlayPeers {
 }
 
 impl OverlayPeers {
-    pub(super) fn of(node: &Node) -> Option<Self> {
+    pub(super) fn from_node(node: &Node) -> Option<Self> {
         Some(
             match node
                 .metadata

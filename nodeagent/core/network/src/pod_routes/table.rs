@@ -49,7 +49,7 @@ pub fn route_changes(
     routes: &[netlink::Route],
     rules: &[Rule],
 ) -> RouteChanges {
-    let present: BTreeSet<Route> = routes.iter().filter_map(Route::of_kernel).collect();
+    let present: BTreeSet<Route> = routes.iter().filter_map(Route::from_kernel).collect();
     let wanted = wanted(origin, plan);
     let keys: BTreeSet<_> = wanted.keys().map(Route::key).collect();
     let stale = present.iter().filter(|route| !keys.contains(&route.key()));
@@ -93,7 +93,7 @@ pub fn route_changes(
 /// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs.
 /// `routes` is as for [`route_changes`].
 pub fn unreachable_ranges(routes: &[netlink::Route]) -> Vec<IpNet> {
-    let unreachable = routes.iter().filter_map(Route::of_kernel);
+    let unreachable = routes.iter().filter_map(Route::from_kernel);
     let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
     unreachable.map(|route| route.range).collect()
 }
@@ -174,7 +174,7 @@ impl Route {
     }
 
     /// Returns `None` for a route of a form that no release makes.
-    pub(super) fn of_kernel(route: &netlink::Route) -> Option<Self> {
+    pub(super) fn from_kernel(route: &netlink::Route) -> Option<Self> {
         let target = match (route.kind, route.gateway, route.device.as_deref()) {
             (RouteKind::UNREACHABLE, ..) => Target::Unreachable,
             (RouteKind::UNICAST, Some(gateway), Some(OVERLAY)) => Target::Overlay(gateway),

@@ -69,7 +69,7 @@ pub fn encrypt(
     for (address, key) in servers {
         peers.entry(*key).or_insert(peer(*address, true));
     }
-    let published = |name: &str| PublicKey::of_node(nodes.get(name)?);
+    let published = |name: &str| PublicKey::for_node(nodes.get(name)?);
     let mut routes = Vec::from_iter(std::mem::take(&mut plan.others));
     // A key stays with the Node that has it. Otherwise the older Node gets it.
     routes.sort_by_cached_key(|(range, route)| {

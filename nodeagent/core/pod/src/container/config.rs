@@ -71,7 +71,7 @@ impl VolumePaths {
         Ok(mounts.iter().all(|mount| mount.container_path != "/etc/hosts"))
     }
 
-    fn of_volume(&self, volume: &str, container: &PodContainer) -> Result<&String, ConfigError> {
+    fn for_volume(&self, volume: &str, container: &PodContainer) -> Result<&String, ConfigError> {
         self.volumes.get(volume).ok_or_else(|| ConfigError::Volume {
             volume: volume.to_owned(),
             container: container.name().to_owned(),
@@ -303,7 +303,7 @@ fn devices(
 ) -> Result<Vec<Device>, ConfigError> {
     let devices = container.spec.volume_devices.iter().flatten();
     let device = |device: &VolumeDevice| -> Result<Device, ConfigError> {
-        let host_path = paths.of_volume(&device.name, container)?;
+        let host_path = paths.for_volume(&device.name, container)?;
         let read_only = must_be_read_only(model, &device.name);
         let permissions = if read_only {
             Device::READ_ONLY
@@ -330,7 +330,7 @@ fn mounts(
         has_hosts |= mount.mount_path == "/etc/hosts";
         let host_path = match paths.sub_paths.get(&index) {
             Some(path) => path,
-            None => paths.of_volume(&mount.name, container)?,
+            None => paths.for_volume(&mount.name, container)?,
         };
         let container_path = if mount.mount_path.starts_with('/') {
             mount.mount_path.clone()

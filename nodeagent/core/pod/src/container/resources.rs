@@ -230,7 +230,7 @@ pub fn cpu_shares(milli_cpu: i64) -> i64 {
 
 impl LinuxResources {
     /// Returns the settings of a cgroup that may use `cpus` CPUs.
-    pub fn of_cpus(cpus: u32) -> Self {
+    pub fn from_cpus(cpus: u32) -> Self {
         let milli_cpu = i64::from(cpus) * 1000;
         Self {
             cpu_shares: cpu_shares(milli_cpu),
@@ -244,7 +244,7 @@ impl LinuxResources {
     /// cgroup v1 refuses a quota above the parent's.
     #[must_use]
     pub fn within(self, cpu_limit: Option<u32>) -> Self {
-        let most = cpu_limit.map_or(i64::MAX, |cpus| Self::of_cpus(cpus).cpu_quota_us);
+        let most = cpu_limit.map_or(i64::MAX, |cpus| Self::from_cpus(cpus).cpu_quota_us);
         Self {
             cpu_quota_us: self.cpu_quota_us.min(most),
             ..self
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn no_quota_exceeds_that_of_the_node() {
-        let quota = |cpus, limit| super::LinuxResources::of_cpus(cpus).within(limit).cpu_quota_us;
+        let quota = |cpus, limit| super::LinuxResources::from_cpus(cpus).within(limit).cpu_quota_us;
         assert_eq!(
             [
                 quota(4, Some(2)),

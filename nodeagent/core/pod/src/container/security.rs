@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn the_group_of_the_image_goes_with_its_user() {
-        for (group, of_pod, (uid, gid)) in [
+        for (group, for_pod, (uid, gid)) in [
             ("", None, (Some(1), None)),
             ("2", None, (Some(1), Some(2))),
             ("staff", None, (None, None)),
@@ -255,7 +255,7 @@ mod tests {
                 name: "",
                 group,
             };
-            assert_eq!(user.complete(of_pod, None), (uid, String::new(), gid));
+            assert_eq!(user.complete(for_pod, None), (uid, String::new(), gid));
         }
     }
 

@@ -146,7 +146,7 @@ impl Step<'_> {
     fn initialize(&mut self) -> bool {
         let past_init = self
             .model
-            .of_kind(ContainerKind::Regular)
+            .by_kind(ContainerKind::Regular)
             .any(|c| self.observed.latest_in(c.name(), &self.sandbox.id).is_some());
         let model = self.model;
         for container in model.init_sequence() {

@@ -38,7 +38,7 @@ pub(super) fn phase(
         }
     }
     let mut tally = ContainerCounts::default();
-    for (container, status) in model.of_kind(ContainerKind::Regular).zip(regular) {
+    for (container, status) in model.by_kind(ContainerKind::Regular).zip(regular) {
         if is_running(status) {
             tally.running += 1;
         } else if let Some(t) = end(status).or(last_end(status)) {

@@ -20,7 +20,7 @@ pub struct StaleFlow {
 
 impl StaleFlow {
     /// Returns the group that a UDP flow belongs to.
-    pub fn of(flow: &Flow) -> Option<Self> {
+    pub fn from_flow(flow: &Flow) -> Option<Self> {
         (flow.protocol == Protocol::UDP).then_some(Self {
             destination: flow.destination.ip(),
             port: flow.destination.port(),
@@ -108,7 +108,7 @@ impl UdpEndpoints {
         listing
             .iter()
             .filter(|flow| self.is_stale(flow))
-            .filter_map(StaleFlow::of)
+            .filter_map(StaleFlow::from_flow)
             .collect()
     }
 }
@@ -169,7 +169,7 @@ mod tests {
             protocol: Protocol::TCP,
             ..listing()[0]
         };
-        assert_eq!(StaleFlow::of(&connection), None);
+        assert_eq!(StaleFlow::from_flow(&connection), None);
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub enum AffinityTimeouts {
 impl AffinityTimeouts {
     /// Returns the timeout of a Service's map, or `None` if that is the shared one.
     /// It is rounded up, so that Services can't cause more than about 300 different ones.
-    fn of_own_map(self, seconds: u32) -> Option<u32> {
+    fn own_map_timeout(self, seconds: u32) -> Option<u32> {
         let step = match seconds {
             0..=60 => 1,
             61..=600 => 10,
@@ -168,7 +168,7 @@ impl Structure {
         let Balancing::ClientAffinity(seconds) = self.choice else {
             return None;
         };
-        let own = timeouts.of_own_map(seconds);
+        let own = timeouts.own_map_timeout(seconds);
         let suffix = own.map_or_else(String::new, |seconds| format!("_{seconds}"));
         Some(format!("{}_clients_{by}{suffix}", self.protocol))
     }
@@ -261,7 +261,7 @@ impl Structure {
         rule(remember);
         rule(format!("{to} {destination} . {SCRATCH} map @{map}"));
         // The kernel allocates memory for a stated size at once. Without one, it has the same limit.
-        let limits = match timeouts.of_own_map(seconds) {
+        let limits = match timeouts.own_map_timeout(seconds) {
             Some(own) => format!("timeout {own}s;"),
             None => format!("timeout {SHARED_TIMEOUT_SECONDS}s; size {AFFINITY_CLIENTS};"),
         };
@@ -278,7 +278,11 @@ mod tests {
 
     #[test]
     fn the_timeouts_of_maps_are_few_and_never_too_short() {
-        let of_map = |seconds| AffinityTimeouts::InMaps.of_own_map(seconds).unwrap_or(10_800);
+        let of_map = |seconds| {
+            AffinityTimeouts::InMaps
+                .own_map_timeout(seconds)
+                .unwrap_or(10_800)
+        };
         for usual in [1, 10, 45, 90, 300, 900, 3600, 10_800, 86_400] {
             assert_eq!(of_map(usual), usual);
         }

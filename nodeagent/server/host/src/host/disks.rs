@@ -33,7 +33,7 @@ pub(super) fn load(dir: &Path) -> DiskLoad {
     }
 }
 
-pub(super) fn of_volume(path: &Path) -> io::Result<Option<DiskLoad>> {
+pub(super) fn for_volume(path: &Path) -> io::Result<Option<DiskLoad>> {
     let kind = path.metadata()?.file_type();
     if !kind.is_block_device() {
         return Ok(kind.is_dir().then(|| load(path)));

@@ -475,7 +475,7 @@ impl NodeHost for LinuxHost {
 
     async fn file_system(&self, directory: &Path) -> Option<DiskLoad> {
         let path = directory.to_owned();
-        blocking(move || disks::of_volume(&path)).await.ok()?
+        blocking(move || disks::for_volume(&path)).await.ok()?
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -627,7 +627,7 @@ impl NodeHost for LinuxHost {
             if let Some(cpus) = cpu_limit {
                 let mut of_all = PodCgroups::new(&root, QosClass::Guaranteed, "");
                 of_all.pod.clone_from(&of_all.qos_parent);
-                all.create(&of_all, &LinuxResources::of_cpus(cpus), None)?;
+                all.create(&of_all, &LinuxResources::from_cpus(cpus), None)?;
             }
             all.limit_pods(&root, room)
         })

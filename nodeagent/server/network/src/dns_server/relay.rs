@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 /// The variable that gives the relay the PID of the process that restarts it.
-const KEEPER: &str = "TRIREME_RELAY_KEEPER";
+const SUPERVISOR: &str = "TRIREME_RELAY_KEEPER";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Further clients wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 256;
@@ -51,16 +51,16 @@ pub fn run_dns_relay(namespace: &Path, address: IpAddr, file: &Path) -> io::Resu
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let Ok(keeper) = std::env::var(KEEPER) else {
+    let Ok(supervisor) = std::env::var(SUPERVISOR) else {
         // An upgrade may replace the program's file.
         let mut relay = Command::new("/proc/self/exe");
         let mut arguments = std::env::args_os();
         relay.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        relay.env(KEEPER, std::process::id().to_string());
+        relay.env(SUPERVISOR, std::process::id().to_string());
         return Err(runtime.block_on(keep_running(relay, file)));
     };
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    if keeper != parent_id().to_string() {
+    if supervisor != parent_id().to_string() {
         return Err(io::Error::other("the process that started the relay has ended"));
     }
     rustix::thread::set_name(c"trireme-relay")?;

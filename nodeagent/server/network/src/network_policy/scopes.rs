@@ -49,7 +49,7 @@ impl Scopes {
         let scopes: Vec<PolicyScope> = policies
             .list()
             .iter()
-            .map(|policy| PolicyScope::of(policy))
+            .map(|policy| PolicyScope::from_policy(policy))
             .collect();
         if self.is_saved && self.known.as_ref() == Some(&scopes) {
             return;

@@ -151,7 +151,8 @@ impl RulesetSink for Nft {
     }
 
     async fn end_stale_flows(&self, stale: BTreeSet<StaleFlow>) -> io::Result<()> {
-        let is_stale = move |flow: &Flow| StaleFlow::of(flow).is_some_and(|flow| stale.contains(&flow));
+        let is_stale =
+            move |flow: &Flow| StaleFlow::from_flow(flow).is_some_and(|flow| stale.contains(&flow));
         call(tools::TIMEOUT, move |kernel| kernel.delete_flows(&is_stale)).await
     }
 }

@@ -71,7 +71,7 @@ pub(super) async fn pod_keyring(
     keyring
 }
 
-pub(super) async fn of_pod(
+pub(super) async fn for_pod(
     context: &Context,
     model: &PodModel,
     known: &LastKnown,
@@ -91,7 +91,7 @@ pub(super) async fn of_pod(
 
 /// Returns the node's credentials for an image: those in `registries.yaml`, in the kubelet's `config.json`,
 /// and from credential providers.
-pub(super) async fn of_node(context: &Context, image: &str) -> Vec<RegistryAuth> {
+pub(super) async fn for_node(context: &Context, image: &str) -> Vec<RegistryAuth> {
     let mut keyring = Keyring::default();
     for (name, format) in NODE_FILES {
         let path = context.config.kubelet_dir.join(name);

@@ -78,7 +78,7 @@ impl PodDirectory {
     }
 
     pub fn volume(&self, plugin: &str, name: &str) -> PathBuf {
-        self.public.join(of_plugin(plugin)).join(name)
+        self.public.join(for_plugin(plugin)).join(name)
     }
 
     pub fn device(&self, plugin: &str, name: &str) -> PathBuf {
@@ -98,7 +98,7 @@ impl PodDirectory {
         plugin: &str,
         name: &str,
     ) -> io::Result<Option<PathBuf>> {
-        let all = self.own.join(of_plugin(plugin));
+        let all = self.own.join(for_plugin(plugin));
         let is_there = entries(context, &all).await?.iter().any(|entry| entry == name);
         Ok(is_there.then(|| all.join(name)))
     }
@@ -124,7 +124,7 @@ impl PodDirectory {
     pub async fn remove_ephemeral(&self, context: &Context) -> io::Result<()> {
         for dir in self.roots() {
             for plugin in EPHEMERAL {
-                context.host.remove_tree(&dir.join(of_plugin(plugin))).await?;
+                context.host.remove_tree(&dir.join(for_plugin(plugin))).await?;
             }
         }
         Ok(())
@@ -133,7 +133,7 @@ impl PodDirectory {
     /// Removes the NFS mounts, and then the record of all volumes.
     pub async fn remove_volumes(&self, context: &Context) -> io::Result<()> {
         for dir in self.roots() {
-            remove_mount_points(context, &dir.join(of_plugin("nfs")), 1).await?;
+            remove_mount_points(context, &dir.join(for_plugin("nfs")), 1).await?;
         }
         remove_entries(context, &self.own, &[VOLUMES_RECORD]).await
     }
@@ -161,7 +161,7 @@ pub async fn has_two_disks(context: &Context) -> io::Result<bool> {
 }
 
 /// Returns the parent of a plugin's volumes, relative to the pod's directory.
-pub(super) fn of_plugin(plugin: &str) -> PathBuf {
+pub(super) fn for_plugin(plugin: &str) -> PathBuf {
     format!("{VOLUMES}/kubernetes.io~{plugin}").into()
 }
 

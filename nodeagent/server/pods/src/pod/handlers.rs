@@ -71,7 +71,7 @@ pub(super) async fn run_hook(
             path,
             headers,
         } => {
-            let url = Url::of_action(*https, host_of(host.as_ref(), pod_ips), *port, path);
+            let url = Url::from_action(*https, host_of(host.as_ref(), pod_ips), *port, path);
             let dial = dialer(context);
             let sent = timeout(limit, http_hook(&dial, &url, headers)).await;
             let sent = sent.map_err(|_| anyhow!("Get \"{url}\": context deadline exceeded"))?;
@@ -121,7 +121,7 @@ async fn attempt(
             path,
             headers,
         } => {
-            let url = Url::of_action(*https, host_of(host.as_ref(), pod_ips), *port, path);
+            let url = Url::from_action(*https, host_of(host.as_ref(), pod_ips), *port, path);
             let dial = dialer(context);
             http_probe(&dial, &url, headers, limit).await
         }
@@ -291,7 +291,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_is_judged_once_its_body_is_read() {
-        let url = Url::of_action(false, "pod", 80, "/");
+        let url = Url::from_action(false, "pod", 80, "/");
         let servers = Mutex::default();
         for (rest, expected) in [
             ("200 OK\r\nContent-Length: 2\r\n\r\nok", "Success"),
@@ -316,7 +316,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_probe_offers_http2_and_a_hook_does_not() {
-        let url = Url::of_action(true, "pod", 443, "/");
+        let url = Url::from_action(true, "pod", 443, "/");
         let servers = Mutex::default();
         let dial = |_| connect("HTTP/1.1 400 No\r\nContent-Length: 0\r\n\r\n", &servers).boxed();
         http_probe(&dial, &url, &[], Duration::from_secs(60)).await;
@@ -334,7 +334,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hook_that_falls_back_to_plain_http_sends_no_credentials() {
-        let url = Url::of_action(true, "pod", 80, "/");
+        let url = Url::from_action(true, "pod", 80, "/");
         let servers = Mutex::default();
         let dial = |_| connect("HTTP/1.1 400 No\r\nContent-Length: 0\r\n\r\n", &servers).boxed();
         let headers = [("authorization".to_owned(), "secret".to_owned())];

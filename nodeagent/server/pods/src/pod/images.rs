@@ -168,7 +168,7 @@ async fn may_use(
     if was_allowed || context.image_records.allows(image, &[]).await? {
         return Ok(true);
     }
-    let own = credentials::of_pod(context, model, &pulls.last_known, reference).await;
+    let own = credentials::for_pod(context, model, &pulls.last_known, reference).await;
     let own: Vec<CredentialId> = own.into_iter().map(|found| found.id).collect();
     context.image_records.allows(image, &own).await
 }
@@ -239,13 +239,13 @@ async fn pull_with_any_credentials(
     let records = &context.image_records;
     let sandbox = sandbox_of(context, model, 0);
     let mut errors = Vec::new();
-    for credentials in credentials::of_pod(context, model, known, image).await {
+    for credentials in credentials::for_pod(context, model, known, image).await {
         match records.pull(image, credentials, &sandbox).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),
         }
     }
-    for auth in credentials::of_node(context, image).await {
+    for auth in credentials::for_node(context, image).await {
         match records.pull_for_all(image, Some(auth), &sandbox).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),

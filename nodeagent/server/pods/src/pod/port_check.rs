@@ -58,7 +58,7 @@ pub fn check_ports(
                         context.warn(&pod.model, None, NETWORK_LOST, &fault.to_string());
                     }
                 }
-                let mut due = state.due(targets.of(&pod.model.pod, &addresses));
+                let mut due = state.due(targets.for_pod(&pod.model.pod, &addresses));
                 due.retain(|target| !state.is_optional(*target, &pod.model.pod, &targets));
                 if !due.is_empty() {
                     check(&context, &pod, &due, &mut state).await;

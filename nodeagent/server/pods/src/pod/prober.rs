@@ -85,7 +85,7 @@ impl Probers {
                     // A container that has failed its liveness probe is already being stopped.
                     ProbeKind::Liveness => started && !terminating && live != Some(false),
                 };
-                if now && kind.of(container).is_some() {
+                if now && kind.probe(container).is_some() {
                     wanted.push((container, latest, kind));
                 }
             }
@@ -97,7 +97,9 @@ impl Probers {
             if self.tasks.contains_key(&key) {
                 continue;
             }
-            let Some(spec) = kind.of(container) else { continue };
+            let Some(spec) = kind.probe(container) else {
+                continue;
+            };
             let Some(target) = handler_target(spec, container) else {
                 continue;
             };

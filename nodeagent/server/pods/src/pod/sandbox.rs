@@ -184,7 +184,7 @@ async fn isolation(
 pub(super) async fn read_ahead(context: &Context, model: &PodModel, shared: &ActionState) {
     let known = &shared.pulls.last_known;
     // After a failure, there are still no copies, so the next call tries again.
-    if known.copies().is_empty() && sources::of_variables(context, model, known).await.is_ok() {
+    if known.copies().is_empty() && sources::for_variables(context, model, known).await.is_ok() {
         credentials::pod_keyring(context, model, known).await;
         let _unknown = handler_of(context, model, shared).await;
     }

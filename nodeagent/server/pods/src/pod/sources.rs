@@ -61,20 +61,20 @@ fn copied<K: Clone>(objects: Vec<(String, Arc<K>)>) -> impl Iterator<Item = (Str
 }
 
 /// Fetches the objects that the environment variables of a pod's containers refer to.
-pub(super) async fn of_environment(
+pub(super) async fn for_environment(
     context: &Context,
     model: &PodModel,
     shared: &ActionState,
     pod_ips: &[String],
 ) -> Result<EnvironmentSources, SourceError> {
-    let fetched = of_variables(context, model, &shared.pulls.last_known).await?;
+    let fetched = for_variables(context, model, &shared.pulls.last_known).await?;
     Ok(EnvironmentSources {
-        services: of_services(context, model, shared),
+        services: for_services(context, model, shared),
         ..fetched.into_sources(context, pod_ips)
     })
 }
 
-pub(super) async fn of_variables(
+pub(super) async fn for_variables(
     context: &Context,
     model: &PodModel,
     known: &LastKnown,
@@ -91,7 +91,7 @@ pub(super) async fn of_variables(
 }
 
 /// Returns the variables for Services.
-pub(super) fn of_services(
+pub(super) fn for_services(
     context: &Context,
     model: &PodModel,
     shared: &ActionState,
@@ -145,7 +145,7 @@ pub(super) async fn add_files(
 }
 
 /// Fetches the objects that a volume refers to.
-pub(super) async fn of_volume(
+pub(super) async fn for_volume(
     context: &Context,
     model: &PodModel,
     volume: &Volume,

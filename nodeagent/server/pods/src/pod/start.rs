@@ -123,7 +123,7 @@ async fn create(
     };
     let config_error = |error: &dyn Display| failed("CreateContainerConfigError", format!("{error:#}"));
     let ips = sources::pod_ips(context, model, observed);
-    let mut sources = sources::of_environment(context, model, shared, &ips)
+    let mut sources = sources::for_environment(context, model, shared, &ips)
         .await
         .map_err(|error| config_error(&error))?;
     shared
@@ -189,7 +189,7 @@ async fn create(
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt);
     let mut sandbox = sandbox_of(context, model, attempt);
     shared.add_volume_groups(&mut sandbox.supplemental_groups);
-    config.namespaces.users = users::of_sandbox(context, model)
+    config.namespaces.users = users::for_sandbox(context, model)
         .await
         .map_err(|error| config_error(&error))?;
     sandbox.namespaces.users = config.namespaces.users;

@@ -63,7 +63,10 @@ pub(super) async fn assign(context: &Context, uid: &str) -> Result<UserRange, Us
 
 /// Returns the range for a new container of the pod.
 /// `None` if its sandbox has the host's users, as have all that the first release has started.
-pub(super) async fn of_sandbox(context: &Context, model: &PodModel) -> Result<Option<UserRange>, UsersError> {
+pub(super) async fn for_sandbox(
+    context: &Context,
+    model: &PodModel,
+) -> Result<Option<UserRange>, UsersError> {
     if !are_wanted(model) {
         return Ok(None);
     }

@@ -296,7 +296,7 @@ pub(super) async fn relabeled(
             continue;
         };
         let is_provisioned = provisioned::is_provisioned(context, Path::new(mounted.origin()));
-        let is_due = match Relabeling::of(volume, mounted, is_provisioned) {
+        let is_due = match Relabeling::for_volume(volume, mounted, is_provisioned) {
             Relabeling::Always => true,
             Relabeling::IfSupported => context.host.can_relabel(Path::new(&mounted.path)).await?,
             Relabeling::Never => false,
@@ -343,7 +343,7 @@ async fn set_up(
     } else {
         None
     };
-    let sources = sources::of_volume(context, model, volume).await?;
+    let sources = sources::for_volume(context, model, volume).await?;
     let name = &volume.name;
     let group = model.fs_group();
     let inputs = freshness::inputs(model, &sources);
@@ -420,7 +420,7 @@ async fn set_up(
             // A kubelet leaves these to the runtime, so they have no place in its directory.
             let path = context
                 .pod_dir(&model.uid)
-                .join(directory::of_plugin("image"))
+                .join(directory::for_plugin("image"))
                 .join(name);
             context.host.create_directory(&path).await?;
             if !context.host.is_mount_point(&path).await? {
@@ -447,7 +447,7 @@ async fn make_empty_dir(
         return Ok(mounted_at(&path, true));
     }
     let stored = dir
-        .writable(context, &directory::of_plugin(directory::EMPTY_DIR).join(name))
+        .writable(context, &directory::for_plugin(directory::EMPTY_DIR).join(name))
         .await?;
     context.host.empty_directory(&stored, options).await?;
     if stored == path {

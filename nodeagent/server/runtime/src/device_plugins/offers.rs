@@ -204,9 +204,9 @@ impl State {
     }
 
     pub fn health(&self, model: &PodModel) -> BTreeMap<String, Vec<ResourceStatus>> {
-        let regular = model.of_kind(ContainerKind::Regular);
+        let regular = model.by_kind(ContainerKind::Regular);
         let of = |container: &str| -> Option<Vec<ResourceStatus>> {
-            let given = self.table.of_container(&model.uid, container)?.iter();
+            let given = self.table.for_container(&model.uid, container)?.iter();
             let status = given.map(|(resource, given)| {
                 let offer = self.offers.0.get(resource);
                 let devices = given.ids.iter().map(|id| ResourceHealth {
@@ -226,8 +226,8 @@ impl State {
             .collect()
     }
 
-    pub fn of_container(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
-        let given = self.table.of_container(pod, container).into_iter().flatten();
+    pub fn for_container(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
+        let given = self.table.for_container(pod, container).into_iter().flatten();
         given
             .flat_map(|(resource, given)| self.offers.by_node(resource, &given.ids))
             .collect()

@@ -141,7 +141,7 @@ impl CriRuntime {
         let config = info
             .get("config")
             .and_then(|text| serde_json::from_str(text).ok());
-        Ok(RuntimeSettings::of_containerd(&config.unwrap_or_default()))
+        Ok(RuntimeSettings::from_containerd(&config.unwrap_or_default()))
     }
 
     /// Returns the handlers in containerd's configuration, plus the empty name under which newer runtimes

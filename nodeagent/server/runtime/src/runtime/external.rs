@@ -57,7 +57,7 @@ pub fn reach_runtime(external: &ExternalRuntime) -> BoxFuture<'_, anyhow::Result
 impl RuntimeSettings {
     /// Reads the settings from the configuration in containerd's verbose status.
     /// containerd 1 supports neither `RuntimeConfig` nor listing its handlers.
-    pub fn of_containerd(config: &Value) -> Self {
+    pub fn from_containerd(config: &Value) -> Self {
         let runtimes = &config["containerd"]["runtimes"];
         let default = config["containerd"]["defaultRuntimeName"].as_str();
         let driver = |name: &str| match runtimes[name]["options"]["SystemdCgroup"].as_bool() {
@@ -187,12 +187,12 @@ mod tests {
         let driver = |default: &str| {
             let runtimes = json!({"runc": {"options": {"SystemdCgroup": true}}, "crun": {"options": null}});
             let config = json!({"containerd": {"defaultRuntimeName": default, "runtimes": runtimes}});
-            RuntimeSettings::of_containerd(&config).cgroup_driver
+            RuntimeSettings::from_containerd(&config).cgroup_driver
         };
         assert_eq!(driver("runc"), Some(CgroupDriver::Systemd));
         assert_eq!(driver("crun"), Some(CgroupDriver::Cgroupfs));
         assert_eq!(
-            RuntimeSettings::of_containerd(&json!(null)),
+            RuntimeSettings::from_containerd(&json!(null)),
             RuntimeSettings::default()
         );
     }

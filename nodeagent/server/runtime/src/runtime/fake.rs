@@ -150,7 +150,7 @@ impl FakeRuntime {
 impl FakeRuntime {
     /// Creates the runtime of a simulated node. Its pods get addresses from the CIDRs that the agent
     /// configures on `host`.
-    pub fn of_simulated_node(clock: Arc<dyn WallClock>, host: Arc<FakeHost>) -> Self {
+    pub fn for_simulated_node(clock: Arc<dyn WallClock>, host: Arc<FakeHost>) -> Self {
         Self {
             clock,
             pod_ranges: Box::new(move || host.pod_ranges()),
@@ -574,7 +574,7 @@ mod tests {
         let host = Arc::new(FakeHost::new(1, 1 << 30));
         let ranges = Vec::from_iter(ranges.iter().map(|range| range.parse().unwrap()));
         host.configure_pod_network(&ranges, 1500).await.unwrap();
-        FakeRuntime::of_simulated_node(Arc::new(SystemClock), host)
+        FakeRuntime::for_simulated_node(Arc::new(SystemClock), host)
     }
 
     fn pod(uid: &str) -> SandboxConfig {

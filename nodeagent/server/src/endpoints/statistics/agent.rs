@@ -150,7 +150,7 @@ pub(in crate::endpoints) fn probe_metrics(endpoints: &Endpoints) -> Response {
     let mut all = Exposition::default();
     for view in endpoints.pods.views() {
         let model = &view.model;
-        for ((container, kind, result), count) in endpoints.context.probes.of_pod(&model.uid) {
+        for ((container, kind, result), count) in endpoints.context.probes.for_pod(&model.uid) {
             let labels = Labels::new(&[
                 ("container", &container),
                 ("namespace", &model.namespace),

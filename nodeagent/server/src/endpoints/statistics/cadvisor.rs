@@ -44,7 +44,7 @@ pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Re
         let id = pod.sandbox_id();
         let image = &context.config.containerd.pause_image;
         let sandbox = labels(pod, "", id, image, cgroups.0.get(id));
-        for (name, (received, transmitted)) in cgroups.of_network(id).iter().flat_map(|c| &c.interfaces) {
+        for (name, (received, transmitted)) in cgroups.for_network(id).iter().flat_map(|c| &c.interfaces) {
             let labels = sandbox.with("interface", name);
             write_traffic(&mut all, &labels, "receive", received);
             write_traffic(&mut all, &labels, "transmit", transmitted);

@@ -131,7 +131,7 @@ impl Summary<'_> {
             "memory": {"time": now, "workingSetBytes": pod.sum(|c| c.working_set_bytes),
                 "usageBytes": pod.sum(|c| c.usage_bytes), "rssBytes": pod.sum(|c| c.rss_bytes)},
             "containers": containers.collect::<Vec<_>>(),
-            "network": cgroups.of_network(pod.sandbox_id()).map(|cgroup| self.network(&cgroup.interfaces)),
+            "network": cgroups.for_network(pod.sandbox_id()).map(|cgroup| self.network(&cgroup.interfaces)),
             "volume": volumes.collect::<Vec<_>>(),
             "ephemeral-storage": self.file_system(self.load.node_disk, ephemeral),
         })

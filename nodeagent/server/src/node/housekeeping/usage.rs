@@ -61,7 +61,7 @@ pub(super) async fn measure(
 }
 
 /// Returns the bytes that each container uses of the signal's resource, by name.
-pub(super) async fn of_containers(
+pub(super) async fn for_containers(
     context: &Context,
     view: &PodView,
     containers: &[ContainerUsage],

@@ -33,20 +33,20 @@ fn a_service_neither_redirects_nor_blocks_the_port_of_an_api_server() {
             assert_eq!(world.get(from, target).as_deref(), page, "{target} from {from}");
         }
     };
-    for (endpoints, of_service) in [(&["10.244.1.2"][..], Some("tenant")), (&[], None)] {
+    for (endpoints, for_service) in [(&["10.244.1.2"][..], Some("tenant")), (&[], None)] {
         // Without reservations, these are the rules that an earlier release leaves behind.
         let mut rules = Ruleset::new(ProxySettings::default());
         rules.set_service("ns/web", serde_json::from_value(service.clone()).ok());
         rules.set_slice("ns/web-1", None, Some(slice(endpoints)));
         world.apply(&rules.full());
-        expect(API, of_service);
+        expect(API, for_service);
         world.apply(&control_plane_bypass(&reserved, Family::V4).expect("rules"));
         expect(API, Some("api"));
 
         rules.set_reservations(&reserved);
         world.apply(&rules.full());
         expect(API, Some("api"));
-        expect("10.200.77.11:80", of_service);
+        expect("10.200.77.11:80", for_service);
     }
 }
 

@@ -54,14 +54,14 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         &path,
         pod_level_name,
     ));
-    for (name, total) in SpecResources(spec).of_containers(Side::Requests) {
+    for (name, total) in SpecResources(spec).for_containers(Side::Requests) {
         if let Some(of_pod) = amount(resources.requests(), &name).filter(|of_pod| total > *of_pod) {
             let why = format!("must be greater than or equal to aggregate container requests of {total}");
             let path = path.child("requests").key(&name);
             errors.push(FieldError::invalid(&path, of_pod.to_string(), why));
         }
     }
-    for (name, total) in SpecResources(spec).of_containers(Side::Limits) {
+    for (name, total) in SpecResources(spec).for_containers(Side::Limits) {
         let of_pod = amount(resources.limits(), &name).filter(|_| is_huge_page(&name));
         if let Some(of_pod) = of_pod.filter(|of_pod| total > *of_pod) {
             let why = format!("must be greater than or equal to aggregate container limits of {total}");

@@ -194,7 +194,7 @@ impl PodNetworkFiles {
         }
         // No pod runs before the network's first configuration after a boot.
         let unknown = damaged.first().filter(|_| self.leases_dir.exists());
-        let pods = Evidence::of_pods(&ports, unknown.map(PathBuf::as_path));
+        let pods = Evidence::for_pods(&ports, unknown.map(PathBuf::as_path));
         self.write(ranges, mtu, pods)
     }
 
@@ -319,7 +319,7 @@ mod tests {
         let dir = dir.path();
         let path = dir.join(CNI_FILE);
         let plugins = |ports: &[PodPort]| {
-            let pods = Evidence::of_pods(ports, None);
+            let pods = Evidence::for_pods(ports, None);
             files_in(dir).write(&[], 1500, pods).unwrap();
             let list: Value = fs::read_to_string(&path).unwrap().parse().unwrap();
             let plugins = list["plugins"].as_array().unwrap().iter();

@@ -15,7 +15,7 @@ pub async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&
     let chains = base_chains().await?;
     let mut changed = Vec::new();
     for family in Family::ALL {
-        if chains.iter().any(|chain| chain.of_iptables() == Some(family))
+        if chains.iter().any(|chain| chain.iptables_family() == Some(family))
             && open_iptables(family, "-nft", allowed_traffic).await?
         {
             changed.push("iptables");

@@ -50,7 +50,7 @@ pub(super) struct WiringFiles {
 
 impl Evidence {
     /// `damaged` is the CNI result of a further pod that may be running.
-    pub fn of_pods(ports: &[PodPort], damaged: Option<&Path>) -> Self {
+    pub fn for_pods(ports: &[PodPort], damaged: Option<&Path>) -> Self {
         match ports {
             [] => damaged.map_or(Self::Absent, |file| Self::Damaged(file.to_owned())),
             _ if ports.iter().any(PodPort::is_bridged) => Self::Shows(Wiring::Bridged),
@@ -59,7 +59,7 @@ impl Evidence {
     }
 
     /// The configuration of another network says nothing about this one.
-    fn of_configuration(path: PathBuf, content: &[u8], network: &str) -> Self {
+    fn from_configuration(path: PathBuf, content: &[u8], network: &str) -> Self {
         let list: Value = serde_json::from_slice(content).unwrap_or_default();
         let has = |kind: &str| {
             let mut plugins = list["plugins"].as_array().into_iter().flatten();
@@ -114,7 +114,7 @@ impl WiringFiles {
         for path in [CNI_FILE, HIDDEN_FILE].map(|name| self.conf_dir.join(name)) {
             match disk::read(&path) {
                 Ok(None) => {}
-                Ok(Some(content)) => return Evidence::of_configuration(path, &content, &self.network),
+                Ok(Some(content)) => return Evidence::from_configuration(path, &content, &self.network),
                 Err(_) => return Evidence::Damaged(path),
             }
         }
@@ -187,7 +187,7 @@ mod tests {
     fn a_pod_with_a_damaged_result_is_not_absent() {
         let dir = tempfile::tempdir().unwrap();
         let files = WiringFiles::new("a", dir.path(), dir.path());
-        let decide = |ports: &[PodPort]| files.decide(Evidence::of_pods(ports, Some(Path::new("result"))));
+        let decide = |ports: &[PodPort]| files.decide(Evidence::for_pods(ports, Some(Path::new("result"))));
         assert!(decide(&[]).unwrap_err().to_string().contains("result is damaged"));
         files.remember(Bridged);
         assert_eq!(decide(&[]).unwrap(), Bridged);

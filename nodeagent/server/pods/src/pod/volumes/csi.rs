@@ -165,7 +165,7 @@ pub async fn driver_of(context: &Context, uid: &str, mounted: &MountedVolume) ->
         Some(name) => name.as_str(),
         None => mounted.path.rsplit('/').nth(1)?,
     };
-    for all in csi_records::of_pod(context, uid) {
+    for all in csi_records::for_pod(context, uid) {
         if let Ok(Some(record)) = csi_records::load(context, &all.join(name)).await {
             return Some((context.csi_drivers.get(&record.driver)?, record.handle));
         }
@@ -261,7 +261,7 @@ pub(super) async fn release(
     model: &PodModel,
     is_due: fn(&CsiRecord) -> bool,
 ) -> Result<(), MountError> {
-    for all in csi_records::of_pod(context, &model.uid) {
+    for all in csi_records::for_pod(context, &model.uid) {
         release_in(context, model, &all, is_due).await?;
         context.host.remove_if_empty(&all).await?;
     }
@@ -282,7 +282,7 @@ async fn release_in(
                 let inline = model
                     .volumes()
                     .filter(|volume| volume.name == name)
-                    .find_map(|volume| CsiVolume::of_pod(model, volume));
+                    .find_map(|volume| CsiVolume::for_pod(model, volume));
                 let volume = match inline {
                     Some(volume) => volume,
                     None => persistent(context, &name).await.ok_or(damage)?,

@@ -36,29 +36,29 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the parents of the directories of a pod's file systems, block volumes and holds, in
 /// the order of their removal.
-pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 3] {
+pub(super) fn for_pod(context: &Context, uid: &str) -> [PathBuf; 3] {
     [
         directory::kubelet_pods(context)
             .join(uid)
-            .join(directory::of_plugin("csi")),
-        context.pod_dir(uid).join(directory::of_plugin(BLOCK)),
-        context.pod_dir(uid).join(directory::of_plugin(HOLD)),
+            .join(directory::for_plugin("csi")),
+        context.pod_dir(uid).join(directory::for_plugin(BLOCK)),
+        context.pod_dir(uid).join(directory::for_plugin(HOLD)),
     ]
 }
 
 pub(super) fn hold_dir(context: &Context, uid: &str, volume: &CsiVolume) -> PathBuf {
-    let [.., holds] = of_pod(context, uid);
+    let [.., holds] = for_pod(context, uid);
     holds.join(&volume.name)
 }
 
 pub(super) fn is_hold(dir: &Path) -> bool {
     dir.parent()
-        .is_some_and(|all| all.ends_with(directory::of_plugin(HOLD)))
+        .is_some_and(|all| all.ends_with(directory::for_plugin(HOLD)))
 }
 
 /// Returns the directory of a pod's volume.
 pub(super) async fn dir(context: &Context, uid: &str, volume: &CsiVolume) -> io::Result<PathBuf> {
-    let [usual, block, _] = of_pod(context, uid).map(|all| all.join(&volume.name));
+    let [usual, block, _] = for_pod(context, uid).map(|all| all.join(&volume.name));
     let is_block = volume.is_block && directory::entries(context, &usual).await?.is_empty();
     Ok(if is_block { block } else { usual })
 }
@@ -66,7 +66,7 @@ pub(super) async fn dir(context: &Context, uid: &str, volume: &CsiVolume) -> io:
 /// Whether the directory of a pod's volume is among those for block volumes.
 pub(super) fn is_block(dir: &Path) -> bool {
     dir.parent()
-        .is_some_and(|all| all.ends_with(directory::of_plugin(BLOCK)))
+        .is_some_and(|all| all.ends_with(directory::for_plugin(BLOCK)))
 }
 
 pub(super) fn devices(context: &Context) -> PathBuf {
@@ -91,7 +91,7 @@ pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
         (context.config.pods_dir(), HOLD),
     ] {
         let uids = context.host.list_directory(&pods).await?;
-        let plugin = directory::of_plugin(plugin);
+        let plugin = directory::for_plugin(plugin);
         let parents = Vec::from_iter(uids.iter().map(|uid| pods.join(uid).join(&plugin)));
         let sizes = context.host.sizes(&parents).await;
         for (all, size) in parents.iter().zip(sizes) {

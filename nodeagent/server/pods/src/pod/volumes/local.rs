@@ -116,7 +116,7 @@ pub(super) async fn expand(context: &Context, volume: &ClaimedVolume, local: &Lo
 /// Unmounts the local volumes in a pod's directory, and the devices that no other pod uses.
 pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io::Result<()> {
     let host = &context.host;
-    let all = pod_dir.join(directory::of_plugin(PLUGIN));
+    let all = pod_dir.join(directory::for_plugin(PLUGIN));
     for name in directory::entries(context, &all).await? {
         let _guard = sharing::lock(context, &name).await;
         let target = all.join(&name);

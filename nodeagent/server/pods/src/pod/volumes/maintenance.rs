@@ -26,7 +26,7 @@ pub(super) struct Maintenance {
 
 impl Maintenance {
     pub async fn run(&self, context: &Context, model: &PodModel, volume: &Volume) -> Result<(), MountError> {
-        if let Some(own) = CsiVolume::of_pod(model, volume) {
+        if let Some(own) = CsiVolume::for_pod(model, volume) {
             return csi::republish(context, model, &own).await;
         }
         let Some(name) = claim_name(model, volume).filter(|_| !self.exempt.lock().contains(&volume.name))

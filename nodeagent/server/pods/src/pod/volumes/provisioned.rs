@@ -153,7 +153,11 @@ pub async fn remove(context: &Context, pods: &PodManager, name: &str) -> Result<
     if context.config.deleted_volume_retention.is_zero() || context.config.simulated.is_some() {
         destroy(context, &path, name).await?;
     } else {
-        let kept = Kept::after(&Inventory::of(&entries).kept, name, context.now().as_second());
+        let kept = Kept::after(
+            &Inventory::from_names(&entries).kept,
+            name,
+            context.now().as_second(),
+        );
         match context.host.rename(&path, &volumes.join(kept.to_string())).await {
             Ok(()) => tracing::info!(volume = name, directory = %kept, "set a deleted volume aside"),
             Err(error) if is_immovable(&error) => destroy(context, &path, name).await?,

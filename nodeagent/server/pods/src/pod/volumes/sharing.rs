@@ -58,7 +58,7 @@ pub(super) async fn is_mounted_by_others(
     plugin: &str,
     name: &str,
 ) -> io::Result<bool> {
-    let mut inside = directory::of_plugin(plugin).join(name);
+    let mut inside = directory::for_plugin(plugin).join(name);
     inside.extend((plugin == "csi").then_some(csi_records::MOUNT));
     for root in [directory::kubelet_pods(context), context.config.pods_dir()] {
         let pods = context.host.list_directory(&root).await?;

@@ -70,7 +70,7 @@ impl Worker {
         let record = Record {
             pod,
             objects: Arc::unwrap_or_clone(objects),
-            services: sources::of_services(&self.context, &self.model, &self.shared),
+            services: sources::for_services(&self.context, &self.model, &self.shared),
         };
         handover::save(&self.context, &self.model.uid, &record).await;
     }

@@ -26,12 +26,12 @@ pub(super) struct Inventory {
 
 impl Inventory {
     pub async fn read(context: &Context) -> io::Result<Self> {
-        Ok(Self::of(
+        Ok(Self::from_names(
             &context.host.list_directory(&context.config.volumes_dir()).await?,
         ))
     }
 
-    pub fn of(names: &[String]) -> Self {
+    pub fn from_names(names: &[String]) -> Self {
         let mut inventory = Self::default();
         for entry in names.iter().filter_map(|name| Entry::parse(name)) {
             match entry {

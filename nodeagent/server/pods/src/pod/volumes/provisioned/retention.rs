@@ -27,7 +27,7 @@ const REMOVING: &str = "/deleted volumes";
 /// The ages of kept directories, by their names.
 type Ages = BTreeMap<String, Duration>;
 
-struct Keeper {
+struct Collector {
     context: Arc<Context>,
     pods: Arc<PodManager>,
     ages: Ages,
@@ -45,21 +45,21 @@ pub async fn maintain(context: Arc<Context>, pods: Arc<PodManager>) {
     let loaded = context.host.load_state(&file).await;
     let loaded =
         loaded.inspect_err(|error| tracing::warn!(%error, "failed to load the ages of deleted volumes"));
-    let mut keeper = Keeper {
+    let mut collector = Collector {
         context: Arc::clone(&context),
         pods,
         ages: loaded.ok().flatten().unwrap_or_default(),
         aged_at: Instant::now(),
         turn: 0,
     };
-    let mut saved = keeper.ages.clone();
+    let mut saved = collector.ages.clone();
     for round in 1_u64.. {
-        if let Err(error) = keeper.round().await {
+        if let Err(error) = collector.round().await {
             tracing::warn!(%error, "failed to read the volumes directory");
         }
-        if round.is_multiple_of(SAVE_ROUNDS) && saved != keeper.ages {
-            match context.host.save_state(&file, &keeper.ages).await {
-                Ok(()) => saved.clone_from(&keeper.ages),
+        if round.is_multiple_of(SAVE_ROUNDS) && saved != collector.ages {
+            match context.host.save_state(&file, &collector.ages).await {
+                Ok(()) => saved.clone_from(&collector.ages),
                 Err(error) => tracing::warn!(%error, "failed to save the ages of deleted volumes"),
             }
         }
@@ -67,7 +67,7 @@ pub async fn maintain(context: Arc<Context>, pods: Arc<PodManager>) {
     }
 }
 
-impl Keeper {
+impl Collector {
     async fn round(&mut self) -> io::Result<()> {
         let Inventory { kept, removing, .. } = Inventory::read(&self.context).await?;
         let passed = std::mem::replace(&mut self.aged_at, Instant::now()).elapsed();
