@@ -75,6 +75,11 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/chaos.md",
+        "If production is stock Kubernetes",
+        "chaos/everyday.rs",
+    ),
+    (
+        "docs/chaos.md",
         "Test your own application",
         "they need the reader's application",
     ),
