@@ -90,7 +90,10 @@ pub async fn conduct<M: Machines>(
     time_limit: Duration,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Ending, M::Error> {
-    journal.with(|record| (record.is_drawn, record.tail) = (plan.is_drawn, plan.tail));
+    journal.with(|record| {
+        (record.is_drawn, record.tail) = (plan.is_drawn, plan.tail);
+        record.untried.clone_from(&plan.untried);
+    });
     let mut conductor = Conductor {
         layout,
         machines,

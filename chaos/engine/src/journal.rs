@@ -98,6 +98,8 @@ pub struct Record {
     pub(crate) stays_unready: bool,
     /// As [`Plan::is_drawn`].
     pub is_drawn: bool,
+    /// As [`Plan::untried`].
+    pub untried: Vec<String>,
     pub findings: Vec<Finding>,
     /// What happened to the application's pods, endpoints and nodes, and when.
     pub observations: Vec<(Duration, String)>,

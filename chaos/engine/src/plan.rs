@@ -34,6 +34,8 @@ pub struct Plan {
     /// Whether a seed has chosen the faults. Some of those may find nothing to hit, unlike those
     /// that a user has written.
     pub is_drawn: bool,
+    /// The faults of the user's targets for which a seed had no time, with one entry for each target.
+    pub untried: Vec<String>,
 }
 
 /// One fault of a plan.
@@ -116,6 +118,7 @@ impl Plan {
             duration: pace.last_end + scenario::REST_PERIOD,
             tail,
             is_drawn: false,
+            untried: Vec::new(),
         }
     }
 }

@@ -106,6 +106,7 @@ pub struct Report {
     machines: Vec<Machine>,
     promises: Vec<Promise>,
     faults: Vec<FaultFigures>,
+    untried: Vec<String>,
     leaders: Vec<Term>,
     observers: Vec<Observer>,
     /// `None` if the cluster gave no diagnosis.
@@ -200,6 +201,7 @@ impl Report {
             duration: record.end,
             machines: layout.machines.clone(),
             faults: fault_figures(&record, &promises),
+            untried: record.untried.clone(),
             leaders: terms(layout, &record),
             promises,
             observers,

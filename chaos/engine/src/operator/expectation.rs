@@ -121,7 +121,7 @@ impl Expectation {
     }
 
     fn learn(&mut self, name: &Name, this: &Object, that: &Object) {
-        if this.is_replaced != that.is_replaced {
+        if (this.is_replaced, this.is_created_twice) != (that.is_replaced, that.is_created_twice) {
             self.unsteady.insert(name.clone());
         }
         for path in differing(this, that) {
@@ -171,7 +171,7 @@ impl Expectation {
         again.state.passing.clear();
         again.unsteady.clear();
         for object in again.state.objects.values_mut().flatten() {
-            object.is_replaced = false;
+            (object.is_replaced, object.is_created_twice) = (false, false);
         }
         again
     }
@@ -280,6 +280,9 @@ impl Expectation {
                 (false, true) => Some(["that it stays", "that it was deleted and created again"]),
                 (true, false) if leniency.demands_detours() => {
                     Some(["that it is deleted and created again", "that it has stayed"])
+                }
+                _ if found.is_created_twice && !expected.is_created_twice && leniency.demands_detours() => {
+                    Some(["that it is created once", "that it was deleted and created again"])
                 }
                 _ => None,
             };

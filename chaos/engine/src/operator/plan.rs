@@ -127,29 +127,34 @@ fn backoffs(kind: ApiKind) -> u8 {
     }
 }
 
-/// Returns trials that restart the operator at its first write, and fail what it reads only when it starts.
-/// The lists that fill its caches share a trial, because one library handles them all.
+/// Returns trials that restart the operator at its first write in each step, and fail one of the things that it
+/// reads when it starts. If that is the list for a cache, the other caches are filled before this one.
 fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
     let of_operator = || reference.entries.iter().filter(|entry| entry.is_of_operator);
-    let Some(first) = of_operator().find(|entry| entry.step > 0 && entry.is_stored_write()) else {
-        return Vec::new();
+    let writes = of_operator().filter(|entry| entry.step > 0 && entry.is_stored_write());
+    let steps = BTreeSet::from_iter(writes.map(|entry| entry.step));
+    let trial = |(resource, name): (String, Option<String>)| {
+        let faults = [
+            (ApiKind::Kill, ApiTarget::Write(1)),
+            (ApiKind::FailedRead, ApiTarget::Reads { resource, name }),
+        ];
+        let of_step = |&step| {
+            faults.clone().map(|(kind, target)| ApiFault {
+                kind,
+                step,
+                target,
+                lasts: kind.default_duration(),
+                error: RequestError::default(),
+            })
+        };
+        Vec::from_iter(steps.iter().flat_map(of_step))
     };
-    let fault = |kind: ApiKind, target| ApiFault {
-        kind,
-        step: first.step,
-        target,
-        lasts: kind.default_duration(),
-        error: RequestError::default(),
-    };
-    let mut trials = BTreeMap::<_, Vec<ApiFault>>::new();
     let at_start = of_operator().filter(|entry| entry.step == 0);
-    for (resource, name) in BTreeSet::from_iter(at_start.filter_map(read_of)) {
-        let is_of_cache = name.is_none() && reference.watched.contains(&resource);
-        let trial = trials.entry((!is_of_cache).then(|| (resource.clone(), name.clone())));
-        let trial = trial.or_insert_with(|| vec![fault(ApiKind::Kill, ApiTarget::Write(1))]);
-        trial.push(fault(ApiKind::FailedRead, ApiTarget::Reads { resource, name }));
-    }
-    trials.into_values().take(MAX_WRITES).collect()
+    let (caches, others): (Vec<_>, Vec<_>) = BTreeSet::from_iter(at_start.filter_map(read_of))
+        .into_iter()
+        .partition(|(resource, name)| name.is_none() && reference.watched.contains(resource));
+    let reads = caches.into_iter().chain(others.into_iter().take(MAX_WRITES));
+    reads.map(trial).filter(|trial| !trial.is_empty()).collect()
 }
 
 /// The resource of a get or a list, and the name of a get.
@@ -315,8 +320,14 @@ mod tests {
         let trials = Trials::new(7, &[ApiKind::Kill, ApiKind::FailedRead], &reference).take(3);
         let shown = trials.map(|trial| Vec::from_iter(trial.iter().map(ToString::to_string)).join(", "));
         let shown = Vec::from_iter(shown);
-        let wanted = "kill at write 1 of step 1, failed-read (500) of monitors in step 1 for 1.0 s";
-        assert!(shown.contains(&wanted.to_owned()), "{shown:?}");
+        for resource in ["boats", "monitors"] {
+            let wanted = [1, 2].map(|step| {
+                format!(
+                    "kill at write 1 of step {step}, failed-read (500) of {resource} in step {step} for 1.0 s"
+                )
+            });
+            assert!(shown.contains(&wanted.join(", ")), "{shown:?}");
+        }
     }
 
     #[test]

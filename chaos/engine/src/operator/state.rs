@@ -20,6 +20,8 @@ pub(super) struct Object {
     pub is_written: bool,
     /// Whether it has taken the place of an object that was there before the step.
     pub is_replaced: bool,
+    /// Whether it was created during the step, deleted, and created again.
+    pub is_created_twice: bool,
     /// The paths whose values have changed during the step.
     pub changed: BTreeSet<String>,
 }
@@ -70,10 +72,14 @@ impl State {
                 false => fields_of(&id.resource, &life.first, &general),
             };
             first.retain(|path, value| fields.get(path).is_some_and(|now| now != value));
+            let has_new_uid = uid(&life.first) != uid(&life.last);
+            // How often a StatefulSet replaces a new pod depends on the timing of its template's changes.
+            let is_of_controller = life.last["metadata"]["ownerReferences"][0]["apiVersion"] == "apps/v1";
             state.objects.entry(name).or_default().push(Object {
                 fields,
                 is_written,
-                is_replaced: life.was_there && uid(&life.first) != uid(&life.last),
+                is_replaced: life.was_there && has_new_uid,
+                is_created_twice: !life.was_there && has_new_uid && is_written && !is_of_controller,
                 changed: first.into_keys().collect(),
             });
         }

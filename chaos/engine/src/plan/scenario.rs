@@ -116,6 +116,7 @@ impl Plan {
             duration,
             tail,
             is_drawn: false,
+            untried: Vec::new(),
         })
     }
 

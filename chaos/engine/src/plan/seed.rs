@@ -1,27 +1,22 @@
 //! Generates random plans from a seed.
-//!
-//! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used.
-//! So even a short run is varied.
+
+mod dealer;
 
 use super::{Obstacle, Pace, Plan, PlanError, Start, Step, StepError, TAIL};
 use crate::fault::Fault;
 use crate::kind::Kind;
-use crate::layout::{Duty, Layout};
-use crate::target::{Target, in_turn};
+use crate::layout::Layout;
+use crate::target::Target;
 use crate::timings::Timings;
-use std::collections::BTreeMap;
+use dealer::{Dealer, within};
 use std::ops::Range;
 use std::time::Duration;
 use support::Random;
 
-/// Every third fault hits a node, if there is one.
-const NODE_EVERY: usize = 3;
 const DELAY_MS: Range<u64> = 50..201;
 const LOSS_PERCENT: Range<u64> = 2..16;
 const IOPS: Range<u64> = 10..41;
 const SHIFT_SECONDS: Range<u64> = 5..601;
-/// The pause before a fault that must run alone. Such a fault runs alone even in a plan that allows overlaps.
-const ISOLATION_DELAY: Duration = Duration::from_secs(2);
 
 /// The parameters from which a random plan is generated.
 #[derive(Debug, Clone)]
@@ -197,6 +192,7 @@ impl Plan {
             }
         }
         Ok(Self {
+            untried: dealer.untried(&steps),
             steps,
             duration: draw.duration,
             tail: draw.tempo.tail,
@@ -241,174 +237,6 @@ fn may_overlap(first: &Step, second: &Step) -> bool {
             .all(|step| !step.lasts.is_zero() && step.fault != Fault::Wipe)
         && first.fault.kind() != second.fault.kind()
         && (are_apart || is_harmless(first) || is_harmless(second))
-}
-
-struct Deck<T> {
-    all: Vec<T>,
-    left: Vec<T>,
-}
-
-impl<T: Clone> Deck<T> {
-    fn new(cards: impl IntoIterator<Item = T>) -> Self {
-        Self {
-            all: cards.into_iter().collect(),
-            left: Vec::new(),
-        }
-    }
-
-    fn deal(&mut self, random: &Random) -> Option<T> {
-        if self.left.is_empty() {
-            self.left.clone_from(&self.all);
-        }
-        let index = random.below(0..self.left.len() as u64) as usize;
-        (!self.left.is_empty()).then(|| self.left.swap_remove(index))
-    }
-}
-
-struct Dealer<'a> {
-    random: Random,
-    tempo: &'a Tempo,
-    layout: &'a Layout,
-    kinds: Deck<Kind>,
-    kinds_for_nodes: Deck<Kind>,
-    targets: Deck<Target>,
-    targets_with_disks: Deck<Target>,
-    /// Each target that the user gave, with each kind that can hit it.
-    given: Deck<(Kind, Target)>,
-    /// The round-robin position of each target. Faults that take down all pods of a machine use a separate
-    /// counter, so that every node gets such a fault early in the run.
-    turns: BTreeMap<(String, bool), usize>,
-    /// The position at which each kind has last hit a target with pods. Pods differ by their roles, so a kind
-    /// goes through all of them.
-    pod_turns: BTreeMap<(String, Kind), usize>,
-}
-
-impl<'a> Dealer<'a> {
-    fn new(draw: &'a Draw, layout: &'a Layout) -> Self {
-        let mut kinds = draw.kinds.clone();
-        kinds.sort_unstable();
-        kinds.dedup();
-        let pairs = draw
-            .targets
-            .iter()
-            .flat_map(|target| kinds.iter().map(|kind| (*kind, target.clone())));
-        let given = Deck::new(pairs.filter(|(kind, target)| kind.check_target(layout, target).is_ok()));
-        let members = layout.stores().len();
-        let mut with_disks = vec![Target::Leader(Duty::Store)];
-        with_disks.extend((members > 1).then_some(Target::Follower));
-        let mut targets = with_disks.clone();
-        targets.extend((members > 2).then_some(Target::Minority));
-        if !layout.apis().is_empty() {
-            targets.extend([Duty::Scheduler, Duty::Controllers].map(Target::Leader));
-            targets.push(Target::Server);
-        }
-        targets.extend((layout.regions().len() > 1).then_some(Target::Region(None)));
-        let for_nodes = kinds.iter().copied().filter(|kind| {
-            use Kind::{Bridge, KillAll, Roll};
-            !matches!(kind, Bridge | KillAll | Roll) && kind.check_target(layout, &Target::Node).is_ok()
-        });
-        Self {
-            random: Random::seeded(draw.seed),
-            tempo: &draw.tempo,
-            layout,
-            kinds_for_nodes: Deck::new(for_nodes),
-            kinds: Deck::new(kinds),
-            targets: Deck::new(targets),
-            targets_with_disks: Deck::new(with_disks),
-            given,
-            turns: BTreeMap::new(),
-            pod_turns: BTreeMap::new(),
-        }
-    }
-
-    /// Picks the plan's next steps at random. `dealt` is the number of steps so far.
-    /// Returns `None` if there is no kind of fault left to pick.
-    fn next(&mut self, dealt: usize) -> Option<Vec<Step>> {
-        if !self.given.all.is_empty() {
-            let (kind, target) = self.given.deal(&self.random)?;
-            return Some(vec![self.step(kind, target)]);
-        }
-        if dealt % NODE_EVERY == 1
-            && let Some(kind) = self.kinds_for_nodes.deal(&self.random)
-        {
-            return Some(vec![self.step(kind, Target::Node)]);
-        }
-        let kind = self.kinds.deal(&self.random)?;
-        let target = match kind {
-            Kind::Roll => return Some(self.roll()),
-            Kind::KillAll => Target::ControlPlane,
-            Kind::Drain => Target::Node,
-            Kind::Bridge => Target::Leader(Duty::Store),
-            Kind::Wipe | Kind::SlowDisk | Kind::FullDisk | Kind::HungDisk | Kind::PowerCut => {
-                // Only the nodes may have disks of their own.
-                let member = self.targets_with_disks.deal(&self.random)?;
-                let has_disk = kind.check_target(self.layout, &member).is_ok();
-                if has_disk { member } else { Target::Node }
-            }
-            _ => self.targets.deal(&self.random)?,
-        };
-        let mut step = self.step(kind, target);
-        if kind == Kind::Wipe {
-            // Wipe only once, and with no other fault active: no store survives the loss of most
-            // of its disks.
-            self.kinds.all.retain(|kind| *kind != Kind::Wipe);
-            step.start = Start::Rest(ISOLATION_DELAY.max(self.tempo.between.start));
-        }
-        Some(vec![step])
-    }
-
-    fn roll(&mut self) -> Vec<Step> {
-        let machines = self.layout.select(|machine| !machine.node);
-        let first = self.random.below(0..1 << 16) as usize;
-        let restart = |machine| Step {
-            start: Start::Rest(ISOLATION_DELAY),
-            fault: Fault::Restart,
-            pattern: Some(Kind::Roll),
-            groups: vec![vec![Target::Machine(self.layout.name(machine).to_owned())]],
-            turn: 0,
-            lasts: Duration::ZERO,
-            peers: 1,
-            command: None,
-        };
-        in_turn(&machines, first).map(restart).collect()
-    }
-
-    fn step(&mut self, kind: Kind, target: Target) -> Step {
-        let random = &self.random;
-        let fault = kind.fault(random);
-        let takes_pods = matches!(fault, Fault::Kill | Fault::Pause | Fault::Cut | Fault::PowerCut);
-        let turn = self.turns.entry((target.to_string(), takes_pods));
-        let turn = turn.or_insert_with(|| random.below(0..1 << 16) as usize);
-        *turn += 1;
-        let turn = match target.pods() {
-            Some(_) => {
-                let of_kind = self.pod_turns.entry((target.to_string(), kind));
-                *of_kind.and_modify(|last| *last += 1).or_insert(*turn)
-            }
-            None => *turn,
-        };
-        let between = within(random, &self.tempo.between);
-        Step {
-            start: if self.tempo.overlap == Overlap::Always {
-                Start::Overlap(between)
-            } else {
-                Start::Rest(between)
-            },
-            fault,
-            pattern: kind.pattern(),
-            groups: vec![vec![target]],
-            turn,
-            lasts: within(random, &self.tempo.lasts),
-            peers: 1,
-            command: None,
-        }
-    }
-}
-
-/// Returns a random duration in the range. It is a multiple of 100 ms, and never zero.
-fn within(random: &Random, range: &Range<Duration>) -> Duration {
-    let tenths = |duration: Duration| (duration.as_millis() / 100) as u64;
-    Duration::from_millis(100 * random.below(tenths(range.start)..tenths(range.end)).max(1))
 }
 
 #[cfg(test)]
@@ -531,6 +359,46 @@ mod tests {
             let partitions = steps.iter().filter(|step| step.fault == Fault::Partition);
             let pods = BTreeSet::from_iter(partitions.take(3).map(|step| step.turn % 3));
             assert_eq!(pods.len(), 3, "seed {seed}");
+        }
+    }
+
+    fn application(seed: u64, minutes: u64, targets: &[&str]) -> Plan {
+        let layout = Layout::stacked(3);
+        let mut draw = draw(seed, minutes);
+        draw.targets = targets.iter().map(|target| target.parse().unwrap()).collect();
+        let is_possible = |kind: &Kind| kind.is_usual() && kind.check(&layout, &draw.targets).is_ok();
+        draw.kinds = Kind::ALL.into_iter().filter(is_possible).collect();
+        Plan::from_seed(&draw, &layout).unwrap()
+    }
+
+    #[test]
+    fn four_minutes_kill_delete_and_pause_a_pod_of_each_of_three_workloads() {
+        for seed in 0..50 {
+            let plan = application(seed, 4, &["pod:app=a", "pod:app=b", "pod:app=c", "node"]);
+            let first = BTreeSet::from_iter(plan.steps[..9].iter().map(ToString::to_string));
+            let faults = [("kill", 10), ("restart", 10), ("pause", 35)];
+            let wanted = ["a", "b", "c"].iter().flat_map(|app| {
+                faults.map(|(kind, seconds)| format!("{kind} of pod:default/app={app} for {seconds}.0 s"))
+            });
+            assert_eq!(first, wanted.collect(), "seed {seed}");
+            let last = plan.untried.last().unwrap();
+            assert!(
+                last.starts_with("kill, restart, pause") && last.ends_with(" of node"),
+                "{last}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_default_length_takes_three_pods_through_the_basic_faults() {
+        for seed in 0..50 {
+            let steps = application(seed, 10, &["pod:app=db", "node"]).steps;
+            for fault in [Fault::Kill, Fault::Restart, Fault::Pause, Fault::Partition] {
+                let of_pods = |step: &&Step| step.fault == fault && step.pods().next().is_some();
+                let pods = BTreeSet::from_iter(steps.iter().filter(of_pods).map(|step| step.turn % 3));
+                assert_eq!(pods.len(), 3, "seed {seed}: {fault}");
+            }
+            assert_eq!(application(seed, 20, &["pod:app=db", "node"]).untried, [""; 0]);
         }
     }
 

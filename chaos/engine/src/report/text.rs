@@ -46,7 +46,14 @@ impl Report {
         let has_invariant = self.record.series_from(Source::Invariant).next().is_some();
         let data =
             (!has_invariant).then(|| "No --invariant has checked the application's own data.".to_owned());
+        let untried = (!self.untried.is_empty()).then(|| {
+            format!(
+                "Not tried: {}. A longer --for draws them.",
+                self.untried.join("; ")
+            )
+        });
         data.into_iter()
+            .chain(untried)
             .chain([self.setting.timings.to_string()])
             .collect()
     }

@@ -127,6 +127,25 @@ fn an_object_that_only_the_cluster_writes_must_be_there_or_gone_too() {
 }
 
 #[test]
+fn a_new_object_is_created_twice_only_if_it_is_without_faults() {
+    let once = |number| Trial::new(number).step().create("bindings", "view", json!({}));
+    let twice = |number| {
+        once(number)
+            .delete("bindings", "view")
+            .create("bindings", "view", json!({}))
+    };
+    assert_eq!(
+        differences(&learn(once), &twice(3)),
+        ["bindings view: expected that it is created once, found that it was deleted and created again"]
+    );
+    assert_eq!(differences(&learn(twice), &twice(3)), NONE);
+    assert_eq!(differences(&learn(twice), &once(3)), NONE);
+    let mut leniency = Leniency::default();
+    leniency.has_passing_versions = true;
+    assert_eq!(lenient(&learn(once), &twice(3), &leniency), NONE);
+}
+
+#[test]
 fn an_object_is_replaced_if_and_only_if_it_is_without_faults() {
     let kept = |number| Trial::new(number).create("sets", "db", json!({})).step();
     let replaced = |number| kept(number).delete("sets", "db").create("sets", "db", json!({}));
