@@ -143,9 +143,9 @@ impl FlowController {
     pub(crate) fn new(limits: &ServingLimits) -> Self {
         let mut defaults = kubeschema::startup_objects();
         let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
-        let levels = member(LEVELS);
+        let levels = of(LEVELS);
         Self {
-            schemas: RwLock::new(FlowSchemas::new(member(SCHEMAS), &levels)),
+            schemas: RwLock::new(FlowSchemas::new(of(SCHEMAS), &levels)),
             queues: Mutex::new(QueueSet {
                 levels: PriorityLevels::new(limits.max_reads + limits.max_writes, &levels),
                 ..QueueSet::default()

@@ -88,7 +88,7 @@ impl Work {
             .min(status.number_ready);
         ensure!(
             done >= wanted,
-            "only {done} of {wanted} nodes run the new pod of a DaemonSet"
+            "only {done} of {wanted} nodes run the new pod of the test's own DaemonSet"
         );
         match &self.probe {
             Some(probe) => probe

@@ -21,6 +21,7 @@ const NODE_REACTION: Duration = Duration::from_secs(10);
 const SILENT_NODE_PATIENCE: Duration = Duration::from_secs(55);
 /// Fewer late failures may have another cause, such as a replacement that takes over.
 const MIN_LATE_FAILURES: usize = 3;
+pub(super) const ENDS_AFTER_DETECTION: &str = "stops failing once a fault is detected";
 
 /// No attempt may fail from an orderly fault until the recovery.
 pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Series) -> Option<Promise> {
@@ -138,7 +139,7 @@ pub(super) fn end_after_detection(
             });
         }
     }
-    let name = format!("{} stops failing once a fault is detected", series.name);
+    let name = format!("{} {ENDS_AFTER_DETECTION}", series.name);
     let detail = format!(
         "it went on failing in {} of the {judged} faults that lasted long enough",
         violations.len()

@@ -52,7 +52,15 @@ impl Report {
                 self.untried.join("; ")
             )
         });
+        let mut names = self.promises.iter().map(|promise| &promise.name);
+        let is_unjudged = self.record.series_from(Source::Application).next().is_some()
+            && self.setting.rules.min_success.is_none()
+            && !names.any(|name| name.ends_with(super::losses::ENDS_AFTER_DETECTION));
+        let late = is_unjudged.then(|| {
+            "No fault outlasted its detection by --max-outage, so failures after a detection weren't judged.".to_owned()
+        });
         data.into_iter()
+            .chain(late)
             .chain(untried)
             .chain([self.setting.timings.to_string()])
             .collect()

@@ -140,8 +140,10 @@ fn a_new_object_is_created_twice_only_if_it_is_without_faults() {
     );
     assert_eq!(differences(&learn(twice), &twice(3)), NONE);
     assert_eq!(differences(&learn(twice), &once(3)), NONE);
-    let mut leniency = Leniency::default();
-    leniency.has_passing_versions = true;
+    let leniency = Leniency {
+        has_passing_versions: true,
+        ..Leniency::default()
+    };
     assert_eq!(lenient(&learn(once), &twice(3), &leniency), NONE);
 }
 
