@@ -178,7 +178,7 @@ impl OperatorReport {
         let met = Vec::from_iter(met.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
         let idle = Vec::from_iter(idle.iter().map(|(kind, _)| kind.as_str())).join(", ");
         let counts = match (met.is_empty(), idle.is_empty() || self.failure.is_some()) {
-            (true, _) => "it has ended with its first failure".to_owned(),
+            (true, _) => "not judged, because a failure has ended the test".to_owned(),
             (false, true) => format!("survived: {met}"),
             (false, false) => format!("survived: {met}; found nothing to hit: {idle}"),
         };

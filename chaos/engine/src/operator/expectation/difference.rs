@@ -33,6 +33,9 @@ impl Difference {
     /// Shows the values of a field, unless they are a Secret's.
     pub(super) fn from_values(name: &Name, path: &str, values: [Option<&String>; 2]) -> Self {
         let is_secret = name.0 == SECRETS && !path.starts_with("metadata.labels");
+        if is_secret && values.iter().all(Option::is_some) {
+            return Self::new(name, path, ["a secret value", "another one"]);
+        }
         let [this, that] = values.map(|value| value.map_or("", String::as_str));
         let equal = this
             .chars()

@@ -209,7 +209,7 @@ fn a_random_value_keeps_its_copies_and_is_never_shown() {
         differences(&expectation, &emptied),
         [
             "secrets db data.password: expected a secret value, found absent",
-            "secrets db data.user: expected a secret value, found a secret value"
+            "secrets db data.user: expected a secret value, found another one"
         ]
     );
 }
