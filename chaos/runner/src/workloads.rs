@@ -141,13 +141,13 @@ impl<'a> Workloads<'a> {
     fn register(&self, machine: usize, sandbox: Sandbox) -> chaos_engine::Pod {
         let mut sandboxes = self.sandboxes.borrow_mut();
         let name = sandbox.name.clone();
-        let id = sandboxes
-            .iter()
-            .position(|known| *known == sandbox)
-            .unwrap_or_else(|| {
-                sandboxes.push(sandbox);
-                sandboxes.len() - 1
-            });
+        let known = sandboxes.iter().position(|known| *known == sandbox);
+        let id = known.unwrap_or(sandboxes.len());
+        match sandboxes.get_mut(id) {
+            // It may have further shims by now.
+            Some(known) => *known = sandbox,
+            None => sandboxes.push(sandbox),
+        }
         chaos_engine::Pod { id, name, machine }
     }
 

@@ -13,14 +13,70 @@ use trireme_host::process::{self, Identity};
 
 const BUNDLES: &str = "io.containerd.runtime.v2.task/k8s.io";
 
-/// The sandbox of a pod. Its shim is the parent of all its containers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The sandbox of a pod. Its shims are the parents of all its containers.
+#[derive(Debug, Clone, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
     /// `NAMESPACE/NAME` of the pod.
     pub name: String,
     pub uid: String,
     pause: Identity,
     shim: Identity,
+    /// containerd starts another shim for a container if the pod's is slow to answer.
+    #[serde(default)]
+    further_shims: Vec<Identity>,
+}
+
+impl PartialEq for Sandbox {
+    fn eq(&self, other: &Self) -> bool {
+        self.pause == other.pause
+    }
+}
+
+/// A container or a sandbox whose first process runs.
+struct Task {
+    bundle: PathBuf,
+    init: Identity,
+    shim: Identity,
+}
+
+impl Task {
+    fn read(bundle: &Path) -> io::Result<Option<Self>> {
+        let pid = fs::read_to_string(bundle.join("init.pid"))?;
+        let init = Identity::from_pid(pid.trim().parse().map_err(io::Error::other)?);
+        let processes = init.zip(init.and_then(Identity::parent));
+        Ok(processes.map(|(init, shim)| Self {
+            bundle: bundle.to_owned(),
+            init,
+            shim,
+        }))
+    }
+
+    fn id(&self) -> &[u8] {
+        self.bundle.file_name().unwrap_or_default().as_encoded_bytes()
+    }
+
+    fn shim_arguments(&self) -> io::Result<Vec<Vec<u8>>> {
+        let arguments = fs::read(format!("/proc/{}/cmdline", self.shim.pid))?;
+        Ok(arguments.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
+    }
+
+    /// False if the task has ended, and a process that no shim has started has its pid by now.
+    fn runs_under_shim(&self) -> bool {
+        let arguments = self.shim_arguments().unwrap_or_default();
+        arguments
+            .windows(2)
+            .any(|pair| pair[0] == b"-namespace" && pair[1] == b"k8s.io")
+    }
+
+    fn annotation(&self, name: &str) -> io::Result<Option<String>> {
+        #[derive(Deserialize)]
+        struct Specification {
+            annotations: BTreeMap<String, String>,
+        }
+        let specification = fs::read(self.bundle.join("config.json"))?;
+        let Specification { mut annotations } = serde_json::from_slice(&specification)?;
+        Ok(annotations.remove(name))
+    }
 }
 
 impl Sandbox {
@@ -34,40 +90,54 @@ impl Sandbox {
     }
 
     fn list_in(bundles: &Path) -> anyhow::Result<Vec<Self>> {
-        let mut sandboxes = Vec::new();
+        let failed = |bundle: &Path| format!("failed to read {}", bundle.display());
+        let mut sandboxes = BTreeMap::new();
+        let mut containers = Vec::new();
         for bundle in unless_gone(fs::read_dir(bundles))?.into_iter().flatten() {
             let bundle = bundle?.path();
-            let found = unless_gone(Self::from_bundle(&bundle));
-            sandboxes.extend(
-                found
-                    .with_context(|| format!("failed to read {}", bundle.display()))?
-                    .flatten(),
-            );
+            let task = unless_gone(Task::read(&bundle)).with_context(|| failed(&bundle))?;
+            let Some(task) = task.flatten() else { continue };
+            let sandbox = unless_gone(Self::from_task(&task)).with_context(|| failed(&bundle))?;
+            match sandbox.flatten() {
+                Some(sandbox) => drop(sandboxes.insert(task.id().to_vec(), sandbox)),
+                None => containers.push(task),
+            }
         }
-        Ok(sandboxes)
+        for task in containers {
+            if sandboxes
+                .values()
+                .flat_map(Self::shims)
+                .any(|shim| shim == task.shim)
+            {
+                continue;
+            }
+            let id = unless_gone(task.annotation("io.kubernetes.cri.sandbox-id"));
+            let id = id.with_context(|| failed(&task.bundle))?.flatten();
+            if let Some(sandbox) = id.and_then(|id| sandboxes.get_mut(id.as_bytes()))
+                && task.runs_under_shim()
+            {
+                sandbox.further_shims.push(task.shim);
+            }
+        }
+        Ok(sandboxes.into_values().collect())
     }
 
-    fn from_bundle(bundle: &Path) -> io::Result<Option<Self>> {
-        #[derive(Deserialize)]
-        struct Specification {
-            annotations: BTreeMap<String, String>,
-        }
-        let pid = fs::read_to_string(bundle.join("init.pid"))?;
-        let pause = Identity::from_pid(pid.trim().parse().map_err(io::Error::other)?);
-        let Some((pause, shim)) = pause.zip(pause.and_then(Identity::parent)) else {
-            return Ok(None);
-        };
+    fn from_task(task: &Task) -> io::Result<Option<Self>> {
         // A killed node leaves its files, and their pids may belong to others by now.
-        // A shim has the id of its sandbox as an argument, which also tells a sandbox from a container.
-        let id = bundle.file_name().unwrap_or_default().as_encoded_bytes();
-        let arguments = fs::read(format!("/proc/{}/cmdline", shim.pid))?;
-        if !arguments.split(|byte| *byte == 0).any(|argument| argument == id) {
+        // A shim has the id of its first task as an argument.
+        if !task
+            .shim_arguments()?
+            .iter()
+            .any(|argument| argument == task.id())
+        {
             return Ok(None);
         }
-        let Specification { annotations } = serde_json::from_slice(&fs::read(bundle.join("config.json"))?)?;
-        // containerd 1.6 has no annotation for the UID.
-        let logs = annotations.get("io.kubernetes.cri.sandbox-log-directory");
-        let pod = logs.and_then(|logs| logs.rsplit('/').next()).unwrap_or_default();
+        // containerd 1.6 has no annotation for the UID. Only a sandbox has this one.
+        let logs = task.annotation("io.kubernetes.cri.sandbox-log-directory")?;
+        let pod = logs
+            .as_deref()
+            .and_then(|logs| logs.rsplit('/').next())
+            .unwrap_or_default();
         let [namespace, name, uid] = Vec::from_iter(pod.split('_'))[..] else {
             // This sandbox belongs to no pod.
             return Ok(None);
@@ -75,9 +145,14 @@ impl Sandbox {
         Ok(Some(Self {
             name: format!("{namespace}/{name}"),
             uid: uid.to_owned(),
-            pause,
-            shim,
+            pause: task.init,
+            shim: task.shim,
+            further_shims: Vec::new(),
         }))
+    }
+
+    fn shims(&self) -> impl Iterator<Item = Identity> {
+        std::iter::once(self.shim).chain(self.further_shims.iter().copied())
     }
 
     pub fn exists(&self) -> bool {
@@ -92,18 +167,19 @@ impl Sandbox {
     /// The first process of each container, and those that the runtime has executed in one.
     pub(super) fn containers(&self) -> Vec<Identity> {
         let mut processes = self.processes();
-        processes.retain(|process| process.parent() == Some(self.shim));
+        processes.retain(|process| self.shims().any(|shim| process.parent() == Some(shim)));
         processes
     }
 
     /// Like [`Self::processes`] for several pods, at one moment.
     pub fn processes_of(sandboxes: &[&Self]) -> Vec<Vec<Identity>> {
-        let mut families =
-            process::descendants(&Vec::from_iter(sandboxes.iter().map(|sandbox| sandbox.shim)));
-        for (family, sandbox) in families.iter_mut().zip(sandboxes) {
-            family.retain(|process| *process != sandbox.pause);
-        }
-        families
+        let shims = Vec::from_iter(sandboxes.iter().flat_map(|sandbox| sandbox.shims()));
+        let mut families = process::descendants(&shims).into_iter();
+        let processes = |sandbox: &&Self| {
+            let own = families.by_ref().take(sandbox.shims().count()).flatten();
+            own.filter(|process| *process != sandbox.pause).collect()
+        };
+        sandboxes.iter().map(processes).collect()
     }
 
     /// Signals the processes of the pod's containers.
@@ -150,7 +226,65 @@ fn unless_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Sandbox, fs};
+    use super::{Identity, Path, Sandbox, Signal, fs};
+    use serde_json::{Value, json};
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Child, Command, Stdio};
+
+    /// A process with a shim's arguments, and its child.
+    struct Shim(Child, Identity);
+
+    impl Shim {
+        fn start(bundles: &Path, id: &str, annotations: &Value) -> Self {
+            let mut command = Command::new("sh");
+            command.args([
+                "-c",
+                "sleep 600 & echo $!; wait",
+                "-namespace",
+                "k8s.io",
+                "-id",
+                id,
+            ]);
+            let mut shim = command.stdout(Stdio::piped()).spawn().unwrap();
+            let mut pid = String::new();
+            BufReader::new(shim.stdout.take().unwrap())
+                .read_line(&mut pid)
+                .unwrap();
+            let bundle = bundles.join(id);
+            fs::create_dir(&bundle).unwrap();
+            fs::write(bundle.join("init.pid"), &pid).unwrap();
+            fs::write(
+                bundle.join("config.json"),
+                json!({"annotations": annotations}).to_string(),
+            )
+            .unwrap();
+            Self(shim, Identity::from_pid(pid.trim().parse().unwrap()).unwrap())
+        }
+    }
+
+    impl Drop for Shim {
+        fn drop(&mut self) {
+            self.1.signal(Signal::KILL);
+            self.0.wait().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_container_with_a_shim_of_its_own_belongs_to_its_pod() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = |id, annotation: &str, value: &str| {
+            let annotations = json!({format!("io.kubernetes.cri.{annotation}"): value});
+            Shim::start(directory.path(), id, &annotations)
+        };
+        let _db = start("a", "sandbox-log-directory", "/var/log/pods/default_db_1");
+        let _web = start("b", "sandbox-log-directory", "/var/log/pods/default_web_2");
+        let container = start("c", "sandbox-id", "a");
+        let _orphan = start("d", "sandbox-id", "gone");
+        let sandboxes = Sandbox::list_in(directory.path()).unwrap();
+        let processes = Sandbox::processes_of(&Vec::from_iter(&sandboxes));
+        assert_eq!(processes, [vec![container.1], Vec::new()]);
+        assert_eq!(sandboxes[0].containers(), [container.1]);
+    }
 
     #[test]
     fn only_a_missing_file_means_that_there_is_no_pod() {

@@ -141,14 +141,19 @@ async fn hit_pods(adapter: &Adapter, fault: Fault, targets: &[Target]) -> anyhow
         PodEffect::Pause => "hangs",
         _ => "gets no DNS responses",
     };
+    let mut has_hit = false;
     for pod in victims {
         workloads.end(pod.id, effect)?;
         workloads.begin(pod.id, effect).await?;
         match workloads.why_missed(pod.id, effect) {
             Some(reason) => eprintln!("warning: pod {} {reason}, and is left out", pod.name),
-            None => println!("pod {} {outcome}", pod.name),
+            None => {
+                println!("pod {} {outcome}", pod.name);
+                has_hit = true;
+            }
         }
     }
+    ensure!(has_hit, "no pod got the fault");
     Ok(())
 }
 
