@@ -208,6 +208,7 @@ fn a_random_value_keeps_its_copies_and_is_never_shown() {
     assert_eq!(
         differences(&expectation, &emptied),
         [
+            "secrets db: expected that it is created once, found that it was deleted and created again",
             "secrets db data.password: expected a secret value, found absent",
             "secrets db data.user: expected a secret value, found another one"
         ]
