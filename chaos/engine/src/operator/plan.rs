@@ -33,11 +33,10 @@ impl Trials {
         let mut places = BTreeMap::<_, Vec<ApiFault>>::new();
         let mut reads = BTreeMap::<usize, usize>::new();
         for fault in all {
-            // If all caches lag alike, they still agree with each other.
+            // If all caches lag alike, they still agree with each other. And an operator that sees no step
+            // deletes nothing, so its other watches would have no event to lose.
             let part = match (&fault.target, fault.kind) {
-                (ApiTarget::Watches(resource), ApiKind::LateWatch | ApiKind::StaleWatch) => {
-                    (resource.clone(), 0)
-                }
+                (ApiTarget::Watches(resource), kind) if kind != ApiKind::EndedWatch => (resource.clone(), 0),
                 (ApiTarget::Watches(_), _) => (String::new(), 0),
                 (ApiTarget::Write(number), ApiKind::FailedWrite) => (String::new(), *number),
                 (ApiTarget::Write(number), _) => (String::new(), (number - 1) / MAX_WRITES),
@@ -237,7 +236,7 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
 
 #[cfg(test)]
 mod tests {
-    use crate::operator::{ApiKind, Entry, Moment, Trace, Trials};
+    use crate::operator::{ApiKind, ApiTarget, Entry, Moment, Trace, Trials};
     use api_faults::Request;
 
     fn reference() -> Trace {
@@ -283,6 +282,20 @@ mod tests {
             "conflict 1, ended-watch 1, expired-watch 1, kill 3, late-watch 1, lost-response 3, stale-watch 1, throttle 3"
         );
         assert!(trials.has_covered_all());
+    }
+
+    #[test]
+    fn each_watch_expires_while_the_others_work() {
+        let mut reference = reference();
+        reference.watched.insert("secrets".to_owned());
+        let trials = Trials::new(7, &[ApiKind::ExpiredWatch], &reference).take(2);
+        let mut targets = Vec::from_iter(trials.map(|trial| {
+            assert!(trial.iter().all(|fault| fault.target == trial[0].target));
+            (trial.len(), trial[0].target.clone())
+        }));
+        targets.sort_by_key(|(count, _)| *count);
+        let watches = |resource: &str| ApiTarget::Watches(resource.to_owned());
+        assert_eq!(targets, [(1, watches("boats")), (2, watches("secrets"))]);
     }
 
     #[test]
