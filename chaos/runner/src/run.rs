@@ -108,7 +108,9 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
             options.scenario.as_deref(),
         );
         if !options.shrink || interrupts.has_come() {
-            say("no run has confirmed that this scenario fails again; --shrink does that");
+            if options.scenario.is_none() {
+                say("no run has confirmed that this scenario fails again; --shrink does that");
+            }
         } else if let Err(error) = shrinking::reduce(&test, open, &report, &mut interrupts).await {
             say(&format!(
                 "failed to shrink and confirm the scenario: {}",

@@ -398,6 +398,11 @@ mod tests {
                 let pods = BTreeSet::from_iter(steps.iter().filter(of_pods).map(|step| step.turn % 3));
                 assert_eq!(pods.len(), 3, "seed {seed}: {fault}");
             }
+            let pauses = steps
+                .iter()
+                .filter(|step| step.fault == Fault::Pause && step.pods().next().is_some());
+            let lengths = Vec::from_iter(pauses.take(3).map(|step| step.lasts.as_secs()));
+            assert_eq!(lengths, [35, 10, 35], "seed {seed}");
             assert_eq!(application(seed, 20, &["pod:app=db", "node"]).untried, [""; 0]);
         }
     }

@@ -59,9 +59,14 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
     let violations = Vec::from_iter(orderly.iter().filter_map(violation));
     let name = format!("{} loses nothing in an orderly fault", series.name);
     let detail = format!(
-        "{} of {} such faults lost attempts",
+        "{} of {} such faults lost attempts{}",
         violations.len(),
-        orderly.len()
+        orderly.len(),
+        if rules.expects_outage {
+            " beside their one allowed outage"
+        } else {
+            ""
+        }
     );
     (!orderly.is_empty()).then(|| Promise::checked(&name, detail, violations))
 }

@@ -27,6 +27,8 @@ use support::Random;
 
 const KEYS: u64 = 4;
 const CLIENTS: u64 = 9;
+/// On a slow machine, a client goes on until it has so many.
+const MIN_ANSWERS: usize = 60;
 
 type State = BTreeMap<Bytes, KeyValue>;
 
@@ -79,7 +81,7 @@ impl Client {
         let mut at = self.number as usize % 3;
         let mut client = kv(&self.addresses[at]);
         let mut write = 0;
-        while !stop.load(Ordering::Relaxed) {
+        while !stop.load(Ordering::Relaxed) || self.done.len() < MIN_ANSWERS {
             write += 1;
             let key = Bytes::from(format!("k/{}", self.random.below(0..KEYS)));
             let value = Bytes::from(format!("{}/{write}", self.number));

@@ -194,6 +194,8 @@ impl<'a> Dealer<'a> {
         match kind {
             // These happen at once, and the next fault waits for the recovery anyway.
             Kind::Kill | Kind::Restart if is_of_pods => step.lasts = self.tempo.lasts.start,
+            // After a short pause, a program isn't restarted, and handles the requests that have timed out.
+            Kind::Pause if self.basics.len() / self.round_length == 1 => step.lasts = self.tempo.lasts.start,
             // Probes with the default settings take 30 s to fail, and so do many leases and locks.
             Kind::Pause => step.lasts = self.tempo.lasts.end,
             _ => {}
