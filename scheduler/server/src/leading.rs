@@ -17,7 +17,7 @@ use crate::watches::Watches;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubeclient::{Lanes, Leadership};
 use scheduler_core::{Attempt, Plugins, PodInfo, schedule};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,9 +53,12 @@ pub(crate) struct Leading {
     waiting: BTreeMap<String, Arc<Binding>>,
     permits: Arc<Semaphore>,
     deallocations: JoinSet<Result<(), Panicked>>,
-    /// The running status writes. Each returns its pod's namespace.
-    reports: JoinSet<String>,
-    /// The keys of `pending_statuses`.
+    /// The running status writes. Each returns its pod.
+    reports: JoinSet<Arc<PodInfo>>,
+    /// The keys of their pods. A pod has one write at a time: an older one that is repeated after a conflict
+    /// would undo the newer one.
+    reporting: BTreeSet<String>,
+    /// The other keys of `pending_statuses`.
     report_lanes: Lanes<String>,
     /// Status changes that are still to be written, the latest for each pod.
     pending_statuses: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
@@ -90,6 +93,7 @@ impl Leading {
             permits: Arc::new(Semaphore::new(MAX_BINDINGS)),
             deallocations: JoinSet::new(),
             reports: JoinSet::new(),
+            reporting: BTreeSet::new(),
             report_lanes: Lanes::new(MAX_REPORTS),
             pending_statuses: BTreeMap::new(),
             evictions: JoinSet::new(),
@@ -379,7 +383,7 @@ impl Leading {
 
     /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
     fn report(&mut self, pod: &Arc<PodInfo>, change: StatusChange) {
-        if !self.pending_statuses.contains_key(&pod.key) {
+        if !self.pending_statuses.contains_key(&pod.key) && !self.reporting.contains(&pod.key) {
             self.report_lanes.push(&pod.namespace, pod.key.clone());
         }
         let pending = self.pending_statuses.entry(pod.key.clone()).or_default();
@@ -388,9 +392,12 @@ impl Leading {
         self.flush_statuses();
     }
 
-    fn reported(&mut self, done: Result<String, JoinError>) {
-        if let Ok(namespace) = done {
-            self.report_lanes.finish(&namespace);
+    fn reported(&mut self, done: Result<Arc<PodInfo>, JoinError>) {
+        let Ok(pod) = done else { return };
+        self.report_lanes.finish(&pod.namespace);
+        self.reporting.remove(&pod.key);
+        if self.pending_statuses.contains_key(&pod.key) {
+            self.report_lanes.push(&pod.namespace, pod.key.clone());
         }
     }
 
@@ -410,6 +417,7 @@ impl Leading {
         let client = self.client.clone();
         let env = self.env.clone();
         let leadership = self.leadership.clone();
+        self.reporting.insert(pod.key.clone());
         self.reports.spawn(async move {
             let write = pod_status::write(client, &env, &current, &change);
             if let Ok(Ok(Err(error))) = panics::contained("status write", leadership.fenced(write)).await {
@@ -419,7 +427,7 @@ impl Leading {
                     "failed to update a pod's status"
                 );
             }
-            pod.namespace.clone()
+            pod
         });
     }
 }

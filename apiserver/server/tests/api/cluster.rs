@@ -315,6 +315,18 @@ impl Client {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> http::Response<Incoming> {
+        let response = self.try_open(method, path, headers, body).await;
+        response.expect("an answer")
+    }
+
+    /// Fails if the server closes the connection instead of responding.
+    pub async fn try_open(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> hyper::Result<http::Response<Incoming>> {
         let (mut sender, connection) = self.connect().await;
         tokio::spawn(connection.with_upgrades());
         let mut request = Request::builder()
@@ -330,7 +342,6 @@ impl Client {
         sender
             .send_request(request.body(Full::new(body)).expect("a request"))
             .await
-            .expect("an answer")
     }
 
     pub async fn send(

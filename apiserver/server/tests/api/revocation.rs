@@ -19,8 +19,13 @@ fn revoking(user: &str) -> String {
     serde_json::to_string(&list).expect("JSON")
 }
 
+/// A revocation closes the certificate's connections, also one whose request is on its way.
 async fn gets(client: &Client, code: u16) {
-    until("the expected status", async || client.get(NODES).await.0 == code).await;
+    until("the expected status", async || {
+        let response = client.try_open(Method::GET, NODES, &[], Bytes::new()).await;
+        response.is_ok_and(|response| response.status() == code)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
