@@ -149,9 +149,10 @@ fn serve(state: &State, cache: &WatchCache) {
         // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches
         // must restart.
         if before != after
-            && let Some((prefix, _)) = before.or(after)
+            && let Some((prefix, _)) = before.as_ref().or(after.as_ref())
         {
-            state.caches.forget(&format!("{prefix}/"));
+            let current = after.as_ref().map(|(_, spec_id)| spec_id.as_str());
+            state.caches.forget(&format!("{prefix}/"), current);
         }
     }
 }

@@ -165,10 +165,14 @@ impl Caches {
     }
 
     /// Stops the cache for the keys below `prefix` and ends its watches.
-    /// Called when a CRD changes or is deleted.
-    pub(crate) fn forget(&self, prefix: &str) {
+    /// Called when a CRD changes or is deleted. A request may have started a cache with the `current` decoding
+    /// already, and waits for its list, so that one stays.
+    pub(crate) fn forget(&self, prefix: &str, current: Option<&str>) {
         let mut caches = self.by_name.lock();
-        if let Some(running) = caches.remove(prefix) {
+        let is_outdated = |running: &Running| Some(&*running.decoding) != current;
+        if caches.get(prefix).is_some_and(is_outdated)
+            && let Some(running) = caches.remove(prefix)
+        {
             running.cancel.cancel();
         }
     }
