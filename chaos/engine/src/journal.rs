@@ -109,6 +109,8 @@ pub struct Record {
     pub leaders: Vec<(Duration, Leaders)>,
     pub series: Vec<Series>,
     pub problems: Vec<Problem>,
+    /// The periods in which the host left the test without CPU time.
+    pub overloads: Vec<Period>,
     /// The time of the last diagnosis.
     pub diagnosed: Option<Duration>,
     /// Whether the application still failed when the recovery timeout expired.
@@ -214,6 +216,11 @@ impl Journal {
                 record.observations.push((self.now(), what));
             }
         });
+    }
+
+    /// Records that the host has been overloaded since `from`.
+    pub fn note_overload(&self, from: Duration) {
+        self.with(|record| record.overloads.push(Period { from, to: self.now() }));
     }
 
     /// Records the result of a diagnosis.

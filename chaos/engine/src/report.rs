@@ -5,6 +5,7 @@ mod application;
 mod html;
 pub(crate) mod junit;
 mod losses;
+mod overload;
 pub(crate) mod promises;
 #[cfg(test)]
 mod tests;
@@ -188,7 +189,9 @@ impl Report {
         durability: &Durability,
         cut_short: Option<&str>,
     ) -> Self {
-        let promises = promises::evaluate(&setting, layout, &record, durability, cut_short);
+        let promises = overload::excuse(&record, |record| {
+            promises::evaluate(&setting, layout, record, durability, cut_short)
+        });
         let verdict = Verdict::new(&promises);
         let observers: Vec<Observer> = record
             .series

@@ -15,6 +15,7 @@ mod machines;
 mod namespaces;
 pub mod operator;
 mod oracles;
+mod overload;
 pub mod pod_faults;
 mod pod_logs;
 mod probe;

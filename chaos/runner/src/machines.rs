@@ -6,6 +6,7 @@ use crate::cluster::{Access, Cluster, Connector, Inventory};
 use crate::commands::Commands;
 use crate::drain::Drains;
 use crate::links::{CONTROL_PLANE, Links};
+use crate::pod_faults::Onset;
 use anyhow::{Context as _, ensure};
 use chaos_engine::{Duty, Effect, Leaders, Plan, Pod, Pods};
 use futures::future::{join_all, try_join_all};
@@ -114,9 +115,9 @@ impl<'a> Machines<'a> {
         let _one_has_no_leader = timeout(REQUEST_TIMEOUT * 2, seen).await;
     }
 
-    async fn begin(&self, effect: Effect) -> anyhow::Result<()> {
+    async fn begin(&self, effect: Effect, onset: Onset) -> anyhow::Result<()> {
         match effect {
-            Effect::Pod(pod, effect) => self.workloads.begin(pod, effect).await,
+            Effect::Pod(pod, effect) => self.workloads.begin(pod, effect, onset).await,
             Effect::Drain(node) => {
                 self.drains.begin(&self.inventory.hosts[node].name);
                 Ok(())
@@ -194,7 +195,12 @@ impl chaos_engine::Machines for Machines<'_> {
             .iter()
             .rev()
             .filter(|effect| !before.contains(effect) || is_slow_disk(effect));
-        try_join_all(due.map(|effect| self.begin(*effect)))
+        // Several pods must get their fault at once.
+        let onset = match after.difference(before).count() {
+            1 => Onset::MidRequest,
+            _ => Onset::Now,
+        };
+        try_join_all(due.map(|effect| self.begin(*effect, onset)))
             .await
             .map(drop)
     }

@@ -163,7 +163,9 @@ fn kinds(
         if let Some(kind) = asked.iter().find(|kind| kind.kills()) {
             bail!("`{kind}` isn't possible here: {reason}");
         } else if asked.is_empty() {
-            say(&format!("`kill` and `rewind` aren't possible here: {reason}"));
+            say(&format!(
+                "`kill`, `rewind` and `downtime` aren't possible here: {reason}"
+            ));
         }
         kinds.retain(|kind| !kind.kills());
     }
@@ -237,9 +239,14 @@ struct Search<'a> {
 
 impl Search<'_> {
     async fn explore(&self, mut trials: Trials, report: &mut OperatorReport) -> anyhow::Result<()> {
+        say(&format!(
+            "{}  {} trials cover the possible faults",
+            clock(self.bench.now()),
+            trials.remaining()
+        ));
         while report.failure.is_none()
             && report.unchecked.is_none()
-            && (self.bench.now() < self.options.duration || !trials.has_covered_all())
+            && (self.bench.now() < self.options.duration || trials.remaining() > 0)
         {
             let Some(faults) = trials.next() else { break };
             self.judge(&faults, report).await?;

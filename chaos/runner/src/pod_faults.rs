@@ -23,22 +23,37 @@ struct Hit {
     fault: String,
 }
 
+/// When a pod is killed or paused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Onset {
+    Now,
+    /// While it handles a request, if one comes soon. Most bugs need work that is half done.
+    MidRequest,
+}
+
 /// Begins a fault. `ranges` is needed only for a partition. Returns why it can have no effect, if so.
 pub fn begin(
     directory: &Path,
     sandbox: &Sandbox,
     effect: PodEffect,
     ranges: &Ranges,
+    onset: Onset,
 ) -> anyhow::Result<Option<&'static str>> {
     if sandbox.processes().is_empty() {
         return Ok(Some("has no running container"));
     }
+    let signal = |signal| {
+        if onset == Onset::MidRequest {
+            sandbox.stop_mid_request();
+        }
+        sandbox.signal(signal);
+    };
     match effect {
-        PodEffect::Kill => sandbox.signal(Signal::KILL),
+        PodEffect::Kill => signal(Signal::KILL),
         PodEffect::Delete | PodEffect::Rollout | PodEffect::Cpu | PodEffect::Memory => {}
         PodEffect::Pause => {
             change(directory, |hits| hits.push(Hit::new(sandbox, effect)))?;
-            sandbox.signal(Signal::STOP);
+            signal(Signal::STOP);
         }
         // These rules would cut the whole node off.
         _ if !sandbox.has_own_network() => return Ok(Some("uses the network of its node")),

@@ -15,7 +15,7 @@ use super::readiness::Readiness;
 use super::reports::{self, FAILED_SCENARIO};
 use super::work::Work;
 use super::writes::{LABEL, Writes};
-use super::{drain, namespaces, problems, say};
+use super::{drain, namespaces, overload, problems, say};
 use crate::cli::Run;
 use crate::cluster::Cluster;
 use crate::interrupts::Interrupts;
@@ -82,7 +82,8 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
         reports::write(&options.report, file, &text)?;
     }
     say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));
-    if report.verdict != Verdict::Passed && !interrupts.has_come() {
+    if report.verdict == Verdict::Failed || (report.verdict == Verdict::Incomplete && !interrupts.has_come())
+    {
         tokio::select! {
             () = logs.fetch(report.roster()) => {}
             _ = interrupts.next() => {}
@@ -177,6 +178,7 @@ async fn execute(
     application.start(&journal, &mut observers);
     observers.spawn(readiness.watch(journal.clone()));
     observers.spawn(show_progress(journal.clone()));
+    observers.spawn(overload::watch(journal.clone()));
     observers.spawn(machines.watch_leaders()?);
     observers.spawn(problems::watch(cluster.access()?.client, journal.clone()));
     machines.await_leaders().await;

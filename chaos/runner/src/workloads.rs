@@ -1,7 +1,7 @@
 //! Finds the pods that a target names, and gives them their faults.
 
 use crate::cluster::Inventory;
-use crate::pod_faults::{self, Pressure, Ranges, Sandbox};
+use crate::pod_faults::{self, Onset, Pressure, Ranges, Sandbox};
 use crate::rollout;
 use anyhow::Context as _;
 use chaos_engine::{Choice, PodEffect, Pods};
@@ -151,7 +151,7 @@ impl<'a> Workloads<'a> {
         chaos_engine::Pod { id, name, machine }
     }
 
-    pub async fn begin(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
+    pub async fn begin(&self, pod: usize, effect: PodEffect, onset: Onset) -> anyhow::Result<()> {
         let sandbox = self.sandboxes.borrow()[pod].clone();
         let failed = || format!("failed to give pod {} its fault", sandbox.name);
         let missed = match effect {
@@ -176,7 +176,7 @@ impl<'a> Workloads<'a> {
                 if let PodEffect::Apart(peer) = effect {
                     ranges.peer = self.addresses.borrow().get(&peer).cloned().unwrap_or_default();
                 }
-                pod_faults::begin(&self.inventory.run_directory, &sandbox, effect, &ranges)
+                pod_faults::begin(&self.inventory.run_directory, &sandbox, effect, &ranges, onset)
                     .with_context(failed)?
             }
         };

@@ -1,12 +1,12 @@
 //! Decides what happens to each request of the operator, and records the requests of a trial.
 
-use super::{ApiFault, ApiKind, ApiTarget, Entry, Trace, is_about_state, resource_of};
+use super::{ApiFault, ApiKind, Entry, Trace, is_about_state, resource_of};
 use api_faults::{Action, Created, Event, Refusal, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A step can be missed only if its command ends this soon after its last write. Otherwise it waits for the
-/// operator.
+/// The next step can come early only if a step's command ends this soon after its last write. Otherwise that command
+/// waits for the operator.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The index of an API server, and its number for a request.
@@ -84,7 +84,7 @@ impl Director {
         }
     }
 
-    /// Begins the next step, and the faults of its watches. Call this before its command.
+    /// Begins the next step, its downtime and the faults of its watches. Call this before its command.
     pub fn begin_step(&mut self, revision: u64, now: Duration) -> Vec<Reaction> {
         (self.revision, self.stored) = (revision, 0);
         self.trace.steps += 1;
@@ -93,10 +93,16 @@ impl Director {
         let mut reactions = Vec::new();
         for index in 0..self.faults.len() {
             let (fault, phase) = &mut self.faults[index];
-            if fault.step != self.trace.steps || !fault.kind.hits_watches() {
+            let is_downtime = fault.kind == ApiKind::Downtime;
+            if fault.step != self.trace.steps || !(fault.kind.hits_watches() || is_downtime) {
                 continue;
             }
             *phase = Phase::Active(None);
+            if is_downtime {
+                self.is_killing = true;
+                self.trace.effective.insert(index);
+                reactions.push(Reaction::Kill);
+            }
             let fault = fault.clone();
             for key in self.watches_of(&fault) {
                 let (action, remark) = match fault.kind {
@@ -132,6 +138,26 @@ impl Director {
         is_missed
     }
 
+    /// Returns whether a write of the operator waits for a later step, which must then follow at once.
+    pub fn overtake(&mut self, now: Duration) -> bool {
+        let mut is_overtaken = false;
+        for (index, (fault, phase)) in self.faults.iter_mut().enumerate() {
+            if fault.kind == ApiKind::EarlyStep
+                && matches!(phase, Phase::Active(_))
+                && self.trace.steps < fault.last_step()
+            {
+                (*phase, is_overtaken) = (Phase::Active(Some(now + COMMAND_PATIENCE)), true);
+                self.trace.effective.insert(index);
+            }
+        }
+        is_overtaken
+    }
+
+    /// Counts no fault of this trial, because it has shown nothing about the operator.
+    pub fn void_trial(&mut self) {
+        self.trace.effective.clear();
+    }
+
     /// Begins the `rewind` with this index. The operator is killed, and its next caches begin at `revision`.
     /// Call [`Self::command_ended`] once it has started.
     pub fn rewind(&mut self, index: usize, revision: u64) -> Vec<Reaction> {
@@ -149,15 +175,24 @@ impl Director {
     pub fn has_left_doubt(&self) -> bool {
         let mut effective = self.trace.effective.iter().map(|index| &self.faults[*index].0);
         effective.any(|fault| {
-            fault.step == self.trace.steps && matches!(fault.kind, ApiKind::LostResponse | ApiKind::Kill)
+            fault.step == self.trace.steps
+                && matches!(
+                    fault.kind,
+                    ApiKind::LostResponse | ApiKind::Kill | ApiKind::Downtime
+                )
         })
     }
 
-    /// Whether a step of this trial has both restarted the operator and refused its reads. It may exit if it
-    /// can't start.
+    /// Whether a step of this trial has both restarted the operator and refused or held its reads. It may exit if
+    /// it can't start.
     pub fn has_hindered_start(&self) -> bool {
         let effective = || self.trace.effective.iter().map(|index| &self.faults[*index].0);
-        let refuses = |fault: &&ApiFault| matches!(fault.kind, ApiKind::FailedRead | ApiKind::Throttle);
+        let refuses = |fault: &&ApiFault| {
+            matches!(
+                fault.kind,
+                ApiKind::FailedRead | ApiKind::Throttle | ApiKind::Downtime
+            )
+        };
         let mut kills = effective().filter(|fault| fault.kind.kills());
         kills.any(|kill| effective().filter(refuses).any(|fault| fault.step == kill.step))
     }
@@ -288,12 +323,16 @@ impl Director {
         let is_shut = active
             .as_ref()
             .is_some_and(|(_, fault)| matches!(fault.kind, ApiKind::EndedWatch | ApiKind::ExpiredWatch));
-        if self.is_killing || (is_shut && request.is_watch()) {
+        let is_held = self.open[&key].fault.is_some_and(|index| {
+            matches!(&self.faults[index], (fault, Phase::Active(_)) if fault.kind == ApiKind::EarlyStep)
+        });
+        if self.is_killing || self.is_active(ApiKind::Downtime) || is_held || (is_shut && request.is_watch())
+        {
             self.parked.insert(key);
             return None;
         }
         if request.is_write() {
-            return Some(self.decide_write(key, request, now));
+            return self.decide_write(key, request, now);
         }
         if let Some(index) = self.failing_read(&request, now) {
             return Some(self.fail(key, index));
@@ -355,15 +394,18 @@ impl Director {
         Reaction::Order(key, Action::Refuse(refusal))
     }
 
-    fn decide_write(&mut self, key: Key, request: Request, now: Duration) -> Reaction {
+    fn decide_write(&mut self, key: Key, request: Request, now: Duration) -> Option<Reaction> {
         let is_repeated = |(index, failed): &(&usize, &Request)| {
             **failed == request && matches!(self.faults[**index].1, Phase::Active(_))
         };
         if let Some((&index, _)) = self.failing.iter().find(is_repeated) {
-            return self.fail(key, index);
+            return Some(self.fail(key, index));
         }
         let is_due = |(fault, phase): &(ApiFault, Phase)| {
-            let is_reached = matches!(fault.target, ApiTarget::Write(number) if number <= self.stored + 1);
+            let is_reached = fault
+                .target
+                .write()
+                .is_some_and(|number| number <= self.stored + 1);
             let is_possible = fault.kind != ApiKind::Conflict || request.is_conditional;
             *phase == Phase::Waiting && fault.step == self.trace.steps && is_reached && is_possible
         };
@@ -376,22 +418,28 @@ impl Director {
             let (fault, phase) = &mut self.faults[index];
             (*phase, open.fault) = (Phase::Over, Some(index));
             match fault.kind {
-                ApiKind::Conflict => return Reaction::Order(key, Action::Touch),
+                ApiKind::Conflict => return Some(Reaction::Order(key, Action::Touch)),
+                ApiKind::EarlyStep => {
+                    *phase = Phase::Active(Some(now + COMMAND_PATIENCE));
+                    self.parked.insert(key);
+                    self.remark(key, Some("it waits until the next steps have run"));
+                    return None;
+                }
                 ApiKind::FailedWrite => {
                     *phase = Phase::Active(Some(now + fault.lasts));
                     self.failing.insert(index, request);
-                    return self.fail(key, index);
+                    return Some(self.fail(key, index));
                 }
                 ApiKind::Throttle => *phase = Phase::Active(Some(now + fault.lasts)),
-                _ => return Reaction::Order(key, Action::Execute),
+                _ => return Some(Reaction::Order(key, Action::Execute)),
             }
             self.trace.effective.insert(index);
         }
         if self.is_throttling() {
             self.remark(key, Some("it gets 429"));
-            return Reaction::Order(key, Action::Refuse(Refusal::TooManyRequests));
+            return Some(Reaction::Order(key, Action::Refuse(Refusal::TooManyRequests)));
         }
-        Reaction::Order(key, Action::Proceed)
+        Some(Reaction::Order(key, Action::Proceed))
     }
 
     fn handled(
@@ -412,9 +460,13 @@ impl Director {
         } else if is_stored {
             // A command may wait for the operator, so a fault can't last until the command ends.
             for (fault, phase) in &mut self.faults {
-                if fault.kind.hits_watches() && matches!(phase, Phase::Active(_)) {
-                    let misses = fault.kind == ApiKind::MissedStep && fault.step == self.trace.steps;
-                    let lasts = if misses { COMMAND_PATIENCE } else { fault.lasts };
+                if fault.kind.follows_command() && matches!(phase, Phase::Active(_)) {
+                    let awaits_step = self.trace.steps < fault.last_step();
+                    let lasts = if awaits_step {
+                        COMMAND_PATIENCE
+                    } else {
+                        fault.lasts
+                    };
                     *phase = Phase::Active(Some(now + lasts));
                 }
             }
@@ -425,7 +477,7 @@ impl Director {
             ApiKind::Conflict if matches!(status, 409 | 422) => {
                 ("somebody else has just changed the object", None)
             }
-            ApiKind::Conflict => return None,
+            ApiKind::Conflict | ApiKind::EarlyStep => return None,
             _ if !is_stored => {
                 self.faults[index].1 = Phase::Waiting;
                 return Some(Reaction::Order(key, Action::Proceed));
@@ -449,8 +501,12 @@ impl Director {
     }
 
     fn is_throttling(&self) -> bool {
+        self.is_active(ApiKind::Throttle)
+    }
+
+    fn is_active(&self, kind: ApiKind) -> bool {
         let mut faults = self.faults.iter();
-        faults.any(|(fault, phase)| fault.kind == ApiKind::Throttle && matches!(phase, Phase::Active(_)))
+        faults.any(|(fault, phase)| fault.kind == kind && matches!(phase, Phase::Active(_)))
     }
 
     /// The active fault of the watches of this request's resource.

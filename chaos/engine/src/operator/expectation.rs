@@ -57,14 +57,24 @@ pub struct Leniency {
 impl Leniency {
     /// Notes that the operator has missed the step from `before` to `after`.
     pub fn miss(&mut self, before: Option<&Expectation>, after: &Expectation) {
-        let count = |name| before.map_or(0, |before| before.state.named(name).len());
-        let created = after
-            .state
-            .objects
-            .iter()
-            .filter(|(name, all)| all.len() > count(name));
-        let created = created.map(|(name, _)| name.clone());
-        self.skipped.get_or_insert_default().extend(created);
+        self.skip(before.map_or(&State::default(), |before| &before.state), after);
+    }
+
+    /// Notes that the next step has come when the one from `before` to `after` had only `reached` a state.
+    pub fn cut_short(&mut self, before: Option<&Expectation>, reached: &State, after: &Expectation) {
+        // An object that the operator has yet to create may follow the next step, and others may repeat its values.
+        let is_incomplete = after
+            .lacking_in(reached)
+            .any(|(_, all)| all.iter().any(|one| one.is_written));
+        match is_incomplete {
+            true => self.miss(before, after),
+            false => self.skip(reached, after),
+        }
+    }
+
+    fn skip(&mut self, reached: &State, after: &Expectation) {
+        let lacking = after.lacking_in(reached).map(|(name, _)| name.clone());
+        self.skipped.get_or_insert_default().extend(lacking);
         self.follows_missed_step = true;
     }
 
@@ -118,6 +128,11 @@ impl Expectation {
             left if left.is_empty() => Ok(expectation),
             left => Err(left),
         }
+    }
+
+    fn lacking_in(&self, state: &State) -> impl Iterator<Item = (&Name, &Vec<Object>)> {
+        let objects = self.state.objects.iter();
+        objects.filter(|(name, all)| all.len() > state.named(name).len())
     }
 
     fn learn(&mut self, name: &Name, this: &Object, that: &Object) {

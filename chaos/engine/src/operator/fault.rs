@@ -34,6 +34,10 @@ pub enum ApiKind {
     Rewind,
     /// The operator sees a step only together with the next one.
     MissedStep,
+    /// The operator is killed before a step, and starts after it.
+    Downtime,
+    /// A write waits until later steps have run, so these come in the middle of a reconciliation.
+    EarlyStep,
 }
 
 /// How a request fails.
@@ -68,6 +72,10 @@ pub enum ApiTarget {
     AllWatches,
     /// All its caches, which return to this moment.
     Caches(Moment),
+    /// Its process.
+    Operator,
+    /// This write, as in [`Self::Write`], which the steps up to `by` overtake.
+    OvertakenWrite { number: usize, by: usize },
 }
 
 impl ApiTarget {
@@ -75,7 +83,14 @@ impl ApiTarget {
         match self {
             Self::Watches(own) => own == resource,
             Self::AllWatches | Self::Caches(_) => true,
-            Self::Write(_) | Self::Reads { .. } => false,
+            Self::Write(_) | Self::Reads { .. } | Self::Operator | Self::OvertakenWrite { .. } => false,
+        }
+    }
+
+    pub(super) fn write(&self) -> Option<usize> {
+        match self {
+            Self::Write(number) | Self::OvertakenWrite { number, .. } => Some(*number),
+            _ => None,
         }
     }
 
@@ -128,7 +143,7 @@ pub struct UnknownApiKind {
 }
 
 impl ApiKind {
-    const NAMES: [(Self, &str); 12] = [
+    const NAMES: [(Self, &str); 14] = [
         (Self::LateWatch, "late-watch"),
         (Self::StaleWatch, "stale-watch"),
         (Self::EndedWatch, "ended-watch"),
@@ -141,6 +156,8 @@ impl ApiKind {
         (Self::FailedRead, "failed-read"),
         (Self::Rewind, "rewind"),
         (Self::MissedStep, "missed-step"),
+        (Self::Downtime, "downtime"),
+        (Self::EarlyStep, "early-step"),
     ];
 
     pub fn all() -> Vec<Self> {
@@ -156,6 +173,11 @@ impl ApiKind {
         self <= Self::ExpiredWatch || self == Self::MissedStep
     }
 
+    /// Whether the fault lasts until `lasts` after the last write of a step's command.
+    pub(super) fn follows_command(self) -> bool {
+        self.hits_watches() || matches!(self, Self::Downtime | Self::EarlyStep)
+    }
+
     /// Whether watches stay open, and get their events when the fault ends.
     pub(super) fn holds_events(self) -> bool {
         matches!(
@@ -165,7 +187,7 @@ impl ApiKind {
     }
 
     pub fn kills(self) -> bool {
-        matches!(self, Self::Kill | Self::Rewind)
+        matches!(self, Self::Kill | Self::Rewind | Self::Downtime)
     }
 
     pub(super) fn fails_requests(self) -> bool {
@@ -199,6 +221,17 @@ impl FromStr for ApiKind {
     }
 }
 
+impl ApiFault {
+    /// The last step whose command runs during the fault.
+    pub(super) fn last_step(&self) -> usize {
+        match self.target {
+            ApiTarget::OvertakenWrite { by, .. } => by,
+            _ if self.kind == ApiKind::MissedStep => self.step + 1,
+            _ => self.step,
+        }
+    }
+}
+
 impl fmt::Display for ApiFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, step, .. } = self;
@@ -217,6 +250,10 @@ impl fmt::Display for ApiFault {
             } => write!(f, " of {resource} {name} in step {step}")?,
             ApiTarget::AllWatches => write!(f, " {step}")?,
             ApiTarget::Caches(moment) => write!(f, " from step {step} to {moment}")?,
+            ApiTarget::Operator => write!(f, " in step {step}")?,
+            ApiTarget::OvertakenWrite { number, by } => {
+                write!(f, " {by} before write {number} of step {step}")?;
+            }
         }
         if self.kind.takes_time() {
             write!(f, " for {}", shown(self.lasts))?;

@@ -46,11 +46,16 @@ impl Trials {
                     (String::new(), *count)
                 }
                 (ApiTarget::AllWatches, _) => (String::new(), fault.step),
+                (ApiTarget::Operator, _) => (String::new(), 0),
+                (ApiTarget::OvertakenWrite { number, by }, _) => (format!("{number} {by}"), fault.step),
                 (ApiTarget::Caches(moment), _) => (moment.terminating.clone().unwrap_or_default(), 0),
             };
             groups.entry((fault.kind, part)).or_default().push(fault.clone());
-            // Other faults would see the watches that this one holds as their own.
-            if fault.kind != ApiKind::MissedStep {
+            // Other faults would see the requests that these hold as their own.
+            if !matches!(
+                fault.kind,
+                ApiKind::MissedStep | ApiKind::Downtime | ApiKind::EarlyStep
+            ) {
                 places.entry(fault.step).or_default().push(fault);
             }
         }
@@ -81,9 +86,9 @@ impl Trials {
         }
     }
 
-    /// Whether each possible fault has been in a trial.
-    pub fn has_covered_all(&self) -> bool {
-        self.first_round.is_empty()
+    /// How many trials are left until each possible fault has been in one.
+    pub fn remaining(&self) -> usize {
+        self.first_round.len()
     }
 }
 
@@ -163,6 +168,26 @@ fn read_of(entry: &Entry) -> Option<(String, Option<String>)> {
     matches!(&*request.verb, "get" | "list").then(|| (resource_of(request), name))
 }
 
+/// Returns the ways in which later steps can come while the operator reconciles this one, with so many `writes`.
+fn overtakings(reference: &Trace, step: usize, writes: usize) -> Vec<ApiTarget> {
+    let of_command = |step: usize| {
+        let entries = reference.entries.iter();
+        entries.filter(move |entry| entry.step == step && !entry.is_of_operator && entry.is_stored_write())
+    };
+    let deletions = |step| of_command(step).filter(|entry| entry.request.verb.starts_with("delete"));
+    // A step after a deletion may rely on the object being gone.
+    if writes == 0 || step == reference.steps || deletions(step).next().is_some() {
+        return Vec::new();
+    }
+    let mut pairs = BTreeSet::from([(1, step + 1), (writes, step + 1)]);
+    // What an operator creates before its finalizer is left behind by an early deletion.
+    let creates = of_command(step).any(|entry| entry.status == Some(201));
+    let deletion = (step + 1..=reference.steps).find(|later| creates && deletions(*later).next().is_some());
+    pairs.extend(deletion.map(|by| (1, by)));
+    let target = |(number, by)| ApiTarget::OvertakenWrite { number, by };
+    pairs.into_iter().map(target).collect()
+}
+
 fn places(reference: &Trace) -> Vec<ApiFault> {
     let stored = || reference.entries.iter().filter(|entry| entry.is_stored_write());
     let changed = BTreeSet::from_iter(stored().map(|entry| (resource_of(&entry.request), entry.step)));
@@ -178,6 +203,11 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
             }));
         };
         let writes = stored().filter(|entry| entry.step == step && entry.is_of_operator);
+        let writes = Vec::from_iter(writes);
+        add(&[ApiKind::Downtime], ApiTarget::Operator);
+        for target in overtakings(reference, step, writes.len()) {
+            add(&[ApiKind::EarlyStep], target);
+        }
         for (number, write) in (1..).zip(writes) {
             add(
                 &[
@@ -281,7 +311,7 @@ mod tests {
             shown,
             "conflict 1, ended-watch 1, expired-watch 1, kill 3, late-watch 1, lost-response 3, stale-watch 1, throttle 3"
         );
-        assert!(trials.has_covered_all());
+        assert_eq!(trials.remaining(), 0);
     }
 
     #[test]
@@ -341,6 +371,35 @@ mod tests {
             });
             assert!(shown.contains(&wanted.join(", ")), "{shown:?}");
         }
+    }
+
+    #[test]
+    fn the_next_step_and_the_deletion_overtake_a_reconciliation() {
+        let mut reference = reference();
+        reference.steps = 4;
+        for (step, verb, status) in [(1, "create", 201), (2, "patch", 200), (3, "delete", 200)] {
+            let mut entry = reference.entries[0].clone();
+            (entry.step, entry.is_of_operator, entry.status) = (step, false, Some(status));
+            entry.request.verb = verb.to_owned();
+            reference.entries.push(entry);
+        }
+        reference.entries.push(Entry {
+            step: 3,
+            ..reference.entries[0].clone()
+        });
+        let trials = Trials::new(7, &[ApiKind::EarlyStep], &reference);
+        let mut shown =
+            Vec::from_iter(trials.map(|trial| trial.iter().map(ToString::to_string).collect::<String>()));
+        shown.sort();
+        assert_eq!(
+            shown,
+            [
+                "early-step 2 before write 1 of step 1 for 1.0 s",
+                "early-step 2 before write 2 of step 1 for 1.0 s",
+                "early-step 3 before write 1 of step 1 for 1.0 s",
+                "early-step 3 before write 1 of step 2 for 1.0 s",
+            ]
+        );
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub enum ApiFaultError {
     MissedStep,
     #[error("`rewind` needs an earlier step in `to`, and no `write`")]
     Rewind,
+    #[error("`early-step` needs `write`, from 1, a later step in `to`, and no `resource`")]
+    EarlyStep,
     #[error("`error` must be 500, 503 or reset")]
     Error,
     #[error("`for` must be a duration with a unit, up to 30s")]
@@ -95,7 +97,8 @@ fn keys(fault: &ApiFault) -> Vec<String> {
             keys.push(text("resource", resource));
             keys.extend(name.iter().map(|name| text("name", name)));
         }
-        ApiTarget::AllWatches => {}
+        ApiTarget::AllWatches | ApiTarget::Operator => {}
+        ApiTarget::OvertakenWrite { number, by } => keys.push(format!("write: {number}, to: {by}")),
         ApiTarget::Caches(Moment { step, terminating }) => {
             keys.push(format!("to: {step}"));
             keys.extend(terminating.iter().map(|resource| text("resource", resource)));
@@ -126,7 +129,11 @@ impl Line {
             ("for", self.lasts.is_some(), kind.takes_time()),
             ("error", self.error.is_some(), kind.fails_requests()),
             ("name", self.name.is_some(), kind == ApiKind::FailedRead),
-            ("to", self.to.is_some(), kind == ApiKind::Rewind),
+            (
+                "to",
+                self.to.is_some(),
+                matches!(kind, ApiKind::Rewind | ApiKind::EarlyStep),
+            ),
         ] {
             if is_given && !is_known {
                 return Err(ApiFaultError::ForeignKey(kind, key));
@@ -159,6 +166,15 @@ impl Line {
                 Ok(ApiTarget::Caches(Moment { step, terminating }))
             }
             (ApiKind::Rewind, ..) => Err(ApiFaultError::Rewind),
+            (ApiKind::Downtime, None, None) => Ok(ApiTarget::Operator),
+            (ApiKind::Downtime, Some(_), _) => Err(ApiFaultError::ForeignKey(kind, "resource")),
+            (ApiKind::Downtime, ..) => Err(ApiFaultError::ForeignKey(kind, "write")),
+            (ApiKind::EarlyStep, None, Some(number @ 1..)) => {
+                let by = Some(to.unwrap_or(step + 1)).filter(|by| (step + 1..=steps).contains(by));
+                let by = by.ok_or(ApiFaultError::EarlyStep)?;
+                Ok(ApiTarget::OvertakenWrite { number, by })
+            }
+            (ApiKind::EarlyStep, ..) => Err(ApiFaultError::EarlyStep),
             (ApiKind::FailedRead, Some(resource), None) => Ok(ApiTarget::Reads { resource, name }),
             (_, Some(resource), None) if kind.hits_watches() => Ok(ApiTarget::Watches(resource)),
             _ if kind.hits_watches() || kind == ApiKind::FailedRead => {
@@ -180,7 +196,9 @@ mod tests {
                     - {fault: late-watch, step: 2, resource: \"deployments.apps\", for: 1500ms}\n\
                     - {fault: failed-read, step: 1, resource: \"secrets\", name: \"db\", error: 503, for: 1s}\n\
                     - {fault: rewind, step: 2, to: 1, resource: \"pods\", for: 3s}\n\
-                    - {fault: missed-step, step: 1, for: 1s}\n";
+                    - {fault: missed-step, step: 1, for: 1s}\n\
+                    - {fault: downtime, step: 2, for: 1s}\n\
+                    - {fault: early-step, step: 1, write: 3, to: 2, for: 1s}\n";
         assert_eq!(write_scenario(&read_scenario(text.as_bytes(), 2).unwrap()), text);
         assert!(
             ApiKind::all()
@@ -205,6 +223,9 @@ mod tests {
             ("fault: failed-read, step: 1", "needs `resource`"),
             ("fault: rewind, step: 2, to: 2", "an earlier step"),
             ("fault: missed-step, step: 2", "another one follows"),
+            ("fault: downtime, step: 1, write: 1", "takes no `write`"),
+            ("fault: early-step, step: 2, write: 1", "a later step"),
+            ("fault: early-step, step: 1, write: 1, to: 1", "a later step"),
         ] {
             let error = read_scenario(format!("faults: [{{{line}}}]").as_bytes(), 2).unwrap_err();
             assert!(error.to_string().contains(message), "{line}: {error}");

@@ -5,7 +5,7 @@ use super::promises::{Promise, Violation};
 use crate::journal::{Incident, Record};
 use crate::series::{Sample, Series};
 use crate::time::{Period, clock, shown};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Without `--min-success`, this share must succeed.
@@ -24,6 +24,8 @@ pub(super) struct Share {
     period: Period,
     successes: usize,
     attempts: usize,
+    /// The time from the first failed attempt to the last one.
+    trouble: Duration,
 }
 
 impl Share {
@@ -53,7 +55,13 @@ impl Share {
             let is_skipped = sample.entrance.is_some_and(|node| skipped.contains(&node));
             (period.from..=period.to).contains(&sample.period.from) && !is_spared && !is_skipped
         };
+        let failures = series.failed().map(|sample| sample.period.from);
+        let first_failure = failures.filter(|from| *from >= period.from).min();
         Self {
+            trouble: last_failure
+                .zip(first_failure)
+                .map(|(last, first)| last.saturating_sub(first))
+                .unwrap_or_default(),
             period,
             successes: series.successes().filter(counts).count(),
             attempts: series.samples.iter().filter(counts).count(),
@@ -79,6 +87,10 @@ pub(super) fn mostly_succeeds(rules: &Rules, record: &Record, series: &Series) -
         else {
             continue;
         };
+        // Some successes within an allowed outage don't make it worse.
+        if is_default && rules.expects_outage && share.trouble <= rules.max_outage {
+            continue;
+        }
         lowest = lowest.min(percent);
         if (share.successes as f64) * 100.0 < limit * share.attempts as f64 {
             let what = format!(
@@ -231,6 +243,46 @@ pub(super) fn is_as_ready(record: &Record, series: &Series) -> Promise {
     )
 }
 
+/// Names the pods whose containers were restarted although the fault before had hit neither them nor their nodes.
+/// That breaks no promise, because a program may exit on purpose when it loses a connection.
+pub(super) fn bystanders(record: &Record) -> Option<String> {
+    let mut restarts = BTreeMap::<_, BTreeSet<String>>::new();
+    for life in record.roster.lives().filter(|life| !life.pod.is_of_system()) {
+        for pair in life
+            .states
+            .windows(2)
+            .filter(|pair| pair[0].1.restarts < pair[1].1.restarts)
+        {
+            let (at, state) = &pair[1];
+            let Some(last) = record.incidents.iter().rfind(|fault| fault.at <= *at) else {
+                continue;
+            };
+            let together = record
+                .incidents
+                .iter()
+                .filter(|fault| fault.settled == last.settled);
+            let mut victims = together.flat_map(|fault| fault.victims.concat());
+            if !victims.any(|victim| victim == state.node || victim == life.pod.full_name()) {
+                restarts
+                    .entry(last.number)
+                    .or_default()
+                    .insert(life.pod.full_name());
+            }
+        }
+    }
+    let describe = |(number, pods): (usize, BTreeSet<String>)| {
+        let named = Vec::from_iter(pods.into_iter().take(MAX_OBSERVATIONS));
+        format!("{} after fault {number}", named.join(", "))
+    };
+    let described = Vec::from_iter(restarts.into_iter().take(MAX_PROBLEMS).map(describe));
+    (!described.is_empty()).then(|| {
+        format!(
+            "Containers were restarted that the fault hadn't hit: {}. Look for a liveness probe that checks a dependency.",
+            described.join("; ")
+        )
+    })
+}
+
 /// Says why no conclusive attempt has begun after the tail, if that is so.
 fn why_inconclusive(record: &Record, series: &Series) -> Option<String> {
     let Some(end) = record.watched_until else {
@@ -284,10 +336,11 @@ fn circumstances(record: &Record, period: Period) -> Vec<String> {
         .iter()
         .filter(|(at, _)| (from..=to).contains(at));
     let observed = observed.map(|(at, what)| format!("{} {what}", clock(*at)));
-    // The problems of machines follow from the fault itself.
-    let problems = record.problems.iter().filter(|problem| {
-        problem.period.from <= to && problem.period.to >= from && problem.about.contains('/')
-    });
+    // The problems of machines follow from the fault itself, and older ones from earlier faults.
+    let problems = record
+        .problems
+        .iter()
+        .filter(|problem| (from..=to).contains(&problem.period.from) && problem.about.contains('/'));
     let problems = problems.map(|problem| format!("{}: {}", problem.about, problem.cause));
     observed
         .take(MAX_OBSERVATIONS)

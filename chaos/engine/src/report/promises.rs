@@ -148,6 +148,11 @@ impl Promise {
 
 impl Violation {
     pub(crate) fn new(what: &str, relation: &str, faults: &[&Incident]) -> Self {
+        let mut faults = faults.to_vec();
+        // A fault without an effect isn't blamed beside another.
+        if faults.iter().any(|fault| fault.without_effect.is_none()) {
+            faults.retain(|fault| fault.without_effect.is_none());
+        }
         let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
         Self {
             message: match &names[..] {
@@ -173,22 +178,18 @@ impl Violation {
 
 /// Returns the faults that were active during `onset`, with the words "caused by" for use in a
 /// message. If none was active, returns the fault that ended last, with the word "after". One
-/// without effect isn't blamed beside another.
+/// without effect is blamed only if there is no other.
 pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
-    let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
+    let all = || incidents.iter().filter(|incident| incident.at <= onset.to);
+    let has_any_effect = all().any(|incident| incident.without_effect.is_none());
+    let begun = || all().filter(|incident| incident.without_effect.is_none() || !has_any_effect);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
     match Vec::from_iter(begun().filter(is_active)) {
         active if active.is_empty() => (
             "after",
             Vec::from_iter(begun().max_by_key(|incident| incident.until)),
         ),
-        mut active => {
-            let has_effect = |incident: &&Incident| incident.without_effect.is_none();
-            if active.iter().any(has_effect) {
-                active.retain(has_effect);
-            }
-            ("caused by", active)
-        }
+        active => ("caused by", active),
     }
 }
 

@@ -384,3 +384,78 @@ fn failures_must_end_once_the_probes_of_a_pod_can_have_noticed_its_fault() {
         assert_eq!(report.verdict, verdict, "{report}");
     }
 }
+
+fn seconds(from: u64, to: u64) -> crate::Period {
+    crate::Period {
+        from: Duration::from_secs(from),
+        to: Duration::from_secs(to),
+    }
+}
+
+#[test]
+fn an_outage_that_an_overload_explains_is_inconclusive() {
+    let verdict = |overload, invariant| {
+        let mut record = record(WELL, "...............xxxxxxxxx......");
+        record.series.push(Series::sketch(Source::Invariant, invariant));
+        (record.overloads, record.watched_until) = (vec![overload], Some(Duration::from_secs(28)));
+        let report = evaluate(record, &KEPT, None);
+        assert!(
+            report.to_string().contains("The host was overloaded for"),
+            "{report}"
+        );
+        report.verdict
+    };
+    assert_eq!(verdict(seconds(16, 22), WELL), Verdict::Incomplete);
+    assert_eq!(verdict(seconds(2, 12), WELL), Verdict::Failed);
+    assert_eq!(verdict(seconds(14, 16), WELL), Verdict::Failed);
+    assert_eq!(
+        verdict(seconds(16, 22), "..................x..........."),
+        Verdict::Failed
+    );
+}
+
+#[test]
+fn stray_successes_do_not_make_an_allowed_outage_worse() {
+    let is_broken = |max_outage| {
+        let mut record = record(WELL, "..xxxx.xxxx.xxxx.xxxx.xxx.....");
+        record.incidents = vec![Incident::kill(&Layout::stacked(3), 1, 4, 2..25)];
+        let rules = Rules {
+            max_outage: Duration::from_secs(max_outage),
+            expects_outage: true,
+            ..evaluate(record.clone(), &KEPT, None).setting.rules
+        };
+        let promise = super::application::mostly_succeeds(&rules, &record, &record.series[1]);
+        !promise.violations.is_empty()
+    };
+    assert_eq!([is_broken(10), is_broken(30)], [true, false]);
+}
+
+#[test]
+fn only_restarts_of_pods_that_no_fault_has_hit_are_named() {
+    let mut record = record(WELL, WELL);
+    let hit = record.incidents[1].victims[0][0].clone();
+    for (name, node) in [("victim", &*hit), ("bystander", "other")] {
+        for (second, restarts) in [(0, 0), (20, 1)] {
+            let pod = crate::PodIdentity {
+                uid: name.to_owned(),
+                namespace: "shop".to_owned(),
+                name: name.to_owned(),
+                ..crate::PodIdentity::default()
+            };
+            let state = crate::PodState {
+                node: node.to_owned(),
+                restarts,
+                ..crate::PodState::default()
+            };
+            record.roster.note(Duration::from_secs(second), pod, state);
+        }
+    }
+    let report = evaluate(record, &KEPT, None);
+    assert!(
+        report
+            .to_string()
+            .contains("hadn't hit: shop/bystander after fault 2."),
+        "{report}"
+    );
+    assert_eq!(report.verdict, Verdict::Passed);
+}

@@ -60,6 +60,8 @@ impl Report {
             "No fault outlasted its detection by --max-outage, so failures after a detection weren't judged.".to_owned()
         });
         data.into_iter()
+            .chain(super::overload::remark(&self.record))
+            .chain(super::application::bystanders(&self.record))
             .chain(late)
             .chain(untried)
             .chain([self.setting.timings.to_string()])

@@ -36,7 +36,7 @@ pub struct Operator {
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Kinds of faults to inject: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle,
-    /// lost-response, kill, failed-write, failed-read, rewind, missed-step [default: all]
+    /// lost-response, kill, failed-write, failed-read, rewind, missed-step, downtime, early-step [default: all]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     pub faults: Vec<ApiKind>,
     /// Take the faults of a single trial from this YAML file

@@ -38,6 +38,13 @@ impl From<anyhow::Error> for Stop {
     }
 }
 
+/// How far the operator has got with a step.
+enum Progress {
+    Finished,
+    /// One of its writes waits for the next step.
+    Overtaken(Rc<State>),
+}
+
 struct Trial<'a> {
     bench: &'a Bench<'a>,
     faults: &'a [ApiFault],
@@ -184,12 +191,17 @@ impl<'a> Trial<'a> {
         for (index, (command, goal)) in bench.options.steps.iter().zip(goals).enumerate() {
             let watches = bench.session.director.borrow().open_watches();
             if let Err(error) = bench.step(command).await? {
+                // A command that fails while the operator is held back may need the result of the step before.
+                if leniency.follows_missed_step && bench.session.director.borrow().is_disturbing() {
+                    bench.session.director.borrow_mut().void_trial();
+                    return Ok(());
+                }
                 let differences = goal.expectation.differences(&*bench.state().await?, &leniency);
                 let error = format!("its command has failed ({error})");
                 return Err(Stop::Failed(Cause::State, Some(error), differences));
             }
+            let before = index.checked_sub(1).map(|before| &goals[before].expectation);
             if bench.session.director.borrow_mut().command_ended(bench.now()) {
-                let before = index.checked_sub(1).map(|before| &goals[before].expectation);
                 leniency.miss(before, &goal.expectation);
                 missed += goal.takes;
                 continue;
@@ -197,8 +209,12 @@ impl<'a> Trial<'a> {
             leniency.has_passing_versions = bench.trace().has_passing_versions();
             let takes = goal.takes + std::mem::take(&mut missed);
             let is_last = index + 1 == goals.len();
-            self.await_state(&goal.expectation, &leniency, takes, watches, is_last)
-                .await?;
+            let awaited = self.await_state(&goal.expectation, &leniency, takes, watches, is_last);
+            if let Progress::Overtaken(reached) = awaited.await? {
+                leniency.cut_short(before, &reached, &goal.expectation);
+                missed = takes;
+                continue;
+            }
             leniency.follows_missed_step = false;
             bench
                 .session
@@ -248,7 +264,7 @@ impl<'a> Trial<'a> {
         takes: Duration,
         watches: usize,
         is_last: bool,
-    ) -> Result<(), Stop> {
+    ) -> Result<Progress, Stop> {
         let options = self.bench.options;
         let mut disturbed = Instant::now();
         let mut unsettled = Instant::now();
@@ -257,7 +273,16 @@ impl<'a> Trial<'a> {
         let mut differences = Vec::new();
         loop {
             self.check_crash()?;
+            let is_overtaken = self
+                .bench
+                .session
+                .director
+                .borrow_mut()
+                .overtake(self.bench.now());
             let state = self.bench.state().await?;
+            if is_overtaken {
+                return Ok(Progress::Overtaken(state));
+            }
             if judged.as_ref().is_none_or(|judged| !Rc::ptr_eq(judged, &state)) {
                 differences = expectation.differences(&state, leniency);
                 judged = Some(state);
@@ -289,7 +314,7 @@ impl<'a> Trial<'a> {
                 settle / 2
             };
             if unsettled.elapsed() >= hold {
-                return Ok(());
+                return Ok(Progress::Finished);
             }
             if disturbed.elapsed() >= options.max_recovery + takes && !differences.is_empty() {
                 return Err(Stop::Failed(Cause::State, None, differences));

@@ -8,10 +8,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 use trireme_host::process::{self, Identity};
 
 const BUNDLES: &str = "io.containerd.runtime.v2.task/k8s.io";
+/// Checks run once a second, and probes more often.
+const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(1);
+const TRAFFIC_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// In this time after a request's first packet, a program has usually taken its locks or read its data.
+const HEAD_START: Duration = Duration::from_millis(15);
 
 /// The sandbox of a pod. Its shims are the parents of all its containers.
 #[derive(Debug, Clone, Eq, Serialize, Deserialize)]
@@ -200,6 +207,19 @@ impl Sandbox {
         stopped.iter().for_each(|process| process.signal(signal));
     }
 
+    /// Stops the pod's processes shortly after its next packet, if one comes soon.
+    pub(super) fn stop_mid_request(&self) {
+        // Finding the processes takes longer than most requests.
+        let processes = self.processes();
+        let counters = || fs::read(format!("/proc/{}/net/dev", self.pause.pid)).ok();
+        let (before, began) = (counters(), Instant::now());
+        while counters() == before && began.elapsed() < TRAFFIC_TIMEOUT {
+            sleep(TRAFFIC_POLL_INTERVAL);
+        }
+        sleep(HEAD_START);
+        processes.iter().for_each(|process| process.signal(Signal::STOP));
+    }
+
     /// The path of the pod's network namespace. It is `None` once the pod has ended, because its
     /// pid may be reused.
     pub(super) fn network(&self) -> Option<PathBuf> {
@@ -284,6 +304,14 @@ mod tests {
         let processes = Sandbox::processes_of(&Vec::from_iter(&sandboxes));
         assert_eq!(processes, [vec![container.1], Vec::new()]);
         assert_eq!(sandboxes[0].containers(), [container.1]);
+    }
+
+    #[test]
+    fn a_sandbox_that_an_earlier_release_has_recorded_is_read() {
+        let own = Identity::from_pid(std::process::id().cast_signed()).unwrap();
+        let recorded = json!({"name": "default/db", "uid": "1", "pause": own, "shim": own});
+        let sandbox: Sandbox = serde_json::from_value(recorded).unwrap();
+        assert_eq!(Vec::from_iter(sandbox.shims()), [own]);
     }
 
     #[test]

@@ -231,3 +231,48 @@ fn a_step_that_waits_for_the_operator_is_not_missed() {
     trial.handle(200);
     assert!(trial.wait(3000) == "0 End" && !trial.director.command_ended(trial.now));
 }
+
+#[test]
+fn an_operator_gets_no_response_until_its_downtime_is_over() {
+    let mut trial = Trial::new("fault: downtime");
+    assert_eq!(trial.began_with, "Kill");
+    trial.director.killed();
+    assert_eq!([trial.ask("operator list boats 0"), trial.wait(9000)], ["", ""]);
+    assert_eq!(
+        [trial.ask("steps create boats"), trial.handle(201)],
+        ["2 Proceed", ""]
+    );
+    assert_eq!([trial.wait(999), trial.wait(1)], ["", "1 Proceed"]);
+    assert!(trial.had_effect() && !trial.director.is_disturbing());
+}
+
+#[test]
+fn a_write_waits_until_the_next_step_has_written() {
+    let mut trial = Trial::new("fault: early-step, write: 1");
+    assert!(!trial.director.overtake(trial.now));
+    assert_eq!([trial.ask("operator create pods"), trial.wait(2000)], ["", ""]);
+    assert!(trial.director.overtake(trial.now));
+    trial.director.begin_step(10, trial.now);
+    assert_eq!(
+        [
+            trial.wait(2000),
+            trial.ask("steps delete boats"),
+            trial.handle(200)
+        ],
+        ["", "2 Proceed", ""]
+    );
+    assert!(!trial.director.overtake(trial.now));
+    assert_eq!([trial.wait(999), trial.wait(1)], ["", "1 Proceed"]);
+    assert!(trial.had_effect());
+}
+
+#[test]
+fn a_command_that_waits_for_the_operator_is_not_overtaken() {
+    let mut trial = Trial::new("fault: early-step, write: 1");
+    assert_eq!(
+        [trial.ask("operator create pods"), trial.wait(3000)],
+        ["", "1 Proceed"]
+    );
+    assert_eq!(trial.handle(201), "");
+    assert!(!trial.director.overtake(trial.now) && !trial.had_effect());
+}

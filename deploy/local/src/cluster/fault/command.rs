@@ -9,6 +9,7 @@ use chaos_engine::{Choice, Effect, Fault, PodEffect, Target};
 use chaos_runner::cluster::Cluster as _;
 use chaos_runner::drain;
 use chaos_runner::links::{Delay, Link, Links};
+use chaos_runner::pod_faults::Onset;
 use chaos_runner::workloads::Workloads;
 use std::collections::BTreeSet;
 use trireme_config::api;
@@ -144,7 +145,7 @@ async fn hit_pods(adapter: &Adapter, fault: Fault, targets: &[Target]) -> anyhow
     let mut has_hit = false;
     for pod in victims {
         workloads.end(pod.id, effect)?;
-        workloads.begin(pod.id, effect).await?;
+        workloads.begin(pod.id, effect, Onset::Now).await?;
         match workloads.why_missed(pod.id, effect) {
             Some(reason) => eprintln!("warning: pod {} {reason}, and is left out", pod.name),
             None => {
