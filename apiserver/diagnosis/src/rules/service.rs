@@ -351,7 +351,10 @@ fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Fin
             if declared(pod).next().is_some() {
                 declared(pod).find(|one| !used.contains(&(one.container_port(), one.protocol())))?;
             } else {
-                known.iter().find(|one| !used.contains(one))?;
+                // Probes use TCP, so they say nothing about other protocols.
+                known
+                    .iter()
+                    .find(|one| !used.contains(one) && one.1 == port.protocol())?;
             }
             let cause = format!(
                 "Its targetPort {target}/{} isn't among the ports of its pods.",

@@ -312,6 +312,10 @@ impl WatchCache {
             if current >= wanted {
                 return Ok(());
             }
+            // A CRD has changed. The client's next request gets the new cache.
+            if self.is_closed() {
+                return Err(CacheError::NotReady);
+            }
             if Instant::now() >= deadline {
                 return Err(CacheError::Behind { wanted, current });
             }

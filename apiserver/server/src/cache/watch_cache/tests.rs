@@ -50,6 +50,14 @@ fn filled() -> WatchCache {
 }
 
 #[tokio::test]
+async fn a_reader_does_not_wait_for_a_cache_that_is_stopped() {
+    let cache = filled();
+    let waiting = cache.wait_until(11, Duration::from_secs(60));
+    let (waited, ()) = tokio::join!(biased; waiting, async { cache.close() });
+    assert!(matches!(waited, Err(CacheError::NotReady)), "{waited:?}");
+}
+
+#[tokio::test]
 async fn objects_enter_and_leave_a_selection() {
     let cache = filled();
     put(&cache, "a", "front", 11);
