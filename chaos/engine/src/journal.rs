@@ -250,6 +250,25 @@ impl Journal {
         self.with(|record| record.series.iter().map(part).collect::<Vec<_>>().join(", "))
     }
 
+    /// Names a probe or check that has had an outage of more than `limit`.
+    pub fn unavailable(&self, limit: Duration) -> Option<String> {
+        let is_down = |series: &&Series| {
+            series
+                .outages(self.now())
+                .iter()
+                .any(|outage| outage.length() > limit)
+        };
+        self.with(|record| {
+            Some(
+                record
+                    .series_from(Source::Application)
+                    .find(is_down)?
+                    .name
+                    .clone(),
+            )
+        })
+    }
+
     pub fn record(&self) -> Record {
         Record {
             end: self.now(),

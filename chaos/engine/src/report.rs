@@ -204,7 +204,12 @@ impl Report {
             duration: record.end,
             machines: layout.machines.clone(),
             faults: fault_figures(&record, &promises),
-            untried: record.untried.clone(),
+            // A run that has ended early lacks more than its plan did.
+            untried: if cut_short.is_none() {
+                record.untried.clone()
+            } else {
+                Vec::new()
+            },
             leaders: terms(layout, &record),
             promises,
             observers,
@@ -229,6 +234,18 @@ impl Report {
         let is_invariant = |name: &&String| invariants.iter().any(|series| name.starts_with(&series.name));
         let gravest = Vec::from_iter(broken.iter().filter(is_invariant).cloned());
         if gravest.is_empty() { broken } else { gravest }
+    }
+
+    pub fn fault_count(&self) -> usize {
+        self.faults.len()
+    }
+
+    /// Whether no fault could follow the failure: an invariant has failed, or the application hasn't recovered.
+    pub fn has_ended_at_failure(&self) -> bool {
+        let mut invariants = self.record.series_from(Source::Invariant);
+        self.record.stays_broken
+            || self.record.stays_unready
+            || invariants.any(|series| series.failed().next().is_some())
     }
 
     /// Returns a plan that repeats this run's faults, and for each of its gravest violations the indexes of the

@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const WORK: Duration = Duration::from_millis(10);
-/// At this pace, a check that needs 100 ms of CPU time exceeds the default of `--max-outage`.
-const MAX_DELAY: Duration = Duration::from_millis(500);
+/// At this pace, a check that needs 50 ms of CPU time exceeds the default of `--max-outage`.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 /// If more time passes between two readings of the clock, the thread hasn't run in between.
 const MAX_TICK: Duration = Duration::from_micros(200);
 

@@ -109,7 +109,7 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
             options.scenario.as_deref(),
         );
         if !options.shrink || interrupts.has_come() {
-            if options.scenario.is_none() {
+            if options.scenario.is_none() && !options.shrink {
                 say("no run has confirmed that this scenario fails again; --shrink does that");
             }
         } else if let Err(error) = shrinking::reduce(&test, open, &report, &mut interrupts).await {
@@ -117,6 +117,9 @@ pub async fn test(options: &Run, open: Open<'_>) -> anyhow::Result<Option<Verdic
                 "failed to shrink and confirm the scenario: {}",
                 explain(&error)
             ));
+        }
+        if options.shrink {
+            say("\nthe test has FAILED; its report comes before the repetitions");
         }
     }
     Ok(Some(report.verdict))
@@ -177,7 +180,7 @@ async fn execute(
     writes.start(&journal, &mut observers);
     application.start(&journal, &mut observers);
     observers.spawn(readiness.watch(journal.clone()));
-    observers.spawn(show_progress(journal.clone()));
+    observers.spawn(show_progress(journal.clone(), options.rules().max_outage));
     observers.spawn(overload::watch(journal.clone()));
     observers.spawn(machines.watch_leaders()?);
     observers.spawn(problems::watch(cluster.access()?.client, journal.clone()));
@@ -293,10 +296,17 @@ async fn ensure_healthy(
     Ok(())
 }
 
-async fn show_progress(journal: Journal) {
+async fn show_progress(journal: Journal, max_outage: Duration) {
+    let mut has_warned = false;
     loop {
         let since = journal.now();
         sleep(PROGRESS_INTERVAL).await;
         journal.tell(&format!("  succeeded: {}", journal.summary(since)));
+        if !has_warned && let Some(name) = journal.unavailable(max_outage) {
+            has_warned = true;
+            journal.tell(&format!(
+                "{name} has exceeded --max-outage; the run goes on, and Ctrl+C ends it with its reports"
+            ));
+        }
     }
 }

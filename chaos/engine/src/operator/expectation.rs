@@ -1,10 +1,12 @@
 //! What a step must lead to. Two trials without faults show what is always the same, and what is random.
 
 mod difference;
+mod leniency;
 #[cfg(test)]
 mod tests;
 
 pub use difference::Difference;
+pub use leniency::Leniency;
 
 use super::State;
 use super::state::{Name, Object};
@@ -41,52 +43,6 @@ pub struct Expectation {
     common: BTreeSet<Name>,
     /// The resources in which the cluster's controllers create different objects each time.
     erratic: BTreeSet<String>,
-}
-
-/// What may differ, because a correct operator needn't have seen every version of an object.
-#[derive(Debug, Clone, Default)]
-pub struct Leniency {
-    /// The step's own command has written an object twice.
-    pub has_passing_versions: bool,
-    /// The operator has missed the step before this one.
-    pub follows_missed_step: bool,
-    /// The objects that missed steps create, if there were such steps.
-    skipped: Option<BTreeSet<Name>>,
-}
-
-impl Leniency {
-    /// Notes that the operator has missed the step from `before` to `after`.
-    pub fn miss(&mut self, before: Option<&Expectation>, after: &Expectation) {
-        self.skip(before.map_or(&State::default(), |before| &before.state), after);
-    }
-
-    /// Notes that the next step has come when the one from `before` to `after` had only `reached` a state.
-    pub fn cut_short(&mut self, before: Option<&Expectation>, reached: &State, after: &Expectation) {
-        // An object that the operator has yet to create may follow the next step, and others may repeat its values.
-        let is_incomplete = after
-            .lacking_in(reached)
-            .any(|(_, all)| all.iter().any(|one| one.is_written));
-        match is_incomplete {
-            true => self.miss(before, after),
-            false => self.skip(reached, after),
-        }
-    }
-
-    fn skip(&mut self, reached: &State, after: &Expectation) {
-        let lacking = after.lacking_in(reached).map(|(name, _)| name.clone());
-        self.skipped.get_or_insert_default().extend(lacking);
-        self.follows_missed_step = true;
-    }
-
-    fn skips(&self, name: &Name) -> bool {
-        self.skipped
-            .as_ref()
-            .is_some_and(|skipped| skipped.contains(name))
-    }
-
-    fn demands_detours(&self) -> bool {
-        !self.has_passing_versions && !self.follows_missed_step
-    }
 }
 
 impl Expectation {
@@ -141,11 +97,10 @@ impl Expectation {
         }
         for path in differing(this, that) {
             let field = (name.clone(), path.clone());
-            let is_of_contents = !path.starts_with("status") && !path.starts_with("metadata");
             let is_changed = this.changed.contains(path) || that.changed.contains(path);
             match this.fields.get(path).and(that.fields.get(path)) {
                 None => drop(self.optional.insert(field.clone())),
-                Some(value) if is_of_contents && !is_changed && is_token(value) => {
+                Some(value) if is_of_contents(path) && !is_changed && is_token(value) => {
                     self.lasting.insert(field.clone());
                 }
                 Some(_) => {}
@@ -251,16 +206,24 @@ impl Expectation {
 
     /// Compares the objects of one name.
     fn differences_of(&self, name: &Name, found: &State, leniency: &Leniency) -> Vec<Difference> {
-        let [expected, found] = [&self.state, found].map(|state| self.compared(state, name));
+        let state = found;
+        let [expected, found] = [&self.state, state].map(|state| self.compared(state, name));
         let mut differences = Vec::new();
         let is_skipped = leniency.skips(name);
-        if !is_skipped {
-            let between = |expected: &Object, found: &Object| self.between(name, expected, found, leniency);
-            for (expected, found) in paired(&expected, &found, |this, that| between(this, that).len()) {
-                differences.extend(between(expected, found));
-            }
+        let between = |expected: &Object, found: &Object| {
+            let mut between = self.between(name, expected, found, leniency);
+            // However a skipped object has begun, it must get the changes of this step.
+            between.retain(|one| {
+                !is_skipped || is_of_contents(&one.path) && expected.changed.contains(&one.path)
+            });
+            between.retain(|one| !leniency.is_reallocated(state, name, found, &one.path));
+            between
+        };
+        for (expected, found) in paired(&expected, &found, |this, that| between(this, that).len()) {
+            differences.extend(between(expected, found));
         }
         let values = match found.len() > expected.len() {
+            true if leniency.late.contains(name) => return differences,
             true => ["absent", "present"],
             false if is_skipped => return differences,
             false => ["present", "absent"],
@@ -326,6 +289,10 @@ impl Expectation {
         }
         differences
     }
+}
+
+fn is_of_contents(path: &str) -> bool {
+    !path.starts_with("status") && !path.starts_with("metadata")
 }
 
 /// The paths at which two objects differ.

@@ -120,18 +120,25 @@ impl Plan {
         })
     }
 
-    /// Writes the plan as a scenario. No label may tell a leader from its peers, and it may be another pod the
-    /// next time. So the scenario has a round for each pod that a target had to choose from.
+    /// No label may tell a leader from its peers, and it may be another pod the next time. So a repetition needs a
+    /// round for each pod that a target had to choose from.
+    pub fn rounds(&self) -> usize {
+        let peers = self.steps.iter().map(|step| step.peers.min(MAX_ROUNDS));
+        peers.fold(1, usize::max)
+    }
+
+    /// Writes the plan as a scenario, with its [`Self::rounds`].
     pub fn scenario(&self) -> String {
+        self.scenario_with_rounds(self.rounds())
+    }
+
+    pub fn scenario_with_rounds(&self, rounds: usize) -> String {
         let lines = self
             .steps
             .iter()
             .map(|step| format!("- {{{}}}\n", keys(step).join(", ")));
         let rest = (self.tail != TAIL).then(|| format!("rest: {}\n", written(self.tail)));
-        let peers = self.steps.iter().map(|step| step.peers.min(MAX_ROUNDS)).max();
-        let rounds = peers
-            .filter(|peers| *peers > 1)
-            .map(|peers| format!("rounds: {peers}\n"));
+        let rounds = (rounds > 1).then(|| format!("rounds: {rounds}\n"));
         format!(
             "{}{}faults:\n{}",
             rest.unwrap_or_default(),

@@ -394,8 +394,11 @@ fn seconds(from: u64, to: u64) -> crate::Period {
 
 #[test]
 fn an_outage_that_an_overload_explains_is_inconclusive() {
-    let verdict = |overload, invariant| {
+    let verdict = |overload, invariant, has_timeout| {
         let mut record = record(WELL, "...............xxxxxxxxx......");
+        if has_timeout {
+            record.series[1].samples[17].period = seconds(17, 18);
+        }
         record.series.push(Series::sketch(Source::Invariant, invariant));
         (record.overloads, record.watched_until) = (vec![overload], Some(Duration::from_secs(28)));
         let report = evaluate(record, &KEPT, None);
@@ -405,11 +408,12 @@ fn an_outage_that_an_overload_explains_is_inconclusive() {
         );
         report.verdict
     };
-    assert_eq!(verdict(seconds(16, 22), WELL), Verdict::Incomplete);
-    assert_eq!(verdict(seconds(2, 12), WELL), Verdict::Failed);
-    assert_eq!(verdict(seconds(14, 16), WELL), Verdict::Failed);
+    assert_eq!(verdict(seconds(16, 22), WELL, true), Verdict::Incomplete);
+    assert_eq!(verdict(seconds(16, 22), WELL, false), Verdict::Failed);
+    assert_eq!(verdict(seconds(2, 12), WELL, true), Verdict::Failed);
+    assert_eq!(verdict(seconds(18, 21), WELL, true), Verdict::Failed);
     assert_eq!(
-        verdict(seconds(16, 22), "..................x..........."),
+        verdict(seconds(16, 22), "..................x...........", true),
         Verdict::Failed
     );
 }

@@ -186,7 +186,7 @@ impl<'a> Trial<'a> {
 
     async fn pursue(&self, goals: &[Goal]) -> Result<(), Stop> {
         let bench = self.bench;
-        let mut leniency = Leniency::default();
+        let mut leniency = Leniency::new(goals.iter().map(|goal| &goal.expectation));
         let mut missed = Duration::ZERO;
         for (index, (command, goal)) in bench.options.steps.iter().zip(goals).enumerate() {
             let watches = bench.session.director.borrow().open_watches();

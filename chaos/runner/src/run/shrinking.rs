@@ -10,6 +10,12 @@ use chaos_engine::{Plan, Report, shrink};
 use std::time::Duration;
 
 const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// Few faults may miss a race, so they are repeated until there are so many.
+const MIN_FAULTS: usize = 8;
+/// A scenario that has just failed twice may miss the race the next time. So it is saved with at least so many
+/// faults, and with a multiple of those that it has needed.
+const MIN_SAVED_FAULTS: usize = 12;
+const SAVED_FAULTS_FACTOR: usize = 4;
 
 /// Saves only a scenario that has failed in runs of its own.
 pub async fn reduce(
@@ -23,21 +29,29 @@ pub async fn reduce(
     let broken = failed.gravest();
     let options = test.options;
     let mut fails = async |kept: &[usize]| {
-        let scenario = plan.keeping(kept).scenario();
+        let shrunk = plan.keeping(kept);
+        // Further rounds cost nothing if the first failure ends the run.
+        let rounds = |faults: usize| match failed.has_ended_at_failure() {
+            true => shrunk.rounds().max(faults.div_ceil(kept.len())),
+            false => shrunk.rounds(),
+        };
+        let scenario = shrunk.scenario_with_rounds(rounds(MIN_FAULTS));
+        let mut saved_faults = MIN_SAVED_FAULTS;
         for run in 1..=CONFIRMATIONS {
-            let size = kept.len();
+            let (size, rounds) = (kept.len(), rounds(MIN_FAULTS));
             say(&format!(
-                "\nshrinking: trying {size} of {count} faults, run {run} of {CONFIRMATIONS}"
+                "\nshrinking: trying {size} of {count} faults in {rounds} rounds, for failure {run} of {CONFIRMATIONS}"
             ));
             let report = repeat(test, open, &scenario, interrupts).await?;
             if !report.broken().iter().any(|promise| broken.contains(promise)) {
                 return Ok(false);
             }
+            saved_faults = saved_faults.max(report.fault_count() * SAVED_FAULTS_FACTOR);
         }
         reports::save_scenario(
             &options.report,
             SHRUNK_SCENARIO,
-            &scenario,
+            &shrunk.scenario_with_rounds(rounds(saved_faults)),
             options.scenario.as_deref(),
         );
         anyhow::Ok(true)

@@ -262,6 +262,68 @@ fn a_missed_step_excuses_only_what_it_would_have_left() {
 }
 
 #[test]
+fn a_step_that_was_cut_short_excuses_no_lost_change_of_the_next_one() {
+    let spec = |size: u32, class: &str| json!({"spec": {"size": size, "class": class}});
+    let first = |number| Trial::new(number).create("sets", "db", spec(1, "old"));
+    let second = |number, size, class| first(number).step().update("sets", "db", spec(size, class));
+    let expectation = learn(|number| second(number, 3, "old"));
+    let differences = |reached: &Trial, found: &Trial| {
+        let mut leniency = Leniency::default();
+        leniency.cut_short(None, &reached.state(), &learn(first));
+        lenient(&expectation, found, &leniency)
+    };
+    let [nothing, all] = [Trial::new(3), first(3)];
+    assert_eq!(differences(&nothing, &second(3, 3, "new")), NONE);
+    assert_eq!(
+        differences(&nothing, &second(3, 1, "new")),
+        ["sets db spec.size: expected 3, found 1"]
+    );
+    assert_eq!(
+        differences(&all, &second(3, 3, "new")),
+        [r#"sets db spec.class: expected "old", found "new""#]
+    );
+}
+
+#[test]
+fn after_an_early_deletion_only_what_controllers_create_may_be_left() {
+    let created = |number| {
+        Trial::new(number)
+            .create("roles", "db", json!({}))
+            .create("claims", "data", json!({}))
+    };
+    let deleted = |number| {
+        created(number)
+            .step()
+            .delete("roles", "db")
+            .delete("claims", "data")
+    };
+    let mut leniency = Leniency::default();
+    leniency.cut_short(None, &Trial::new(3).state(), &learn(created));
+    assert_eq!(
+        lenient(&learn(deleted), &created(3), &leniency),
+        ["roles db: expected absent, found present"]
+    );
+}
+
+#[test]
+fn allocated_values_may_be_swapped_but_not_shared_or_changed() {
+    let port = |number: u32| json!({"status": {"port": number}});
+    let ports = |number, [web, api]: [u32; 2]| {
+        Trial::new(number)
+            .create("ports", "web", port(web))
+            .create("ports", "api", port(api))
+    };
+    let expectation = learn(|number| ports(number, [1, 2]));
+    let leniency = Leniency::new([&expectation]);
+    let count = |trial: Trial| lenient(&expectation, &trial, &leniency).len();
+    assert_eq!(
+        [[2, 1], [1, 1], [1, 3]].map(|found| count(ports(3, found))),
+        [0, 1, 1]
+    );
+    assert_eq!(count(ports(3, [2, 2]).step().update("ports", "api", port(1))), 1);
+}
+
+#[test]
 fn long_values_are_shown_where_they_differ() {
     let trial =
         |number, end: &str| Trial::new(number).create("maps", "a", json!({"data": "x".repeat(500) + end}));
