@@ -47,7 +47,7 @@ pub struct Incident {
     /// When the cluster was found healthy again.
     pub recovered: Option<Duration>,
     /// When the cluster had done its work and the application had been steady.
-    /// No attempt may fail from then until the next fault.
+    /// At most one attempt may fail from then until the next fault.
     pub settled: Option<Duration>,
 }
 

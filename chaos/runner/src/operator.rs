@@ -136,7 +136,8 @@ pub async fn test(
     {
         let seconds = options.max_recovery.as_secs();
         say(&format!(
-            "the operator had {seconds} s to recover; if it backs off for longer, raise --max-recovery"
+            "the operator had {seconds} s to recover; if {} shows that it was still backing off, raise --max-recovery",
+            options.report.join(REPORTS[2]).display()
         ));
     }
     reports::write(&options.report, REPORTS[0], &report.json())?;
@@ -175,6 +176,10 @@ fn kinds(
 /// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
 /// Returns `None` if the operator fails even so.
 async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<Option<(Vec<Goal>, Trace)>> {
+    say(&format!(
+        "{}  running the steps twice without faults",
+        clock(bench.now())
+    ));
     let mut references = [Vec::new(), Vec::new()];
     let mut trace = Trace::default();
     for (quiet, reference) in [FIRST_QUIET_PERIOD, Duration::ZERO]
@@ -240,7 +245,7 @@ struct Search<'a> {
 impl Search<'_> {
     async fn explore(&self, mut trials: Trials, report: &mut OperatorReport) -> anyhow::Result<()> {
         say(&format!(
-            "{}  {} trials cover the possible faults",
+            "{}  trials that cover the possible faults: {}",
             clock(self.bench.now()),
             trials.remaining()
         ));
@@ -320,7 +325,11 @@ impl Search<'_> {
 
     async fn attempt(&self, title: &str, faults: &[ApiFault]) -> anyhow::Result<Outcome> {
         let outcome = trial::with_faults(self.bench, faults, &self.goals).await?;
-        let mut kinds = Vec::from_iter(faults.iter().map(|fault| fault.kind.to_string()));
+        let describe = |fault: &ApiFault| match fault.target.resource() {
+            Some(resource) => format!("{} of {resource}", fault.kind),
+            None => fault.kind.to_string(),
+        };
+        let mut kinds = Vec::from_iter(faults.iter().map(describe));
         kinds.sort();
         kinds.dedup();
         let what = match faults {

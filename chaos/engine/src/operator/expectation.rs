@@ -216,7 +216,7 @@ impl Expectation {
             between.retain(|one| {
                 !is_skipped || is_of_contents(&one.path) && expected.changed.contains(&one.path)
             });
-            between.retain(|one| !leniency.is_reallocated(state, name, found, &one.path));
+            between.retain(|one| !leniency.is_reallocated(state, name, [expected, found], &one.path));
             between
         };
         for (expected, found) in paired(&expected, &found, |this, that| between(this, that).len()) {

@@ -87,6 +87,14 @@ impl ApiTarget {
         }
     }
 
+    /// The resource whose watches or reads it names.
+    pub fn resource(&self) -> Option<&str> {
+        match self {
+            Self::Watches(resource) | Self::Reads { resource, .. } => Some(resource),
+            _ => None,
+        }
+    }
+
     pub(super) fn write(&self) -> Option<usize> {
         match self {
             Self::Write(number) | Self::OvertakenWrite { number, .. } => Some(*number),

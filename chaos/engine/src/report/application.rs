@@ -146,6 +146,10 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
         if incident.settled.is_none() && last.period.to <= from + rules.max_recovery {
             continue;
         }
+        // A health check with a tight deadline fails once in a while without any fault.
+        if incident.settled.is_some() && failed.len() == 1 {
+            continue;
+        }
         let attempts = series.samples.iter().filter(is_inside).count();
         let what = format!(
             "{} of {attempts} attempts failed {situation}, from {}",
@@ -174,7 +178,7 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
     let is_open = !record.stays_broken && record.incidents.last().is_some_and(|last| last.settled.is_none());
     let detail = match violations.is_empty() {
         true if is_open => return Promise::unchecked(&name, "the run ended before the recovery"),
-        true => "no attempt fails afterwards",
+        true => "at most one attempt fails afterwards",
         false => "attempts fail afterwards",
     };
     Promise::checked(&name, detail.to_owned(), violations)

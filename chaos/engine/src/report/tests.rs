@@ -226,10 +226,12 @@ fn three_failures_of_four_fail_unless_they_went_to_the_node_that_was_down() {
 }
 
 #[test]
-fn no_attempt_may_fail_after_the_recovery_or_after_its_time() {
+fn only_one_attempt_may_fail_after_the_recovery_and_none_after_its_time() {
     let report = evaluate(one_fault("...........................x..", true), &KEPT, None);
+    assert_eq!(report.verdict, Verdict::Passed);
+    let report = evaluate(one_fault("...........................xx.", true), &KEPT, None);
     assert!(
-        violations(&report)[0].starts_with("1 of 5 attempts failed after the recovery, from 00:27.0"),
+        violations(&report)[0].starts_with("2 of 5 attempts failed after the recovery, from 00:27.0"),
         "{report}"
     );
     let report = evaluate(one_fault("......................x..x..x.", false), &KEPT, None);

@@ -18,8 +18,8 @@ pub struct Leniency {
     /// The objects that the cluster's controllers had yet to create when a step was cut short. They may appear just
     /// after the operator's clean-up, as a StatefulSet's claim does.
     pub(super) late: BTreeSet<Name>,
-    /// The names of the objects that have a value in any step without faults, by its resource, path and text.
-    holders: BTreeMap<[String; 3], BTreeSet<String>>,
+    /// For a resource and a path, the names of the objects that have each value in any step without faults.
+    holders: BTreeMap<(String, String), BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl Leniency {
@@ -28,27 +28,48 @@ impl Leniency {
         let mut leniency = Self::default();
         for ((resource, name), objects) in steps.into_iter().flat_map(|step| &step.state.objects) {
             for (path, value) in objects.iter().flat_map(|object| &object.fields) {
-                let holders = leniency.holders.entry([resource, path, value].map(String::clone));
-                holders.or_default().insert(name.clone());
+                let values = leniency
+                    .holders
+                    .entry((resource.clone(), path.clone()))
+                    .or_default();
+                values.entry(value.clone()).or_default().insert(name.clone());
             }
         }
         leniency
     }
 
-    /// Whether an object has a value that others have without faults, alone and since it got that field.
+    /// Whether an object has another allocated value than the `expected` one, alone and since it got that field.
     /// Which object gets which port or address depends on the order in which the operator meets them.
-    pub(super) fn is_reallocated(&self, state: &State, name: &Name, object: &Object, path: &String) -> bool {
-        let Some(value) = object.fields.get(path) else {
+    pub(super) fn is_reallocated(
+        &self,
+        state: &State,
+        name: &Name,
+        [expected, found]: [&Object; 2],
+        path: &String,
+    ) -> bool {
+        let values = self.holders.get(&(name.0.clone(), path.clone()));
+        let (Some(values), Some(expected), Some(value)) =
+            (values, expected.fields.get(path), found.fields.get(path))
+        else {
             return false;
         };
-        let holders = self.holders.get(&[&name.0, path, value].map(String::clone));
+        let is_plausible = match values.get(value) {
+            Some(holders) => !holders.contains(&name.1),
+            // After a missed step, a value may not have been free yet.
+            None => {
+                let [this, that] = [expected, value].map(|text| text.replace(char::is_numeric, ""));
+                self.skipped.is_some()
+                    && this == that
+                    && values.values().any(|holders| !holders.contains(&name.1))
+            }
+        };
         let peers = state
             .objects
             .iter()
             .filter(|(other, _)| other.0 == name.0)
             .flat_map(|(_, all)| all);
-        holders.is_some_and(|holders| !holders.contains(&name.1))
-            && !object.changed.contains(path)
+        is_plausible
+            && !found.changed.contains(path)
             && peers.filter(|peer| peer.fields.get(path) == Some(value)).count() == 1
     }
 

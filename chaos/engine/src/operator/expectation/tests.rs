@@ -321,6 +321,12 @@ fn allocated_values_may_be_swapped_but_not_shared_or_changed() {
         [0, 1, 1]
     );
     assert_eq!(count(ports(3, [2, 2]).step().update("ports", "api", port(1))), 1);
+    let mut missed = leniency.clone();
+    missed.miss(Some(&expectation), &expectation);
+    assert_eq!(
+        [[1, 3], [1, 1]].map(|found| lenient(&expectation, &ports(3, found), &missed).len()),
+        [0, 1]
+    );
 }
 
 #[test]
