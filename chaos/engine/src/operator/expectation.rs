@@ -33,6 +33,8 @@ pub struct Expectation {
     optional: BTreeSet<Field>,
     /// The random fields that keep their values during the step, as a password does.
     lasting: BTreeSet<Field>,
+    /// The random fields that take over an earlier value, as the password in a renamed Secret does.
+    inherited: BTreeSet<Field>,
     /// Pairs of random fields in which the second one contains the first.
     copies: Vec<(Field, Field)>,
     /// The objects that only one trial has replaced.
@@ -98,6 +100,13 @@ impl Expectation {
         for path in differing(this, that) {
             let field = (name.clone(), path.clone());
             let is_changed = this.changed.contains(path) || that.changed.contains(path);
+            if this.inherited.contains(path)
+                && that.inherited.contains(path)
+                && is_of_contents(path)
+                && is_token(&this.fields[path])
+            {
+                self.inherited.insert(field.clone());
+            }
             match this.fields.get(path).and(that.fields.get(path)) {
                 None => drop(self.optional.insert(field.clone())),
                 Some(value) if is_of_contents(path) && !is_changed && is_token(value) => {
@@ -140,6 +149,7 @@ impl Expectation {
         let mut again = self.clone();
         again.state.passing.clear();
         again.unsteady.clear();
+        again.inherited.clear();
         for object in again.state.objects.values_mut().flatten() {
             (object.is_replaced, object.is_created_twice) = (false, false);
         }
@@ -284,6 +294,12 @@ impl Expectation {
                     name,
                     path,
                     ["that it keeps its value", "a new one"],
+                ));
+            } else if knows_start && self.inherited.contains(&field) && !found.inherited.contains(path) {
+                differences.push(Difference::new(
+                    name,
+                    path,
+                    ["a value from before the step", "a new one"],
                 ));
             }
         }

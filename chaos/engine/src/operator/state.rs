@@ -24,6 +24,8 @@ pub(super) struct Object {
     pub is_created_twice: bool,
     /// The paths whose values have changed during the step.
     pub changed: BTreeSet<String>,
+    /// The paths that have got a value during the step which a changed or deleted object had before it.
+    pub inherited: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,6 +49,13 @@ impl State {
             };
             without_patterns(&names.iter().fold(text.to_owned(), replace))
         };
+        let is_source = |(id, life): &&(&ObjectId, &Life)| {
+            written.contains(*id) && life.was_there && (!life.exists || life.first != life.last)
+        };
+        let sources = lives.iter().filter(is_source);
+        let earlier = BTreeSet::from_iter(
+            sources.flat_map(|(id, life)| fields_of(&id.resource, &life.first, &general).into_values()),
+        );
         let mut state = Self::default();
         for (id, life) in lives {
             let name = match id.namespace.is_empty() || id.namespace == history.namespace() {
@@ -75,7 +84,15 @@ impl State {
             let has_new_uid = uid(&life.first) != uid(&life.last);
             // How often a StatefulSet replaces a new pod depends on the timing of its template's changes.
             let is_of_controller = life.last["metadata"]["ownerReferences"][0]["apiVersion"] == "apps/v1";
+            let is_inherited = |(path, value): &(&String, &String)| {
+                earlier.contains(*value) && (!life.was_there || first.contains_key(*path))
+            };
             state.objects.entry(name).or_default().push(Object {
+                inherited: fields
+                    .iter()
+                    .filter(is_inherited)
+                    .map(|(path, _)| path.clone())
+                    .collect(),
                 fields,
                 is_written,
                 is_replaced: life.was_there && has_new_uid,

@@ -330,6 +330,26 @@ fn allocated_values_may_be_swapped_but_not_shared_or_changed() {
 }
 
 #[test]
+fn a_random_value_must_move_to_its_new_object() {
+    let renamed = |number, password: &str| {
+        let old = Trial::new(number).create("secrets", "old", secret(&format!("password{number}")));
+        old.step()
+            .delete("secrets", "old")
+            .create("secrets", "new", secret(password))
+    };
+    let expectation = learn(|number| renamed(number, &format!("password{number}")));
+    assert_eq!(differences(&expectation, &renamed(3, "password3")), NONE);
+    assert_eq!(
+        differences(&expectation, &renamed(3, "drawn-again")),
+        ["secrets new data.password: expected a value from before the step, found a new one"]
+    );
+    assert_eq!(
+        differences(&expectation.again(), &renamed(3, "password3").step()),
+        NONE
+    );
+}
+
+#[test]
 fn long_values_are_shown_where_they_differ() {
     let trial =
         |number, end: &str| Trial::new(number).create("maps", "a", json!({"data": "x".repeat(500) + end}));
