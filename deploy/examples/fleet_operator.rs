@@ -1,4 +1,4 @@
-//! An operator written with the kube crate, with one planted bug for each fault of `trireme chaos operator`.
+//! An operator written with the kube crate, with planted bugs for the faults of `trireme chaos operator`.
 //!
 //! A `Fleet` has a size, and names a ConfigMap with a course. The operator keeps that many `Boat`s on that
 //! course, launches each one, and reports their number in the Fleet's status. Its only argument is the name
@@ -34,7 +34,8 @@ enum Bug {
     MissesTrigger,
     /// Fills that cache from a watch that it never opens again. Found by `ended-watch`
     WatchesOnce,
-    /// Deletes the boats at their fleet's event, instead of giving them an owner. Found by `expired-watch`
+    /// Deletes the boats at their fleet's event, instead of giving them an owner. Found by `expired-watch` and
+    /// `downtime`
     NeedsEvent,
     /// Takes a status that got 409 for written. Found by `conflict`
     IgnoresConflict,
@@ -44,6 +45,8 @@ enum Bug {
     RepeatsCreation,
     /// Launches a boat only right after creating it. Found by `kill`
     ForgetsLaunch,
+    /// Answers a conflict with the old spec under the new version. Found by `early-step`
+    RevertsSpec,
 }
 
 #[derive(Parser)]
@@ -215,9 +218,15 @@ impl Operator {
         }
         if fleet.data["status"]["boats"] != size {
             fleet.data["status"] = json!({"boats": size});
-            fleets
-                .replace_status(&fleet.name_any(), &PostParams::default(), &fleet)
-                .await?;
+            let name = fleet.name_any();
+            let mut replaced = fleets.replace_status(&name, &PostParams::default(), &fleet).await;
+            if self.has(Bug::RevertsSpec)
+                && matches!(&replaced, Err(kube::Error::Api(status)) if status.code == 409)
+            {
+                fleet.metadata.resource_version = fleets.get(&name).await?.resource_version();
+                replaced = fleets.replace(&name, &PostParams::default(), &fleet).await;
+            }
+            replaced?;
         }
         Ok(())
     }

@@ -71,13 +71,31 @@ fn a_kill_shows_work_that_is_done_only_once() {
 }
 
 #[test]
+fn a_downtime_shows_the_need_for_an_event() {
+    is_found(
+        "needs-event",
+        "downtime",
+        "blue-1: expected absent, found present",
+    );
+}
+
+#[test]
+fn an_early_step_shows_a_lost_update() {
+    is_found(
+        "reverts-spec",
+        "early-step",
+        "blue spec.size: expected 2, found 1",
+    );
+}
+
+#[test]
 fn the_repaired_operator_survives_every_kind() {
     let (code, said, report) = Fleets::new("repaired").test("", &["--seed", "1", "--for", "3m"]);
     // Its lists are consistent, so its caches never go back in time.
     let survived = report["survived"].as_object().unwrap();
     assert!(
         code == Some(0)
-            && survived.len() == 12
+            && survived.len() == 14
             && survived
                 .iter()
                 .all(|(kind, count)| (kind == "rewind") == (*count == 0)),
