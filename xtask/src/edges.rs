@@ -93,7 +93,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "kubeclient",
         &["delta", "support", "proto", "kubekinds", "kubeschema"],
     ),
-    ("base2histogram", &[]),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["disk", "proto", "kvstore-core"]),
     (

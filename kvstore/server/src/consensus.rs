@@ -5,7 +5,6 @@ mod cluster;
 mod forwarded;
 mod inspection;
 mod reading;
-mod role_changes;
 
 pub use cluster::{ClusterStatus, Progress};
 pub use inspection::Inspection;
@@ -14,7 +13,7 @@ use crate::election::{Contact, Quality, Voters};
 use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{LocalError, LocalProposals};
 use crate::peers::Peers;
-use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
+use crate::raft::{CommandBytes, PeerNode, Raft, Roles, Runtime, TypeConfig, watch_roles};
 use crate::reply::Reply;
 use crate::status;
 use crate::store::Store;
@@ -24,11 +23,11 @@ use futures::StreamExt as _;
 use kvstore_core::{ClusterId, Command, MemberId, MemberIds, Response, Revision};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ClientWriteError;
+use openraft::raft::WriteOption;
 use openraft::{RaftMetrics, ServerState};
 use prost::Message as _;
 use proto::etcdserverpb::ResponseHeader;
 use proto::raftpb;
-use role_changes::RoleChanges;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -65,6 +64,7 @@ pub struct Consensus {
     pub id: MemberId,
     pub cluster_id: ClusterId,
     raft: Raft,
+    roles: Roles,
     peers: Peers,
     forwarder: Forwarder,
     proposals: LocalProposals,
@@ -85,12 +85,14 @@ impl Consensus {
         timeout: Duration,
         contact: Arc<Contact>,
     ) -> Self {
+        let roles = watch_roles(&raft);
         Self {
             id: member,
             cluster_id: cluster,
-            forwarder: Forwarder::new(raft.clone(), peers.clone(), Arc::clone(&store)),
+            forwarder: Forwarder::new(roles.clone(), peers.clone(), Arc::clone(&store)),
             proposals: LocalProposals::start(raft.clone(), random.fork()),
             raft,
+            roles,
             peers,
             store,
             random,
@@ -140,8 +142,10 @@ impl Consensus {
 
     /// Subscribes to changes of the role, the leader and the membership.
     /// To miss none, subscribe before reading them.
-    pub fn role_changes(&self) -> RoleChanges {
-        RoleChanges::new(self.raft.server_metrics(), self.raft.metrics())
+    pub fn role_changes(&self) -> Roles {
+        let mut roles = self.roles.clone();
+        roles.mark_unchanged();
+        roles
     }
 
     /// The leader, if this member is in contact with it. If this member is the leader, it must hear from a
@@ -389,7 +393,7 @@ impl Consensus {
                     tokio::time::sleep(LEADER_POLL_INTERVAL).await;
                 }
                 let data = commands.iter().cloned().map(CommandBytes);
-                let write = self.raft.client_write_many(data);
+                let write = self.raft.client_write_many(data, WriteOption::default());
                 let mut results = self.seeded(write).await.map_err(|_| status::stopped())?;
                 let mut responses = Vec::with_capacity(commands.len());
                 // Raft appends either all of the commands or none.
@@ -479,7 +483,7 @@ impl Consensus {
         tokio::select! {
             biased;
             response = asked => response,
-            () = replaced(&self.raft, id) => Err(status::not_leader()),
+            () = replaced(&self.roles, id) => Err(status::not_leader()),
         }
     }
 

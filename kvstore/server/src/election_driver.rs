@@ -4,13 +4,11 @@ mod campaign;
 
 use crate::election::{Contact, Voters};
 use crate::peers::Peers;
-use crate::raft::{Raft, TypeConfig};
+use crate::raft::{Raft, Role, Roles, TypeConfig};
 use campaign::Campaign;
 use kvstore_core::{ClusterId, MemberId};
 use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
@@ -26,8 +24,8 @@ pub struct Driver {
     pub random: Random,
 }
 
-/// This member's role in its current term.
-enum Role {
+/// The timers that this member needs in its current term.
+enum Duty {
     Leader,
     Voter,
     /// A learner, or the leader of a single-member cluster. Neither needs timers.
@@ -36,22 +34,22 @@ enum Role {
 
 impl Driver {
     /// Triggers heartbeats and elections until `cancel` is cancelled or Raft stops.
-    pub async fn run(self, cancel: CancellationToken) {
-        let mut changes = self.raft.server_metrics();
+    pub async fn run(self, mut roles: Roles, cancel: CancellationToken) {
         loop {
-            changes.borrow_and_update();
-            let (role, term, voters) = self.role();
+            let role = roles.borrow_and_update().clone();
+            let term = role.vote.leader_id.term;
+            let voters = Voters(role.membership.membership().get_joint_config());
             let step = async {
-                match role {
-                    Role::Leader => self.lead(term, Voters(&voters)).await,
-                    Role::Voter => self.follow(term, Voters(&voters)).await,
-                    Role::Idle => std::future::pending().await,
+                match self.duty(&role) {
+                    Duty::Leader => self.lead(term, voters).await,
+                    Duty::Voter => self.follow(term, voters).await,
+                    Duty::Idle => std::future::pending().await,
                 }
             };
             let goes_on = tokio::select! {
                 biased;
                 () = cancel.cancelled() => false,
-                changed = changes.changed() => changed.is_ok(),
+                changed = roles.changed() => changed.is_ok(),
                 done = step => done.is_ok(),
             };
             if !goes_on {
@@ -60,27 +58,23 @@ impl Driver {
         }
     }
 
-    fn role(&self) -> (Role, u64, Vec<BTreeSet<MemberId>>) {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
-        let role = if metrics.state == ServerState::Leader {
+    fn duty(&self, role: &Role) -> Duty {
+        let memberships = [&role.membership, &role.committed_membership];
+        if role.state == ServerState::Leader {
             let mut members = memberships.iter().flat_map(|membership| membership.nodes());
             if members.all(|(id, _)| *id == self.id) {
-                Role::Idle
+                Duty::Idle
             } else {
-                Role::Leader
+                Duty::Leader
             }
         } else if memberships
             .iter()
             .any(|of| of.voter_ids().any(|id| id == self.id))
         {
-            Role::Voter
+            Duty::Voter
         } else {
-            Role::Idle
-        };
-        let voters = metrics.membership_config.membership().get_joint_config();
-        (role, metrics.vote.leader_id.term, voters.clone())
+            Duty::Idle
+        }
     }
 
     async fn lead(&self, term: u64, voters: Voters<'_>) -> Result<(), Fatal<TypeConfig>> {

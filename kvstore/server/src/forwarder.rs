@@ -5,12 +5,11 @@
 
 use crate::batches;
 use crate::peers::Peers;
-use crate::raft::Raft;
+use crate::raft::{Role, Roles};
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
 use kvstore_core::MemberId;
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use proto::raftpb::{ProposeManyRequest, ProposeResponse};
 use std::collections::BTreeMap;
@@ -57,9 +56,9 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    pub fn new(raft: Raft, peers: Peers, store: Arc<Store>) -> Self {
+    pub fn new(roles: Roles, peers: Peers, store: Arc<Store>) -> Self {
         Self {
-            sender: ProposalSender { raft, peers, store },
+            sender: ProposalSender { roles, peers, store },
             queues: Arc::default(),
         }
     }
@@ -90,7 +89,7 @@ impl Forwarder {
 /// The state that is needed to send proposals.
 #[derive(Clone)]
 struct ProposalSender {
-    raft: Raft,
+    roles: Roles,
     peers: Peers,
     store: Arc<Store>,
 }
@@ -142,7 +141,7 @@ impl ProposalSender {
             response = leader.propose_many(ProposeManyRequest { commands }) => response,
             // The leader was replaced, and may or may not have written the commands.
             () = async {
-                replaced(&self.raft, target.id).await;
+                replaced(&self.roles, target.id).await;
                 tokio::time::sleep(OLD_LEADER_GRACE_PERIOD).await;
             } => Err(status::leader_changed()),
         };
@@ -165,14 +164,10 @@ impl ProposalSender {
 }
 
 /// Returns when a member other than `id` is the leader.
-pub async fn replaced(raft: &Raft, id: MemberId) {
-    let mut metrics = raft.server_metrics();
-    loop {
-        let leader = metrics.borrow_watched().current_leader;
-        if leader.is_some_and(|leader| leader != id) || metrics.changed().await.is_err() {
-            return;
-        }
-    }
+pub async fn replaced(roles: &Roles, id: MemberId) {
+    let is_replaced = |role: &Role| role.leader.is_some_and(|leader| leader != id);
+    // An error means that Raft has stopped.
+    let _ = roles.clone().wait_for(is_replaced).await;
 }
 
 /// Classifies the leader's response to one command. After `Unavailable`, the command may still be committed.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt as _};
 use kvstore_core::MemberId;
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use support::Random;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -74,7 +74,10 @@ async fn write(raft: Raft, batch: Vec<Proposal>) {
         .into_iter()
         .map(|proposal| (CommandBytes(proposal.command), proposal.responder))
         .unzip();
-    let results = raft.client_write_many(commands).await.ok();
+    let results = raft
+        .client_write_many(commands, WriteOption::default())
+        .await
+        .ok();
     send_results(stream::iter(results).flatten().map(proposal_result), waiting).await;
 }
 

@@ -266,7 +266,7 @@ impl OpenMember {
             Arc::clone(&self.identity_store),
             stop_tasks.clone(),
         ));
-        tasks.spawn(driver.run(stop_tasks.clone()).map(Ok));
+        tasks.spawn(driver.run(consensus.role_changes(), stop_tasks.clone()).map(Ok));
         tasks.spawn({
             let published = background_tasks::publish(
                 self.config.clone(),

@@ -128,9 +128,9 @@ impl Consensus {
                         return Err(status::not_leader());
                     }
                 }
-                // The previous change hasn't reached a quorum yet.
+                // The previous change, or this leader's first entry, hasn't reached a quorum yet.
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
                 ))) => {}
                 Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
                     return Err(status::not_leader());

@@ -85,7 +85,8 @@ impl Consensus {
         let witness = follower.filter(|follower| follower.follows == Some(leader));
         let option = LinearizerOption::new(None, true).with_wait_timeout(self.timeout);
         let linearizer = self.raft.get_read_linearizer(option);
-        match self.seeded(linearizer).await {
+        // Unboxed, the future nests too deeply for the compiler in the tasks of its callers.
+        match Box::pin(self.seeded(linearizer)).await {
             Ok(linearizer) => {
                 self.confirm(leader, witness.map(|witness| MemberId(witness.from)))
                     .await?;

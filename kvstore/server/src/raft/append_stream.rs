@@ -16,7 +16,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use openraft::alias::LogIdOf;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{OptionalSend, RPCTypes};
 use prost::Message as _;
 use proto::raftpb;
@@ -36,7 +36,7 @@ const BYTES_IN_FLIGHT: usize = 8 << 20;
 /// That is about how many turns other tasks need to apply the write and respond to the client.
 const AFTER_CLIENTS: usize = 4;
 
-type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Item = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 /// The responses to a stream of appends, if it could be opened.
 pub type Opened<'s> = Result<BoxStream<'s, Item>, RPCError<TypeConfig>>;
 
@@ -155,11 +155,7 @@ where
         self.notices.sent(committed, !request.entries.is_empty());
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
-            last: request
-                .entries
-                .last()
-                .map(|entry| entry.log_id)
-                .or(request.prev_log_id),
+            last: request.last_log_id(),
             bytes,
             since: Instant::now(),
         });
@@ -175,7 +171,7 @@ where
         if let Some(next) = self.sent.front_mut() {
             next.since = Instant::now();
         }
-        Ok(append_in(response)?.into_stream_result(sent.previous, sent.last))
+        append_in(response, sent.previous, sent.last)
     }
 
     fn error(&self, error: CallError) -> RPCError<TypeConfig> {

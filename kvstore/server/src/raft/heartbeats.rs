@@ -1,7 +1,7 @@
 //! Heartbeats to one follower.
 //!
-//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to
-//! two syncs. So a heartbeat is repeated at the usual interval until there is a response. Followers then hear
+//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and at times a
+//! sync. So a heartbeat is repeated at the usual interval until there is a response. Followers then hear
 //! from their leader equally often at any distance, and notice a failed leader equally soon.
 
 use super::network::Route;

@@ -2,7 +2,7 @@
 
 use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
-use super::first_append::Search;
+use super::first_append::send_from_committed;
 use super::heartbeats::Heartbeats;
 use super::snapshot_sender::send_snapshot;
 use super::state_machine::SnapshotData;
@@ -17,11 +17,11 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use kvstore_core::{ClusterId, MemberId};
 use kvstore_storage::RaftLog;
-use openraft::alias::{SnapshotOf, VoteOf};
+use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes};
@@ -71,7 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
                 span: tracing::info_span!(parent: None, "replication", peer = %target),
             },
             heartbeats: None,
-            search: Search::NotBegun,
+            has_appended: false,
             timeouts: TransferTimeout::new(Arc::clone(&self.contact)),
         }
     }
@@ -157,22 +157,27 @@ pub struct Connection {
     route: Route,
     /// Set only on the connection that sends heartbeats.
     heartbeats: Option<Heartbeats>,
-    search: Search,
+    has_appended: bool,
     timeouts: TransferTimeout,
 }
 
+/// Converts the response to an append that begins after `previous` and ends with `last`.
 pub(super) fn append_in(
     response: raftpb::AppendResponse,
-) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-    use raftpb::append_response::Result as AppendResult;
+    previous: Option<LogIdOf<TypeConfig>>,
+    last: Option<LogIdOf<TypeConfig>>,
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    use raftpb::append_response::Result as Outcome;
+    let invalid = |text| NetworkError::new(&Status::internal(text));
     Ok(match response.result {
-        Some(AppendResult::Success(_)) => AppendEntriesResponse::Success,
-        Some(AppendResult::Partial(partial)) => {
-            AppendEntriesResponse::PartialSuccess(partial.matching.map(log_id_in))
-        }
-        Some(AppendResult::Conflict(_)) => AppendEntriesResponse::Conflict,
-        Some(AppendResult::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_in(Some(vote))),
-        None => return Err(NetworkError::new(&Status::internal("an append response has no result")).into()),
+        Some(Outcome::Success(_)) => Ok(last),
+        Some(Outcome::Partial(partial)) => Ok(partial.matching.map(log_id_in)),
+        Some(Outcome::Conflict(_)) => Err(AppendError::Conflict {
+            log_id: previous.ok_or_else(|| invalid("an append at the start of the log got a conflict"))?,
+            hint: None,
+        }),
+        Some(Outcome::HigherVote(vote)) => Err(AppendError::HigherVote(vote_in(Some(vote)))),
+        None => return Err(invalid("an append response has no result").into()),
     })
 }
 
@@ -183,12 +188,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let Some(heartbeats) = &mut self.heartbeats else {
             return Err(NetworkError::new(&Status::internal("entries are only sent on a stream")).into());
         };
         let response = heartbeats.send(&self.route, &request).await;
-        append_in(response.map_err(|error| self.route.error(RPCTypes::AppendEntries, error))?)
+        let response = response.map_err(|error| self.route.error(RPCTypes::AppendEntries, error))?;
+        append_in(response, request.prev_log_id, request.last_log_id())
     }
 
     fn stream_append<'s, S>(&'s mut self, mut input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
@@ -200,12 +206,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         }
         async move {
             let mut first = None;
-            if !matches!(self.search, Search::Over) {
+            if !self.has_appended {
                 first = input.next().await;
                 let Some(probe) = &first else {
                     return Ok(futures::stream::empty().boxed());
                 };
-                if let Some(result) = self.search.handle(&self.route, &self.timeouts, probe).await? {
+                self.has_appended = true;
+                if let Some(result) = send_from_committed(&self.route, &self.timeouts, probe).await? {
                     return Ok(futures::stream::iter([Ok(result)]).boxed());
                 }
             }
@@ -223,7 +230,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let message = raftpb::VoteRequest {
             vote: Some(vote_out(&request.vote)),
             last_log: request.last_log_id.as_ref().map(log_id_out),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             to: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);

@@ -15,10 +15,7 @@ use kvstore_core::MemberId;
 use kvstore_storage::{Engine, check_state_format};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
 use prost::Message as _;
 use proto::raftpb::raft_server;
 use proto::raftpb::{self, append_response};
@@ -119,13 +116,19 @@ fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntries
     }
 }
 
-fn stream_append_out(response: StreamAppendResult<TypeConfig>) -> raftpb::AppendResponse {
+fn rejection_out(error: AppendError<TypeConfig>) -> append_response::Result {
+    match error {
+        AppendError::Conflict { .. } => append_response::Result::Conflict(raftpb::Blank {}),
+        AppendError::HigherVote(vote) => append_response::Result::HigherVote(vote_out(&vote)),
+    }
+}
+
+fn stream_append_out(response: AppendResult<TypeConfig>) -> raftpb::AppendResponse {
     let result = match response {
         Ok(matching) => append_response::Result::Partial(raftpb::Partial {
             matching: matching.as_ref().map(log_id_out),
         }),
-        Err(StreamAppendError::Conflict(_)) => append_response::Result::Conflict(raftpb::Blank {}),
-        Err(StreamAppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote_out(&vote)),
+        Err(error) => rejection_out(error),
     };
     raftpb::AppendResponse {
         result: Some(result),
@@ -153,16 +156,9 @@ impl raft_server::Raft for RaftService {
             .seeded(inside.raft.append_entries(request))
             .await
             .map_err(fatal)?;
-        let result = match response {
-            AppendEntriesResponse::Success => append_response::Result::Success(raftpb::Blank {}),
-            AppendEntriesResponse::PartialSuccess(matching) => {
-                append_response::Result::Partial(raftpb::Partial {
-                    matching: matching.as_ref().map(log_id_out),
-                })
-            }
-            AppendEntriesResponse::Conflict => append_response::Result::Conflict(raftpb::Blank {}),
-            AppendEntriesResponse::HigherVote(vote) => append_response::Result::HigherVote(vote_out(&vote)),
-        };
+        let result = response.map_or_else(rejection_out, |_| {
+            append_response::Result::Success(raftpb::Blank {})
+        });
         Ok(Response::new(raftpb::AppendResponse {
             result: Some(result),
             promise_ms: u32::try_from(promise.as_millis()).unwrap_or(0),
@@ -223,11 +219,12 @@ impl raft_server::Raft for RaftService {
         if ballot.is_none() && !message.leadership_transfer {
             return Ok(own_response(inside, false));
         }
+        let own_vote = inside.raft.with_raft_state(|state| *state.vote_ref());
         let request = VoteRequest {
             vote: vote_in(message.vote),
             last_log_id: message.last_log.map(log_id_in),
             // This makes openraft skip its own check of the leader's lease, whose length is fixed.
-            leadership_transfer: true,
+            leadership_transfer_from: Some(own_vote.await.map_err(fatal)?),
         };
         let response = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
         if response.vote_granted {

@@ -19,6 +19,7 @@ pub fn settings(config: &MemberConfig, injected_bug: InjectedBug) -> Result<Conf
     Config {
         cluster_name: config.cluster_token.clone(),
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: call_limit_ms,
         election_timeout_min: call_limit_ms + 1,
         election_timeout_max: call_limit_ms * 5,
