@@ -19,7 +19,7 @@ pub struct Leniency {
     /// after the operator's clean-up, as a StatefulSet's claim does.
     pub(super) late: BTreeSet<Name>,
     /// For a resource and a path, the names of the objects that have each value in any step without faults.
-    holders: BTreeMap<(String, String), BTreeMap<String, BTreeSet<String>>>,
+    pub(super) holders: BTreeMap<(String, String), BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl Leniency {
