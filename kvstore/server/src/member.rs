@@ -430,6 +430,7 @@ impl OpenMember {
                 retention: Arc::clone(&self.store.retention),
                 awaited_commit: self.store.awaited_commit.clone(),
                 metrics: Arc::clone(metrics),
+                injected_bug: self.env.injected_bug,
             },
             log.with_injected_bug(self.env.injected_bug),
             StateMachine::new(Arc::clone(&self.store)),

@@ -29,6 +29,7 @@ use prost::Message as _;
 use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
+use support::{Bug, InjectedBug};
 use tokio::time::Instant;
 use tonic::Status;
 use tracing::{Span, instrument};
@@ -50,6 +51,7 @@ pub struct RaftNetwork {
     pub retention: Arc<Retention>,
     pub awaited_commit: AwaitedCommit,
     pub metrics: Arc<Metrics>,
+    pub injected_bug: InjectedBug,
 }
 
 impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
@@ -233,8 +235,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             leadership_transfer: request.leadership_transfer_from.is_some(),
             to: self.route.receiver(),
         };
+        let timeout = if self.route.network.injected_bug.is(Bug::FixedRaftDeadlines) {
+            Duration::from_millis(45)
+        } else {
+            ELECTION_CALL_TIMEOUT
+        };
         let link = self.route.link(Lane::Control);
-        let response = link.call(ELECTION_CALL_TIMEOUT, link.raft().vote(message)).await;
+        let response = link.call(timeout, link.raft().vote(message)).await;
         let response = response.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
         Ok(VoteResponse {
             vote: vote_in(response.vote),

@@ -5,24 +5,19 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 use support::{Bug, InjectedBug};
 
 /// The value of openraft's own timeouts. [`crate::election`] replaces openraft's timers, but these timeouts
-/// still limit RPCs and the leader's lease, so they are set far above this crate's own timeouts.
+/// still limit the leader's lease, so they are set far above this crate's own timeouts.
 const UNREACHED_MS: u64 = 120_000;
 
 /// # Errors
 /// When openraft rejects the settings.
 pub fn settings(config: &MemberConfig, injected_bug: InjectedBug) -> Result<Config, ConfigError> {
-    let call_limit_ms = if injected_bug.is(Bug::FixedRaftDeadlines) {
-        45
-    } else {
-        UNREACHED_MS
-    };
     Config {
         cluster_name: config.cluster_token.clone(),
         enable_tick: false,
         enable_elect: false,
-        heartbeat_interval: call_limit_ms,
-        election_timeout_min: call_limit_ms + 1,
-        election_timeout_max: call_limit_ms * 5,
+        heartbeat_interval: UNREACHED_MS,
+        election_timeout_min: UNREACHED_MS + 1,
+        election_timeout_max: UNREACHED_MS * 5,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         // `LogPurger` purges the log. openraft would do so even while a snapshot is in flight.
         max_in_snapshot_log_to_keep: u64::MAX,
