@@ -54,6 +54,13 @@ fn a_cluster_of_3baec309_starts_and_keeps_everything() {
     });
 }
 
+#[test]
+fn a_cluster_of_0_4_0_starts_and_keeps_everything() {
+    isolated(Some("0.4.0.tar.xz"), || {
+        the_volume_is_kept(&start("0.4.0", "all,configmaps,secrets,roles,boats"));
+    });
+}
+
 /// A local cluster would discard the sample's history for its age, so this starts only a server.
 #[test]
 fn the_history_of_3baec309_is_read() {
@@ -107,6 +114,11 @@ fn a_backup_of_3baec309_is_restored() {
     restore("3baec309", "service/hw");
 }
 
+#[test]
+fn a_backup_of_0_4_0_is_restored() {
+    restore("0.4.0", "pvc/data");
+}
+
 /// `object` is checked besides those that all backups have.
 fn restore(version: &str, object: &str) {
     isolated(None, || {
@@ -149,6 +161,7 @@ fn released_stores_keep_their_keys_and_become_private() {
         ("a032b507", 0o700),
         ("0.3.0", 0o700),
         ("3baec309", 0o700),
+        ("0.4.0", 0o700),
     ] {
         let data = unpack(&format!("{version}.store.tar.xz"));
         assert_eq!(mode(data.path()), before);
