@@ -36,6 +36,29 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, reasons: &str) -> Opti
         .or_else(|| surge(context, pod, reasons))
 }
 
+/// Returns the reasons without cordons if no node has one. The scheduler repeats its attempt only minutes after a
+/// cordoned node was deleted.
+pub(super) fn without_former_cordons(context: &Context<'_>, reasons: &str) -> String {
+    const CORDON: &str = "were unschedulable";
+    let none_is_cordoned = || {
+        let nodes = context.source.select(kind::NODE, "", &Selector::default());
+        nodes
+            .filter(|nodes| nodes.len() <= MAX_NODES)
+            .is_some_and(|nodes| {
+                let count = nodes.len();
+                let read = context.read(nodes);
+                read.filter(|node| !Node::new(node).spec().unschedulable())
+                    .count()
+                    == count
+            })
+    };
+    if reasons.contains(CORDON) && none_is_cordoned() {
+        reasons.replace(CORDON, "")
+    } else {
+        reasons.to_owned()
+    }
+}
+
 /// Whether the reasons have a taint that may not stand for a node's condition.
 pub(super) fn names_deliberate_taint(reasons: &str) -> bool {
     let mut taints = reasons.split("untolerated taint").skip(1);

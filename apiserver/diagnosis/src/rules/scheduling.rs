@@ -128,7 +128,7 @@ fn refused(context: &Context<'_>, pod: &Value, message: &str) -> Finding {
     let (cause, mut remedy) = explain(
         "No node can run it",
         REFUSALS,
-        reasons,
+        &placement::without_former_cordons(context, reasons),
         "Compare the scheduler's reasons with the pod's spec.",
     );
     let has = |phrase: &str| reasons.contains(phrase);

@@ -281,6 +281,10 @@ a pod waits for a cordoned node:
   Node a: {spec: {unschedulable: true}}
   Pod web-2: {spec: {nodeName: ""}, status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: 1 node(s) were unschedulable}]}}
   problems: ["Failing unschedulable Deployment web | cordoned", "Warning cordoned Node a"]
+the cordoned node was deleted:
+  Node a: {spec: {taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]}}
+  Pod web-2: {spec: {nodeName: ""}, status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "1 node(s) were unschedulable, 1 node(s) had untolerated taint(s)"}]}}
+  problems: ["Failing unschedulable Deployment web | doesn't tolerate the nodes' taints"]
 a silent node that answers probes:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: PodNetworkFails, status: "False", message: ""}]}}
   Node b: {like: Node a, status: {conditions: [{type: Ready, status: "Unknown"}, {type: PodNetworkFails, status: "False", message: ""}]}}
