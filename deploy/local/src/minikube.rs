@@ -66,7 +66,7 @@ pub enum Command {
 pub struct Ssh {
     #[command(flatten)]
     pub selected: Selected,
-    /// Name as in `trireme status`; the cluster name prefix is optional [default: the first node]
+    /// Name of a node or a store machine; the cluster name prefix is optional [default: the first node]
     pub machine: Option<String>,
     /// Command to run instead of a shell
     #[arg(last = true)]

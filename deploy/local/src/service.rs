@@ -175,7 +175,9 @@ async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyho
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("no node accepts connections to port {port}")]
+#[error(
+    "no node accepts connections to port {port}; check the Service's selector and targetPort, and that its pods are ready"
+)]
 struct PortClosed {
     port: u16,
 }

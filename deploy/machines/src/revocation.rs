@@ -34,16 +34,16 @@ use trireme_host::output::print_json;
 
 const NODE_PREFIX: &str = "system:node:";
 
-/// Runs the subcommand.
-pub async fn run(command: &Command) -> anyhow::Result<()> {
+/// Runs the subcommand on the server whose keys are in `pki`.
+pub async fn run(command: &Command, pki: &Path) -> anyhow::Result<()> {
     match command {
         Command::Revoke(options) => {
-            revoke(options).await?;
-            cluster_record::refresh(&options.pki).await;
+            revoke(options, pki).await?;
+            cluster_record::refresh(pki).await;
             Ok(())
         }
-        Command::Revoked { pki, output } => show(&stored::read(&open(pki)?.1).await?.0, *output),
-        Command::Unrevoke { selection, all, pki } => {
+        Command::Revoked { output, .. } => show(&stored::read(&open(pki)?.1).await?.0, *output),
+        Command::Unrevoke { selection, all, .. } => {
             let (_, store) = open(pki)?;
             if *all {
                 store
@@ -72,8 +72,8 @@ fn open(pki: &Path) -> anyhow::Result<(Server, StoreClient)> {
     Ok((server, store))
 }
 
-async fn revoke(options: &Revoke) -> anyhow::Result<()> {
-    let (server, store) = open(&options.pki)?;
+async fn revoke(options: &Revoke, pki: &Path) -> anyhow::Result<()> {
+    let (server, store) = open(pki)?;
     let pki = Pki::new(&server.keys.pki);
     let (revoked, certificate) = options.selection.read()?;
     if let Some((certificate, text)) = &certificate {

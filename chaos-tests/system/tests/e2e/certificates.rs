@@ -23,9 +23,40 @@ pub fn certificates_and_files_reach_only_those_who_may_have_them(world: &World) 
     scene.a_worker_requests_a_certificate_of_the_api_server();
     scene.a_user_keeps_all_groups();
     scene.certificates_without_extensions_are_accepted();
+    scene.revocations_are_listed_on_the_server();
     scene.nodes_can_be_approved_by_hand();
     scene.files_are_private_and_logs_have_no_tokens();
     scene.the_worker_is_refused();
+}
+
+/// The cluster must have no topology.
+pub fn a_user_of_a_local_cluster_is_revoked(world: &World) {
+    let directory = tempfile::tempdir().expect("a folder");
+    let pki = format!("/var/lib/trireme/{}/pki", world.profile);
+    for line in [
+        "req -new -newkey rsa:2048 -nodes -keyout key -subj /CN=mira -out csr".to_owned(),
+        format!("x509 -req -in csr -CA {pki}/ca.crt -CAkey {pki}/ca.key -set_serial 7 -out crt"),
+    ] {
+        let mut openssl = Command::new("openssl");
+        openssl.args(line.split(' ')).current_dir(&directory);
+        succeed(openssl);
+    }
+    let server = world.kubectl(&["config", "view", "--minify", "-o=jsonpath={..server}"]);
+    let response = || {
+        let line = format!(
+            "--kubeconfig /dev/null --server {server} --certificate-authority {pki}/ca.crt \
+             --client-certificate crt --client-key key get --raw /api"
+        );
+        let mut kubectl = world.kubectl_command(&Vec::from_iter(line.split(' ')));
+        let output = kubectl.current_dir(&directory).output().expect("kubectl");
+        text(&output.stdout) + &text(&output.stderr)
+    };
+    assert!(response().contains("APIVersions"), "{}", response());
+    world.trireme(&["keys", "revoke", "--user", "mira"]);
+    assert!(wait(|| response().contains("revoked")), "{}", response());
+    assert!(world.trireme(&["keys", "revoked"]).contains("mira"));
+    world.trireme(&["keys", "unrevoke", "--user", "mira"]);
+    assert!(wait(|| response().contains("APIVersions")), "{}", response());
 }
 
 struct Scene<'a> {
@@ -183,6 +214,21 @@ impl<'a> Scene<'a> {
             self.address
         ));
         assert!(members.contains(&self.server), "{members}");
+    }
+
+    fn revocations_are_listed_on_the_server(&self) {
+        let refusal = self.world.trireme_refused(&["keys", "revoked"]);
+        let advice = format!("`trireme node ssh -p {} server-1 --`", self.world.profile);
+        assert!(refusal.contains(&advice), "{refusal}");
+        self.world.trireme(&[
+            "node",
+            "ssh",
+            "server-1",
+            "--",
+            test_harness::paths::trireme(),
+            "keys",
+            "revoked",
+        ]);
     }
 
     /// Follows "Joining" in docs/security.md.

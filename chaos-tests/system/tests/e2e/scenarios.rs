@@ -6,12 +6,13 @@ use crate::daily_work::client_libraries;
 use crate::images::{BUSYBOX, Image};
 use crate::registry::addon;
 use crate::world::World;
-use crate::{devices, operator, undo, workloads};
+use crate::{certificates, devices, operator, undo, workloads};
 use std::thread;
 
 type Scenario = (&'static str, fn(&World));
 
-const SCENARIOS: [Scenario; 10] = [
+const SCENARIOS: [Scenario; 11] = [
+    ("revocation", certificates::a_user_of_a_local_cluster_is_revoked),
     ("cron", workloads::a_cron_job_runs),
     ("undo", undo::a_deleted_namespace_serves_again),
     ("undo-data", undo::a_database_keeps_its_files_through_each_mistake),

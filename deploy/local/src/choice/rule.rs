@@ -36,6 +36,8 @@ pub enum Usage {
     Store,
     /// The keys of this machine or of a local cluster. `--pki` comes before `-p`.
     Keys,
+    /// Like `Keys`, but a machine that has keys ignores `TRIREME_PROFILE`, as in 0.3.0.
+    Revocations,
     /// The programs of this machine or of a local cluster.
     Programs,
     /// The files of this machine.
@@ -122,6 +124,11 @@ pub enum Refusal {
 }
 
 pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
+    let is_named = flags.source.is_given() || flags.is_profile_binding;
+    let usage = match usage {
+        Usage::Revocations if !is_named && facts.machine != Machine::Nothing => Usage::Machine,
+        other => other,
+    };
     let of_flag = if flags.source.is_given() {
         Some(choose_by_context(flags, usage, facts)?)
     } else {
@@ -180,14 +187,16 @@ fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place
     Ok(match (usage, &context.leads_to) {
         (Usage::User, _) => Place::Elsewhere,
         (Usage::Machine, Place::Local(name)) => return Err(Refusal::Local(name.clone())),
-        (Usage::Keys | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
+        (Usage::Keys | Usage::Revocations | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
             return Err(context
                 .name
                 .clone()
                 .map_or(Refusal::Unreadable, Refusal::Elsewhere));
         }
         (Usage::Store, Place::Machine) if facts.machine != Machine::Server => Place::Elsewhere,
-        (Usage::Store | Usage::Keys | Usage::Programs | Usage::Machine, place) => place.clone(),
+        (Usage::Store | Usage::Keys | Usage::Revocations | Usage::Programs | Usage::Machine, place) => {
+            place.clone()
+        }
         // Any other context or file may have a user with fewer rights.
         (Usage::Administrator | Usage::Images, _) if flags.source.file.is_some() => Place::Elsewhere,
         _ => context.own_cluster().map_or(Place::Elsewhere, Place::Local),
@@ -198,7 +207,8 @@ fn choose_by_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal>
     Ok(match (&flags.profile, usage) {
         (Some(name), Usage::Machine) if flags.is_profile_binding => return Err(Refusal::Local(name.clone())),
         _ if flags.pki.is_some()
-            && (flags.profile.is_none() || matches!(usage, Usage::Keys | Usage::Machine)) =>
+            && (flags.profile.is_none()
+                || matches!(usage, Usage::Keys | Usage::Revocations | Usage::Machine)) =>
         {
             Some(Place::Machine)
         }
@@ -229,8 +239,8 @@ fn default(usage: Usage, facts: &Facts) -> Place {
         Usage::Images if facts.default == DefaultCluster::OfRoot => local(),
         Usage::Services if facts.default != DefaultCluster::Absent => local(),
         Usage::User | Usage::Services if facts.context.is_some() => Place::Elsewhere,
-        Usage::Keys if facts.default == DefaultCluster::Absent => Place::Machine,
-        Usage::Keys => machine_from(Machine::HasKeys),
+        Usage::Keys | Usage::Revocations if facts.default == DefaultCluster::Absent => Place::Machine,
+        Usage::Keys | Usage::Revocations => machine_from(Machine::HasKeys),
         Usage::Programs => machine_from(Machine::Member),
         Usage::User | Usage::Administrator | Usage::Images | Usage::Services | Usage::Store => {
             machine_from(Machine::Unreadable)

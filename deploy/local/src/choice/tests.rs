@@ -110,6 +110,12 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::User, "-p=a --context=prod", "prod>far", "--context prod, ignoring"),
     (Usage::Store, "-p=a --pki=k", "", "-p a, ignoring"),
     (Usage::Store, "$a --pki=k", "", "-p a, ignoring"),
+    (Usage::Revocations, "", "local", "-p trireme"),
+    (Usage::Revocations, "", "server local", "machine"),
+    (Usage::Revocations, "-p=a", "server", "-p a"),
+    (Usage::Revocations, "$a", "server", "machine, ignoring"),
+    (Usage::Revocations, "$a", "local", "-p a"),
+    (Usage::Revocations, "--context=prod", "server prod>far", "refused"),
     (Usage::Keys, "-p=a --pki=k", "", "--kubeconfig k/admin.conf, ignoring"),
 ];
 

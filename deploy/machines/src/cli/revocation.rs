@@ -4,7 +4,7 @@ use crate::cli::Output;
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const DIRECTORY: &str = "/etc/trireme";
 const SELECTORS: [&str; 4] = ["certificate", "serial", "user", "node"];
@@ -14,7 +14,7 @@ pub enum Command {
     /// Revoke a client certificate, or all certificates issued so far to a user or a node
     #[command(group = ArgGroup::new("selected").args(SELECTORS).required(true))]
     Revoke(Revoke),
-    /// List the revocations of this machine's cluster
+    /// List the revocations
     Revoked {
         /// Directory with this server's keys
         #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
@@ -35,6 +35,15 @@ pub enum Command {
         #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
         pki: PathBuf,
     },
+}
+
+impl Command {
+    /// Returns the value of `--pki`.
+    pub fn pki(&self) -> &Path {
+        match self {
+            Self::Revoke(Revoke { pki, .. }) | Self::Revoked { pki, .. } | Self::Unrevoke { pki, .. } => pki,
+        }
+    }
 }
 
 #[derive(Debug, Args)]
