@@ -1,6 +1,6 @@
 //! Decides when Raft sends heartbeats, when it starts an election, and when it may vote.
 //!
-//! openraft's timers are fixed when it starts, and it discards responses that arrive after them. No single
+//! openraft's timers are fixed when it starts. No single
 //! setting suits both a LAN and three continents. So openraft's timers are turned off, and this module
 //! replaces them with timeouts that adapt to measured latencies. openraft still decides everything that
 //! concerns terms and logs.

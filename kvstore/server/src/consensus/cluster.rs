@@ -2,7 +2,7 @@
 
 use super::{Consensus, LEADER_POLL_INTERVAL};
 use crate::member_list::MemberList;
-use crate::raft::PeerNode;
+use crate::raft::{PeerNode, log_id_out};
 use crate::status;
 use futures::FutureExt as _;
 use kvstore_core::MemberId;
@@ -111,6 +111,15 @@ impl Consensus {
         self.peers.membership(id, &node.peer_urls)
     }
 
+    /// Whether this member leads, but has yet to commit the first entry of its term.
+    fn leads_without_commit(&self) -> bool {
+        self.with_metrics(|metrics| {
+            let committed = metrics.local_committed.as_ref().map(log_id_out);
+            metrics.state == openraft::ServerState::Leader
+                && committed.is_none_or(|id| id.term < metrics.current_term)
+        })
+    }
+
     /// Changes the members through Raft, if this member is the leader.
     /// Returns the log index at which the change is complete.
     ///
@@ -119,6 +128,10 @@ impl Consensus {
     /// The next leader completes a change that has begun.
     pub async fn change_members(&self, changes: ChangeMembers<MemberId, PeerNode>) -> Result<u64, Status> {
         loop {
+            // openraft would log an error for each attempt.
+            while self.leads_without_commit() {
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+            }
             let change = self.raft.change_membership(changes.clone(), false);
             // Box the future, because it is large and would inflate the futures of all callers.
             match self.seeded(change).boxed().await {

@@ -252,12 +252,20 @@ impl Contact {
     /// If it agreed, the new term would depose the leader once the disks work again.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
         let myself = self.myself();
+        let can_store = !self.is_sync_late();
         let now = Instant::now();
         let mut state = self.state.lock();
         let round = state.pace.round();
-        let timeout = state.pace.timeout(now);
-        let can_store = state.syncing.is_none_or(|begun| now - begun <= timeout);
         can_store && state.voter.pre_vote(candidate, myself, round, now)
+    }
+
+    /// Whether the running sync of the log has taken longer than the election timeout.
+    pub fn is_sync_late(&self) -> bool {
+        let now = Instant::now();
+        let state = self.state.lock();
+        state
+            .syncing
+            .is_some_and(|begun| now - begun > state.pace.timeout(now))
     }
 
     /// Permits a vote for `candidate` in `term`; `None` if this member must not vote for it now.

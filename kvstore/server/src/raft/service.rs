@@ -103,6 +103,25 @@ fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, St
         .map_err(fatal)
 }
 
+/// Waits for a sync that is late, because openraft would respond to a heartbeat without it. The leader takes a
+/// response to mean that this member can store entries, when it transfers its leadership or changes the voters.
+///
+/// # Errors
+/// When the sync has stalled, so that heartbeats don't pile up.
+async fn await_late_sync(inside: &Inside) -> Result<(), Status> {
+    loop {
+        if let Some(stall) = inside.store.stalls.current()
+            && stall.work == Work::Sync
+        {
+            return Err(Status::aborted(stall.to_string()));
+        }
+        if !inside.contact.is_sync_late() {
+            return Ok(());
+        }
+        tokio::time::sleep(inside.contact.heartbeat).await;
+    }
+}
+
 fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntriesRequest<TypeConfig> {
     if let Some(leader) = message.vote.as_ref().and_then(|vote| vote.leader.as_ref()) {
         let peer = metrics.peers.for_member(MemberId(leader.node));
@@ -145,12 +164,7 @@ impl raft_server::Raft for RaftService {
         let message = request.into_inner();
         let inside = self.gate.admit(message.vote, message.to)?;
         let promise = hear(inside, &message)?;
-        if let Some(stall) = inside.store.stalls.current()
-            && stall.work == Work::Sync
-        {
-            // Raft would keep every heartbeat in memory until the sync ends.
-            return Err(Status::aborted(stall.to_string()));
-        }
+        await_late_sync(inside).await?;
         let request = append_in(&self.metrics, message);
         let response = self
             .seeded(inside.raft.append_entries(request))

@@ -324,6 +324,25 @@ fn a_transfer_to_a_member_whose_disk_hangs_ends_with_a_leader() {
     });
 }
 
+#[test]
+fn a_transfer_does_not_begin_if_the_sync_of_its_target_is_late() {
+    simulate(async |[leader, sick, other]| {
+        let header = sick.status().await.header.unwrap();
+        sick.disk.hang_syncs(true);
+        leader.put().await.unwrap();
+        sleep(SECOND).await;
+        let request = MoveLeaderRequest {
+            target_id: header.member_id,
+        };
+        MaintenanceClient::new(leader.channel())
+            .move_leader(request)
+            .await
+            .unwrap_err();
+        other.put().await.unwrap();
+        assert_eq!(other.status().await.raft_term, header.raft_term);
+    });
+}
+
 /// The client repeats the leader's heartbeats, like a link that passes only small packets.
 #[test]
 fn a_member_that_gets_heartbeats_but_no_entries_ends_its_watches() {
