@@ -62,7 +62,8 @@ pub async fn run(command: &Command, pki: &Path) -> anyhow::Result<()> {
 /// Returns this machine's server, and a client of its store.
 fn open(pki: &Path) -> anyhow::Result<(Server, StoreClient)> {
     let file = config(pki, Part::Server);
-    let text = files::read(&file).context("run this command as root on a server")?;
+    let text = files::read(&file)
+        .context("run this command as root on a server, or name a local cluster with -p")?;
     let server = server_of(&text).with_context(|| format!("in {}", file.display()))?;
     ensure!(
         !server.store_only,
