@@ -5,6 +5,7 @@ use bytes::Bytes;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use kuberules::folder_volumes::PROVISIONER;
+use kuberules::status::{NODE_OF_ORIGINAL, SILENT_SINCE_RESTORE};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use trireme_formats::identity::Relation;
@@ -19,7 +20,11 @@ pub type Edit = fn(Value, Timestamp) -> Value;
 
 /// Returns the edits, each with the prefix of its keys.
 pub fn edits(relation: Relation, has_new_trust: bool) -> Vec<(&'static str, Edit)> {
-    let mut edits: Vec<(&str, Edit)> = vec![(NODES, unreachable)];
+    let silence: Edit = match relation {
+        Relation::Copy => |node, now| unreachable(node, now, NODE_OF_ORIGINAL),
+        Relation::Successor => |node, now| unreachable(node, now, SILENT_SINCE_RESTORE),
+    };
+    let mut edits = vec![(NODES, silence)];
     if has_new_trust {
         edits.push(("/registry/secrets/", without_token));
     }
@@ -123,15 +128,17 @@ fn retained(mut object: Value, _: Timestamp) -> Value {
 
 /// Marks a node as the node lifecycle controller does after missed heartbeats, but leaves the
 /// status of its pods unchanged.
-fn unreachable(mut node: Value, now: Timestamp) -> Value {
+fn unreachable(mut node: Value, now: Timestamp, message: &str) -> Value {
     let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let conditions = node["status"]["conditions"].as_array_mut();
     for condition in conditions.into_iter().flatten() {
-        let is_reported = REPORTED.iter().any(|kind| condition["type"] == *kind);
-        if is_reported && condition["status"] != "Unknown" {
+        if !REPORTED.iter().any(|kind| condition["type"] == *kind) {
+            continue;
+        }
+        condition["message"] = message.into();
+        if condition["status"] != "Unknown" {
             condition["status"] = "Unknown".into();
             condition["reason"] = NODE_RESTORED.into();
-            condition["message"] = "The cluster was restored from a backup.".into();
             condition["lastTransitionTime"] = now.clone().into();
         }
     }
@@ -214,7 +221,7 @@ mod tests {
             {"type": "Ready", "status": "True", "reason": "KubeletReady", "lastHeartbeatTime": "2026-01-01T00:00:00Z"},
             {"type": "Mine", "status": "True"},
         ]}});
-        let node = unreachable(node, Timestamp::UNIX_EPOCH);
+        let node = unreachable(node, Timestamp::UNIX_EPOCH, "");
         let ready = &node["status"]["conditions"][0];
         assert_eq!(
             (&ready["status"], &ready["reason"]),
@@ -225,6 +232,22 @@ mod tests {
         assert_eq!(node["spec"]["podCIDR"], "10.1.0.0/24");
         let taint = json!({"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule", "timeAdded": "1970-01-01T00:00:00Z"});
         assert_eq!(node["spec"]["taints"], json!([taint]));
-        assert_eq!(unreachable(node.clone(), Timestamp::UNIX_EPOCH), node);
+        assert_eq!(unreachable(node.clone(), Timestamp::UNIX_EPOCH, ""), node);
+    }
+
+    #[test]
+    fn a_node_that_was_lost_before_the_backup_stays_lost_and_tells_of_the_restore() {
+        let node = json!({"status": {"conditions": [
+            {"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown"},
+        ]}});
+        for (relation, message) in [
+            (Relation::Successor, SILENT_SINCE_RESTORE),
+            (Relation::Copy, NODE_OF_ORIGINAL),
+        ] {
+            assert_eq!(
+                amended(relation, "/registry/nodes/n", &node)["status"]["conditions"],
+                json!([{"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown", "message": message}])
+            );
+        }
     }
 }

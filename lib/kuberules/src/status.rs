@@ -5,6 +5,10 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Pod, PodCondit
 /// The reason of the condition `Ready` of a node that keeps its pods, but whose network plugin
 /// fails for new ones.
 pub const NETWORK_PLUGIN_FAILS: &str = "NetworkPluginFails";
+/// The message of a node's conditions from a restore until the node reports.
+pub const SILENT_SINCE_RESTORE: &str = "The cluster was restored from a backup.";
+/// The same in a copy, to which the original's nodes never report.
+pub const NODE_OF_ORIGINAL: &str = "The cluster was restored as a copy of this node's cluster.";
 /// The start of `status.message` if a node hasn't admitted a pod. `status.reason` varies with the cause.
 pub const POD_REJECTED: &str = "Pod was rejected";
 

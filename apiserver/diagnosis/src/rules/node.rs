@@ -9,9 +9,10 @@ use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::{Meaning, explain, list, span};
 use jsontree::Value;
-use kuberules::status::NETWORK_PLUGIN_FAILS;
+use kuberules::status::{NETWORK_PLUGIN_FAILS, NODE_OF_ORIGINAL, SILENT_SINCE_RESTORE};
 use kubeview::View;
 use kubeview::core_v1::Node;
+use kubeview::discovery_v1::EndpointSlice;
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const CHECK: &str = "Check that the machine is up and reaches the API servers; run `trireme doctor` on it.";
@@ -40,6 +41,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .or_else(|| failing_plugin(node))
             .or_else(|| unreachable(context, node))
             .or_else(|| all_cordoned(context, node))?,
+        "Unknown" if let Some(finding) = left_behind(context, node) => finding,
         "Unknown" if matches!(unmissed, Some(Unmissed::Answers)) => {
             let cause = format!(
                 "It stopped reporting {} ago, but the machine is up: its agent is stopped, hangs or can't reach the API servers.",
@@ -83,6 +85,50 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
     Some(finding.for_cluster())
 }
 
+/// Examines a node that hasn't reported since a restore. The usual remedy would start a former server.
+fn left_behind(context: &Context<'_>, node: &Value) -> Option<Finding> {
+    let name = metadata(node).name();
+    let (cause, remedy) = match condition(node, "Ready").message() {
+        NODE_OF_ORIGINAL => (
+            "It belongs to the cluster of which this one is a copy, and never reports here.",
+            "Leave its machine alone. To run pods in the copy, join other machines.".to_owned(),
+        ),
+        // The restored server has its former Node too, until its agent reports.
+        SILENT_SINCE_RESTORE if is_server(node) && serves_api(context, node)? => return None,
+        SILENT_SINCE_RESTORE if is_server(node) => (
+            "It is a former server, and hasn't joined since the restore.",
+            format!(
+                "Don't start it, because it may serve the former data. Run `trireme leave --force --keep-volumes` on it, and \
+                 join it again. If it is gone for good, run `trireme remove --server {name}` on a server."
+            ),
+        ),
+        SILENT_SINCE_RESTORE => (
+            "It hasn't reported since the restore.",
+            format!(
+                "It returns by itself if it knows this server's address. Otherwise run `trireme join ADDRESS` on it. \
+                 If it is gone for good, run `trireme remove {name}` on a server."
+            ),
+        ),
+        _ => return None,
+    };
+    Some(Finding::failing("node", cause, &remedy))
+}
+
+/// Whether the Service `kubernetes` leads to the node's machine, if that is known.
+fn serves_api(context: &Context<'_>, node: &Value) -> Option<bool> {
+    let slice = context.find(&kind::ENDPOINT_SLICE.named("default", "kubernetes"))?;
+    let own = Node::new(node).status().addresses();
+    let mut endpoints = EndpointSlice::new(&slice).endpoints().iter();
+    Some(endpoints.any(|endpoint| {
+        let mut addresses = endpoint.addresses().iter();
+        addresses.any(|address| own.iter().any(|own| own.address() == address))
+    }))
+}
+
+fn is_server(node: &Value) -> bool {
+    metadata(node).labels().get(CONTROL_PLANE).is_some()
+}
+
 /// The time since the node's last heartbeat. Its condition changes later, or much later without a quorum.
 fn silence(context: &Context<'_>, node: &Value) -> String {
     let noticed = context.lasted(node, condition(node, "Ready"));
@@ -95,9 +141,10 @@ fn silence(context: &Context<'_>, node: &Value) -> String {
 
 /// Returns the remedy for a node that doesn't report.
 fn check_or_remove(node: &Value) -> String {
-    let command = match metadata(node).labels().get(CONTROL_PLANE) {
-        Some(_) => "remove --server",
-        None => "remove",
+    let command = if is_server(node) {
+        "remove --server"
+    } else {
+        "remove"
     };
     format!(
         "{CHECK} If it is gone for good, run `trireme {command} {}` on a server.",

@@ -95,6 +95,24 @@ a silence that was noticed late:
   Node a: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: 2 ago}]}}
   Lease a: {apiVersion: coordination.k8s.io/v1, metadata: {namespace: kube-node-lease}, spec: {renewTime: 46 ago}}
   problems: ["stopped reporting 46 s ago"]
+a former server after a restore:
+  Node a:
+    metadata: {labels: {node-role.kubernetes.io/control-plane: ""}}
+    status: &restored
+      addresses: [{address: 192.0.2.1}]
+      conditions: [{type: Ready, status: Unknown, lastTransitionTime: 90 ago, message: The cluster was restored from a backup.}]
+  EndpointSlice kubernetes: {apiVersion: discovery.k8s.io/v1, metadata: {namespace: default}, endpoints: [{addresses: [192.0.2.2]}]}
+  problems: ["a former server | Don't start it | remove --server a"]
+the restored server without its agent:
+  Node a: {metadata: {labels: {node-role.kubernetes.io/control-plane: ""}}, status: *restored}
+  EndpointSlice kubernetes: {apiVersion: discovery.k8s.io/v1, metadata: {namespace: default}, endpoints: [{addresses: [192.0.2.1]}]}
+  problems: ["It stopped reporting"]
+a worker after a restore:
+  Node a: {status: *restored}
+  problems: ["since the restore | trireme join ADDRESS"]
+a node of the original in a copy:
+  Node a: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: 90 ago, message: "The cluster was restored as a copy of this node's cluster."}]}}
+  problems: ["is a copy | Leave its machine alone"]
 a headless Service with any port:
   Service web: {spec: {clusterIP: None, ports: [{port: 80, targetPort: 81, protocol: TCP}]}}
 a selector that is too wide:

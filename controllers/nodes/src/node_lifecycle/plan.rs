@@ -244,9 +244,12 @@ fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) if condition.status == "Unknown" && !is_restored(condition) => {}
             Some(condition) => {
+                // The diagnosis reads a restore's message.
+                if !is_restored(condition) {
+                    condition.message = Some("Kubelet stopped posting node status.".into());
+                }
                 condition.status = "Unknown".into();
                 condition.reason = Some("NodeStatusUnknown".into());
-                condition.message = Some("Kubelet stopped posting node status.".into());
                 condition.last_transition_time = Some(Time(observed.now));
             }
             None => conditions.push(NodeCondition {

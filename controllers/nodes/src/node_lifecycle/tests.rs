@@ -7,6 +7,7 @@ use controllers_runtime::object::MetaView as _;
 use controllers_runtime::pod_state::Silence::{Long, Short};
 use controllers_runtime::testing::{ago, flat, marked, merged, now, object, pod, story};
 use k8s_openapi::api::core::v1::Node;
+use kuberules::status::SILENT_SINCE_RESTORE;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -141,6 +142,19 @@ fn eviction(node: &str, at: Duration) -> Eviction {
     }
 }
 
+fn patched_conditions(decision: &Decision) -> &[Value] {
+    let Action::Sweep(members) = &decision.plan.actions[0] else {
+        panic!("a batch")
+    };
+    let Action::Batch(steps) = &members[0] else {
+        panic!("the steps for one node")
+    };
+    let Action::Patch { patch, .. } = &steps[0] else {
+        panic!("a patch")
+    };
+    patch["status"]["conditions"].as_array().unwrap()
+}
+
 #[test]
 fn a_silent_node_becomes_unknown_after_its_grace_period() {
     let nodes = vec![node("a", "True", json!({})), node("b", "True", json!({}))];
@@ -155,18 +169,7 @@ fn a_silent_node_becomes_unknown_after_its_grace_period() {
         story(&decision.plan),
         ["patch Node a; event NodeNotReady: Node a status is now: NodeNotReady"]
     );
-    let Action::Sweep(members) = &decision.plan.actions[0] else {
-        panic!("a batch")
-    };
-    let Action::Batch(steps) = &members[0] else {
-        panic!("the steps for one node")
-    };
-    let Action::Patch { patch, .. } = &steps[0] else {
-        panic!("a patch")
-    };
-    let told: Vec<(&Value, &Value)> = patch["status"]["conditions"]
-        .as_array()
-        .unwrap()
+    let told: Vec<(&Value, &Value)> = patched_conditions(&decision)
         .iter()
         .map(|condition| (&condition["type"], &condition["reason"]))
         .collect();
@@ -540,6 +543,7 @@ fn the_nodes_of_a_restored_cluster_get_time_to_report_before_their_pods_count_as
         .and_then(|status| status.conditions.as_mut());
     for condition in conditions.into_iter().flatten() {
         condition.reason = Some(RESTORED.to_owned());
+        condition.message = Some(SILENT_SINCE_RESTORE.to_owned());
     }
     let nodes = vec![Arc::new(restored), node("n2", "True", json!({}))];
     let mut world = observed(nodes, &[("n1", 12)]);
@@ -548,10 +552,14 @@ fn the_nodes_of_a_restored_cluster_get_time_to_report_before_their_pods_count_as
     world
         .last_seen
         .insert("n1".to_owned(), world.at - Duration::from_secs(13));
+    let decision = plan(&world);
     assert_eq!(
-        story(&plan(&world).plan),
+        story(&decision.plan),
         ["patch Node n1; event NodeNotReady: Node n1 status is now: NodeNotReady"]
     );
+    let ready = &patched_conditions(&decision)[0];
+    assert_eq!(ready["reason"], "NodeStatusUnknown");
+    assert_eq!(ready["message"], SILENT_SINCE_RESTORE);
 }
 
 #[test]
