@@ -69,6 +69,12 @@ impl Host {
         status.unwrap().into_inner()
     }
 
+    async fn move_leader(&self, target_id: u64) -> Result<(), Status> {
+        let request = MoveLeaderRequest { target_id };
+        let mut client = MaintenanceClient::new(self.channel());
+        client.move_leader(request).await.map(drop)
+    }
+
     async fn get(&self, path: &str) -> String {
         let mut stream = self
             .env
@@ -279,11 +285,9 @@ fn a_leader_grants_no_pre_vote_while_all_disks_hang() {
 fn leadership_moves_when_asked_and_when_the_leader_stops() {
     simulate(async |[former, next, _]| {
         let target_id = next.status().await.header.unwrap().member_id;
-        let request = MoveLeaderRequest { target_id };
-        let mut maintenance = MaintenanceClient::new(former.channel());
-        maintenance.move_leader(request).await.unwrap();
+        former.move_leader(target_id).await.unwrap();
         assert_eq!(next.status().await.leader, target_id);
-        let refused = maintenance.move_leader(request).await.unwrap_err();
+        let refused = former.move_leader(target_id).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: not leader");
         next.put().await.unwrap();
         next.stop.cancel();
@@ -312,13 +316,7 @@ fn a_transfer_to_a_member_whose_disk_hangs_ends_with_a_leader() {
     simulate(async |[leader, sick, other]| {
         let header = sick.status().await.header.unwrap();
         sick.disk.hang_syncs(true);
-        let request = MoveLeaderRequest {
-            target_id: header.member_id,
-        };
-        MaintenanceClient::new(leader.channel())
-            .move_leader(request)
-            .await
-            .unwrap_err();
+        leader.move_leader(header.member_id).await.unwrap_err();
         other.put().await.unwrap();
         assert!(other.status().await.raft_term > header.raft_term);
     });
@@ -331,13 +329,7 @@ fn a_transfer_does_not_begin_if_the_sync_of_its_target_is_late() {
         sick.disk.hang_syncs(true);
         leader.put().await.unwrap();
         sleep(SECOND).await;
-        let request = MoveLeaderRequest {
-            target_id: header.member_id,
-        };
-        MaintenanceClient::new(leader.channel())
-            .move_leader(request)
-            .await
-            .unwrap_err();
+        leader.move_leader(header.member_id).await.unwrap_err();
         other.put().await.unwrap();
         assert_eq!(other.status().await.raft_term, header.raft_term);
     });
@@ -427,13 +419,7 @@ fn a_transfer_to_a_silent_member_leaves_the_leader_in_place() {
         let header = silent.status().await.header.unwrap();
         silent.cut_off();
         sleep(SECOND).await;
-        let request = MoveLeaderRequest {
-            target_id: header.member_id,
-        };
-        MaintenanceClient::new(leader.channel())
-            .move_leader(request)
-            .await
-            .unwrap_err();
+        leader.move_leader(header.member_id).await.unwrap_err();
         leader.put().await.unwrap();
         assert_eq!(leader.status().await.raft_term, header.raft_term);
     });
