@@ -5,6 +5,8 @@ use std::time::SystemTime;
 
 /// The failed tests share this many lines for their messages.
 const LINES: usize = 20;
+/// And this many for the last warnings in the logs of their clusters.
+const WARNINGS: usize = 20;
 const LINE_CHARS: usize = 400;
 
 /// Describes the failures in the reports that were written after `began`. Each line starts with a line break.
@@ -34,7 +36,12 @@ fn describe(reports: &str) -> String {
         let message = output[start.unwrap_or(0)..]
             .lines()
             .take_while(|line| !line.starts_with("stack backtrace:") && !line.starts_with("note: run with"));
-        for line in message.take(LINES / failed.len()) {
+        let is_warning = |line: &&str| line.contains("Z  WARN ") || line.contains("Z ERROR ");
+        let mut warnings = Vec::from_iter(output.lines().filter(is_warning));
+        // Each machine's log is printed by itself. Its lines have the machine's name, and then the time.
+        warnings.sort_by_key(|line| line.split_whitespace().nth(1));
+        let last = warnings.split_off(warnings.len().saturating_sub(WARNINGS / failed.len()));
+        for line in message.take(LINES / failed.len()).chain(last) {
             text += &format!("\n    {line:.LINE_CHARS$}");
         }
     }
@@ -83,6 +90,16 @@ stack backtrace:
         );
         let later = SystemTime::now() + std::time::Duration::from_secs(60);
         assert_eq!(since(root.path(), later), "");
+    }
+
+    #[test]
+    fn the_warnings_of_a_cluster_follow_in_the_order_of_their_times() {
+        let logs = "a: 10:02Z  WARN late\na: 10:03Z  INFO fine\nb: 10:01Z ERROR early\n</system-err>";
+        let text = describe(&REPORT.replace("</system-err>", logs));
+        assert!(
+            text.contains("< 2\n    b: 10:01Z ERROR early\n    a: 10:02Z  WARN late\na::e2e hangs"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -41,12 +41,11 @@ fn our_own_files_name_served_metrics(world: &World) {
 
 /// Names of all series that the components serve.
 fn served(world: &World) -> BTreeSet<String> {
-    let status: Value = serde_json::from_str(&world.trireme(&["status", "-o", "json"])).expect("json");
-    let endpoint = status["cluster"]["store"][0]["endpoint"]
-        .as_str()
-        .expect("a member");
+    let server = format!("{}-server-1", world.profile);
+    let address = "jsonpath={.status.addresses[?(@.type==\"InternalIP\")].address}";
+    let address = world.kubectl(&["get", "node", &server, "-o", address]);
     let keys = PathBuf::from(format!(
-        "/var/lib/trireme/{0}/nodes/{0}-server-1/root/etc/trireme",
+        "/var/lib/trireme/{}/nodes/{server}/root/etc/trireme",
         world.profile
     ));
     let mut curl = Command::new("curl");
@@ -54,7 +53,7 @@ fn served(world: &World) -> BTreeSet<String> {
     curl.arg(keys.join("store-ca.crt"));
     curl.arg("--cert").arg(keys.join("apiserver-store-client.crt"));
     curl.arg("--key").arg(keys.join("apiserver-store-client.key"));
-    curl.arg(format!("https://{endpoint}/metrics"));
+    curl.arg(format!("https://{address}:2379/metrics"));
     let mut texts = vec![succeed(curl), world.kubectl(&["get", "--raw", "/metrics"])];
     let node = format!("/api/v1/nodes/{}-1/proxy", world.profile);
     for path in ["/metrics", "/metrics/resource", "/metrics/cadvisor"] {
