@@ -2,9 +2,10 @@
 //! `pkg/kubelet/images/types.go`, 1.36).
 
 use super::{images, last_words, service};
-use crate::context::{Context, GRACE_PERIOD, metadata};
+use crate::context::{Context, GRACE_PERIOD, holds, metadata};
 use crate::finding::Finding;
 use crate::kind;
+use crate::references::claims;
 use crate::report::{Log, Reference};
 use crate::words::{Meaning, count, explain, list, meaning, scalar, span};
 use jsontree::Value;
@@ -15,6 +16,8 @@ use std::path::Path;
 /// A container that has run for this many seconds has recovered.
 /// The kubelet resets its back-off after the same time.
 const RECOVERY_PERIOD: i64 = 600;
+/// The reasons of Events about volumes that keep a pod from getting a sandbox.
+const VOLUME_FAILURES: [&str; 3] = ["FailedAttachVolume", "FailedMapVolume", "FailedMount"];
 const FORBIDDEN_USER: &str = "runAsNonRoot forbids its user";
 const NO_COMMAND: &str = "its command doesn't exist";
 const NO_MOUNT: &str = "a volume can't be mounted";
@@ -29,7 +32,7 @@ const PULLS: &[Meaning] = &[
         "Set the registry's CA as tls.ca_file in /etc/trireme/registries.yaml on each node, \
          or serve the registry over HTTPS."),
     ("dial tcp|no such host|timeout|deadline exceeded|connection refused|unreachable", "the registry can't be reached",
-        "Check the registry's name, and the node's DNS and network. On a local cluster, `trireme image load` needs no registry."),
+        "Check the registry's name, and the node's DNS and network. `trireme image load` needs no registry."),
     ("too many requests|toomanyrequests", "the registry limits requests", "Sign in with imagePullSecrets, or use a mirror."),
     ("unauthorized|forbidden|denied|authorization failed|no basic auth", "the registry denies access",
         "Check the repository's name. If it is private, add its credentials to imagePullSecrets, \
@@ -360,6 +363,24 @@ fn crash(
         return Some(Finding::failing("start", &cause, remedy).evidence(&failure.message));
     }
 
+    // A container that its node has lost has no time of its end.
+    if running.is_none()
+        && !holds(pod, "PodReadyToStartContainers")
+        && Pod::new(pod).status().phase() != "Failed"
+        && let Some(failure) = events.iter().find(|event| {
+            VOLUME_FAILURES.contains(&event.reason.as_str()) && ended.is_none_or(|ended| event.age < ended)
+        })
+    {
+        let text = format!("{}: {}", failure.reason, failure.message);
+        let opening = format!("Container {name} can't restart");
+        let (cause, remedy) = explain(&opening, STARTS, &text, "Repair the volume's storage.");
+        return Some(
+            Finding::failing("start", &cause, remedy)
+                .evidence(&text)
+                .suspect(claims(pod)),
+        );
+    }
+
     let when = ended.map_or_else(String::new, |ended| format!(", {} ago", span(ended)));
     let mut explains_exit = false;
     let mut finding = if is_oom {
@@ -389,6 +410,14 @@ fn crash(
         Finding::failing("crash", &cause, remedy)
             .evidence(failure)
             .all_evidence(misdirected(pod, container, probe))
+    } else if end.reason().ends_with("Unknown") {
+        // The node makes the exit code up.
+        Finding::failing(
+            "crash",
+            &format!("Container {name} was lost{when}, as when its machine restarts or is replaced."),
+            "If it doesn't run again, look at the pod's Events and its node.",
+        )
+        .evidence(end.message())
     } else {
         let role = if is_init { "Init container" } else { "Container" };
         let cause = format!("{role} {name} exited with code {}{when}.", end.exit_code());

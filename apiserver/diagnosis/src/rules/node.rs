@@ -99,7 +99,7 @@ fn left_behind(context: &Context<'_>, node: &Value) -> Option<Finding> {
             "It is a former server, and hasn't joined since the restore.",
             format!(
                 "Don't start it, because it may serve the former data. Run `trireme leave --force --keep-volumes` on it, and \
-                 join it again. If it is gone for good, run `trireme remove --server {name}` on a server."
+                 join it again with `--server`. If it is gone for good, run `trireme remove --server {name}` on a server."
             ),
         ),
         SILENT_SINCE_RESTORE => (

@@ -162,8 +162,7 @@ pub(super) fn stranded(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     {
         return None;
     }
-    let node = node_of(pod);
-    context.find(&node).filter(|found| is_lost(context, found))?;
+    let node = lost_node(context, pod)?;
     let owner = context.find(&workload_of(pod))?;
     workload::is_down_without(context, &owner, pod).then(|| {
         let cause = format!(
@@ -181,6 +180,12 @@ pub(super) fn stranded(context: &Context<'_>, pod: &Value) -> Option<Finding> {
 }
 
 /// Whether a node isn't ready, although it has had the time to join.
+/// Returns the pod's node if that isn't ready.
+pub(super) fn lost_node(context: &Context<'_>, pod: &Value) -> Option<Reference> {
+    let node = node_of(pod);
+    is_lost(context, &context.find(&node)?).then_some(node)
+}
+
 fn is_lost(context: &Context<'_>, node: &Value) -> bool {
     !holds(node, "Ready") && context.age(node) >= GRACE_PERIOD
 }

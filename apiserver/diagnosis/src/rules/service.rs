@@ -113,6 +113,7 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
                     .then(|| {
                         finding(", although a pod is ready", "Check that the controllers work.")
                             .suspect([lease_of(CONTROLLERS)])
+                            .suspect(pod::lost_node(context, &one))
                     }),
                 false => (!pod::examine(context, &one, false).is_empty()).then(|| {
                     finding(

@@ -112,6 +112,7 @@ a worker after a restore:
   problems: ["since the restore | trireme join ADDRESS"]
 a node of the original in a copy:
   Node a: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: 90 ago, message: "The cluster was restored as a copy of this node's cluster."}]}}
+  EndpointSlice web: {endpoints: []}
   problems: ["is a copy | Leave its machine alone"]
 a headless Service with any port:
   Service web: {spec: {clusterIP: None, ports: [{port: 80, targetPort: 81, protocol: TCP}]}}

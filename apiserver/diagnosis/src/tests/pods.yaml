@@ -10,6 +10,20 @@ a sandbox that can't be replaced after a reboot:
   Pod web-1: {status: {conditions: [], containerStatuses: [{name: app, state: {terminated: {exitCode: 255, reason: Unknown, finishedAt: 840 ago}}}]}}
   events: [[Pod web-1, FailedKillPod, failed to destroy network], [Pod web-2, FailedKillPod, failed to destroy network]]
   problems: ["fails to replace the sandbox | failed to destroy network"]
+a volume that is gone after a restore:
+  Pod web-1: &lost
+    status:
+      conditions: []
+      containerStatuses: [{name: app, state: {waiting: {reason: ContainerCreating}}, lastState: {terminated: {exitCode: 137, reason: ContainerStatusUnknown}}}]
+  events: [[Pod web-1, FailedMount, &gone "MountVolume.NewMounter initialization failed: path does not exist"], [Pod web-2, FailedMount, *gone]]
+  problems: ["can't restart: a volume can't be mounted | path does not exist"]
+a container that its node has lost:
+  Pod web-1: *lost
+  problems: ["was lost, as when its machine restarts"]
+a crash beside a volume that isn't updated:
+  Pod web-1: {status: {conditions: [{type: PodReadyToStartContainers, status: "True"}], containerStatuses: [{name: app, state: {terminated: {exitCode: 3, finishedAt: 840 ago}}}]}}
+  events: [[Pod web-1, FailedMount, MountVolume.SetUp failed]]
+  problems: ["exited with code 3"]
 between two crashes:
   Pod web-1: {status: {containerStatuses: [{name: app, ready: true, restartCount: 3, state: {running: {startedAt: 20 ago}}, lastState: {terminated: {exitCode: 137, startedAt: 50 ago, finishedAt: 20 ago}}}]}}
   problems: ["Failing crash"]
