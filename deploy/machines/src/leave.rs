@@ -117,7 +117,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         machine.tell_cluster(&steps).await;
     } else if !options.delete_cluster {
         println!(
-            "  the cluster isn't told; if it still lists this machine, use `trireme remove --server` or `kubectl delete node`"
+            "  the cluster isn't told; unless this machine joins again, remove it there with `trireme remove --server` or `kubectl delete node`"
         );
     }
     if machine.agent.is_some() || machine.server.as_ref().is_some_and(|server| !server.store_only) {

@@ -128,7 +128,7 @@ pub async fn key(options: &Key) -> anyhow::Result<()> {
     let key = match stored.await {
         Ok(settings) => {
             settings
-                .context("this cluster has no scheduled backups")?
+                .context("this cluster has no scheduled backups, and so no passphrase; for `backup save`, choose your own")?
                 .passphrase
         }
         Err(error) => {
