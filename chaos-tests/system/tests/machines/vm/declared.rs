@@ -91,6 +91,10 @@ fn declared() -> anyhow::Result<()> {
         expect(&m1.enter(apply)?, "nothing to upgrade")
     });
     step("a hardened server runs in its sandbox", &|| {
+        // The workload has a host port, so the change would be undone.
+        m1.enter(&format!(
+            "{KUBECTL} label namespace default pod-security.kubernetes.io/enforce=privileged"
+        ))?;
         describe(all, "servers: {hardened: true}\nnodes: {max-pods: 60}");
         m1.enter(APPLY)?;
         let is_confined =
