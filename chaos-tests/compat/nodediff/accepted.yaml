@@ -92,3 +92,6 @@
 - reason: A pod that always restarts goes on after a reboot. The kubelet leaves it failed, until somebody deletes it.
   scenario: shutdown/a pod that always restarts
   key: ^1 (cgroups \S+ of p>/[\w.]+$|status p \.(phase|reason|message|conditions\.(DisruptionTarget|\w*Ready\.(reason|message))))
+- reason: A node under pressure names the threshold, so that an operator can correct it.
+  key: shown Node status\.conditions\.\w+Pressure\.message$
+  apart_from: ': the eviction-\w+ threshold \S+ is met$'

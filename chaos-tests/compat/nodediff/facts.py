@@ -25,6 +25,7 @@ MASKS = [
     (r"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----", "<certificate>"),
     (r"in [\d.]+m?s \([\d.]+m?s including", "in <time> (<time> including"),
     (r"Image size: \d+", "Image size: <size>"),
+    (r"(devtmpfs [\w, ]*)size=\d+k", r"\1size=<half of the memory>"),
     (r"(available: |was using )\d+(Ki|Mi)?", r"\1<amount>"),
     (r"\.log\.\d{8}-\d{6}", ".log.<time>"),
 ]
