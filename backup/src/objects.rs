@@ -135,7 +135,10 @@ fn unreachable(mut node: Value, now: Timestamp, message: &str) -> Value {
         if !REPORTED.iter().any(|kind| condition["type"] == *kind) {
             continue;
         }
-        condition["message"] = message.into();
+        // A restore of a copy doesn't make the original's nodes its own.
+        if condition["message"] != NODE_OF_ORIGINAL {
+            condition["message"] = message.into();
+        }
         if condition["status"] != "Unknown" {
             condition["status"] = "Unknown".into();
             condition["reason"] = NODE_RESTORED.into();
@@ -249,5 +252,13 @@ mod tests {
                 json!([{"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown", "message": message}])
             );
         }
+    }
+
+    #[test]
+    fn the_nodes_of_the_original_stay_foreign_when_a_copy_is_restored() {
+        let node = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        let in_copy = amended(Relation::Copy, "/registry/nodes/n", &node);
+        let restored = amended(Relation::Successor, "/registry/nodes/n", &in_copy);
+        assert_eq!(restored["status"]["conditions"][0]["message"], NODE_OF_ORIGINAL);
     }
 }
