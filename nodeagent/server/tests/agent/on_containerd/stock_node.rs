@@ -56,6 +56,9 @@ async fn a_chained_plugin_a_drop_in_and_the_kubelets_settings_reach_a_pod() {
     let agent = world.start();
     world.node_is_ready().await;
     assert!(path("debug.sock").exists());
+    let plugin = cni.bin_dir.join("host-local");
+    disk::remove_file(&plugin).expect("removed");
+    eventually("the plugin that was removed", || plugin.exists()).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 

@@ -5,6 +5,7 @@
 //! Installers such as Istio's add their plugins to this file. The agent maintains only its own entries.
 
 use super::cni_cache::{Ports, ports_of_network};
+use super::cni_directories::write_launchers;
 use super::kernel::{apply, links};
 use super::wiring::{Evidence, Wiring, WiringFiles};
 use crate::config::NodeAgentConfig;
@@ -32,6 +33,8 @@ pub(in crate::host) struct PodNetworkFiles {
     node_name: String,
     conf_dir: PathBuf,
     leases_dir: PathBuf,
+    /// The shared directory in which the agent's containerd looks for plugins.
+    launchers_dir: Option<PathBuf>,
     /// Whether the runtime is known to have the plugin `bandwidth`. A missing plugin would fail every pod.
     limits_bandwidth: bool,
     wiring: WiringFiles,
@@ -166,6 +169,9 @@ impl PodNetworkFiles {
             node_name: config.node_name.clone(),
             conf_dir: config.cni_conf_dir(),
             leases_dir: leases_dir(config),
+            launchers_dir: (config.containerd.shared_cni.as_ref())
+                .filter(|_| config.external_runtime.is_none())
+                .map(|shared| shared.bin_dir.clone()),
             limits_bandwidth: config.external_runtime.is_none()
                 && is_executable(&config.cni_bin_dir().join("bandwidth")),
             wiring: wiring_files(config),
@@ -187,6 +193,12 @@ impl PodNetworkFiles {
         // The repair can fail if a pod is removed meanwhile, because the pod's port disappears too.
         if let Err(error) = apply(port_repairs(ranges, &ports, &links)).await {
             tracing::warn!(%error, "failed to repair {POD_BRIDGE} and the ports of pods");
+        }
+        // The removal of a package, such as kubernetes-cni, takes its plugins from that directory.
+        if let Some(dir) = &self.launchers_dir
+            && let Err(error) = write_launchers(dir)
+        {
+            tracing::warn!(%error, dir = %dir.display(), "failed to restore the CNI plugins");
         }
         let logged = std::mem::replace(&mut *self.damaged.lock(), damaged.clone());
         for file in damaged.iter().filter(|file| !logged.contains(file)) {
@@ -278,6 +290,7 @@ mod tests {
             node_name: "a".to_owned(),
             conf_dir: dir.to_owned(),
             leases_dir: dir.to_owned(),
+            launchers_dir: None,
             limits_bandwidth: true,
             wiring: WiringFiles::new("a", dir, dir),
             damaged: Mutex::default(),

@@ -73,7 +73,7 @@ fn share(shared: &NetworkPlugin, config: &NodeAgentConfig) -> Result<(), Sharing
     Ok(access(shared.bin_dir.join("ptp"), Access::EXEC_OK).map_err(io::Error::from)?)
 }
 
-fn write_launchers(bin_dir: &Path) -> io::Result<()> {
+pub(super) fn write_launchers(bin_dir: &Path) -> io::Result<()> {
     fs::create_dir_all(bin_dir)?;
     for plugin in plugins() {
         if let Some(installed) = plugin.find() {
