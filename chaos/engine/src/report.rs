@@ -227,6 +227,12 @@ impl Report {
         broken.map(|promise| promise.name.clone()).collect()
     }
 
+    /// Whether the promise was checked, and held.
+    pub fn has_kept(&self, name: &str) -> bool {
+        let mut promises = self.promises.iter();
+        promises.any(|promise| promise.name == name && promise.outcome == Outcome::Kept)
+    }
+
     /// The broken promises that a repetition must break again. A broken invariant outranks the outages beside it.
     pub fn gravest(&self) -> Vec<String> {
         let broken = self.broken();

@@ -307,6 +307,15 @@ fn an_invariant_is_kept_only_if_it_could_tell_after_the_tail() {
 }
 
 #[test]
+fn a_promise_that_was_not_checked_is_not_kept() {
+    let broken = evaluate(one_fault("..xxxxxxxxxxxxxxxxxx..........", true), &KEPT, None);
+    let promise = &broken.gravest()[0];
+    assert!(!broken.has_kept(promise));
+    assert!(evaluate(one_fault(WELL, true), &KEPT, None).has_kept(promise));
+    assert!(!evaluate(one_fault("", true), &KEPT, None).has_kept(promise));
+}
+
+#[test]
 fn a_broken_invariant_outranks_an_outage() {
     let mut record = one_fault("..xxxxxxxxxxxxxxxxxx..........", true);
     assert!(evaluate(record.clone(), &KEPT, None).gravest()[0].contains("stays available"));

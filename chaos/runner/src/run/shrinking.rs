@@ -28,6 +28,7 @@ pub async fn reduce(
     let count = plan.steps.len();
     let broken = failed.gravest();
     let options = test.options;
+    let mut inconclusive = 0;
     let mut fails = async |kept: &[usize]| {
         let shrunk = plan.keeping(kept);
         // Further rounds cost nothing if the first failure ends the run.
@@ -44,6 +45,7 @@ pub async fn reduce(
             ));
             let report = repeat(test, open, &scenario, interrupts).await?;
             if !report.broken().iter().any(|promise| broken.contains(promise)) {
+                inconclusive += usize::from(!broken.iter().all(|promise| report.has_kept(promise)));
                 return Ok(false);
             }
             saved_faults = saved_faults.max(report.fault_count() * SAVED_FAULTS_FACTOR);
@@ -60,13 +62,18 @@ pub async fn reduce(
     // Only a smaller set has run already.
     if kept.len() == count && !fails(&kept).await? {
         say(UNCONFIRMED);
-        return Ok(());
+    } else {
+        say(&format!(
+            "\n{} of {count} faults matter, and have failed again:",
+            kept.len()
+        ));
+        plan.keeping(&kept).lines().iter().for_each(|line| say(line));
     }
-    say(&format!(
-        "\n{} of {count} faults matter, and have failed again:",
-        kept.len()
-    ));
-    plan.keeping(&kept).lines().iter().for_each(|line| say(line));
+    if inconclusive > 0 {
+        say(&format!(
+            "{inconclusive} of the repetitions couldn't check the broken promise, so another test may shrink the failure further"
+        ));
+    }
     Ok(())
 }
 
