@@ -27,7 +27,8 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     }
     let flags = flags(invocation);
     let facts = facts::gather(&flags);
-    let choice = rule::choose(&flags, usage::classify(invocation), &facts)?;
+    let choice = rule::choose(&flags, usage::classify(invocation), &facts)
+        .map_err(|refusal| refusal.of_command(&invocation.needs.words))?;
     chosen::set(choice.cluster.clone());
     if !usage::needs_cluster(invocation) {
         return Ok(None);
@@ -59,7 +60,7 @@ pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow:
     let words = Vec::from_iter(command.iter().map(|word| word.to_string_lossy().into_owned()));
     anyhow::ensure!(
         usage::listed(&words) != Some(Usage::Machine),
-        Refusal::Local(name.to_owned())
+        Refusal::Local(name.to_owned()).of_command(&words)
     );
     Ok(())
 }

@@ -169,7 +169,7 @@ pub struct Up {
     /// Give each node of a new cluster a disk for its persistent volumes, for disk faults; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub volume_disk: Option<u32>,
-    /// Create the cluster from a backup made by `trireme backup save`
+    /// Create the cluster from a backup made by `trireme backup save`; needs --topology and --key-file
     #[arg(long, value_name = "FILE", requires = "key_file", requires = "topology")]
     pub restore: Option<PathBuf>,
     /// File that contains the backup's passphrase

@@ -231,7 +231,10 @@ async fn preview(env: &Env, server: &Server, snapshot: &File) {
     };
     match comparing.await {
         Ok(lines) => lines.iter().for_each(|line| println!("  {}", printable(line))),
-        Err(error) => println!("  the changes since the backup are unknown: {}", explain(&error)),
+        Err(error) => println!(
+            "  the changes since the backup are unknown, because they can be listed only while the store has a quorum ({})",
+            explain(&error)
+        ),
     }
 }
 

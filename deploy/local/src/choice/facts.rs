@@ -25,12 +25,14 @@ fn read(source: &Source, flags: &Flags) -> Option<Context> {
     match source.destination() {
         Ok(found) => found.map(|destination| Context {
             leads_to: place(&destination, flags),
+            has_machine: access::is_of_machine(&destination, flags.directory()),
             name: Some(destination.context),
         }),
         // A command that uses the context reports the error.
         Err(_) => Some(Context {
             name: None,
             leads_to: Place::Elsewhere,
+            has_machine: false,
         }),
     }
 }

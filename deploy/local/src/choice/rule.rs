@@ -82,6 +82,8 @@ pub struct Context {
     /// `None` if the kubeconfig can't be read.
     pub name: Option<String>,
     pub leads_to: Place,
+    /// Whether that is the cluster of this machine. In `node ssh`, it is a local cluster too.
+    pub has_machine: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,6 +123,25 @@ pub enum Refusal {
     Unreadable,
     #[error("this command acts on the machine that it runs on, and not on the local cluster `{0}`")]
     Local(String),
+    #[error(
+        "this command acts on the machine that it runs on; to back up the local cluster `{0}`, write a passphrase \
+         of your choice to a file, and run `trireme backup save BACKUP -p {0} --key-file FILE`"
+    )]
+    LocalBackup(String),
+}
+
+impl Refusal {
+    /// Adds a remedy, if the command that begins with `words` has one.
+    pub fn of_command(self, words: &[String]) -> Self {
+        match (self, words) {
+            (Self::Local(name), [group, command, ..])
+                if group == "backup" && matches!(command.as_str(), "key" | "schedule") =>
+            {
+                Self::LocalBackup(name)
+            }
+            (other, _) => other,
+        }
+    }
 }
 
 pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
@@ -144,7 +165,7 @@ pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refu
     let warning = ignored(flags, &chosen).or_else(|| {
         let current = facts
             .current()
-            .filter(|context| is_default && context.leads_to != chosen)?;
+            .filter(|context| is_default && !context.is_at(&chosen))?;
         let flags = match usage {
             Usage::Switch => return None,
             Usage::Local => "-p",
@@ -274,6 +295,10 @@ impl Flags {
 }
 
 impl Context {
+    fn is_at(&self, place: &Place) -> bool {
+        self.leads_to == *place || (self.has_machine && *place == Place::Machine)
+    }
+
     /// Returns the local cluster that has written this context.
     pub fn own_cluster(&self) -> Option<String> {
         match &self.leads_to {

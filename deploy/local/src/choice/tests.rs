@@ -30,6 +30,7 @@ fn facts(line: &str) -> Facts {
             "server" => facts.machine = Machine::Server,
             "worker" => facts.machine = Machine::Member,
             "sudo" => facts.before_sudo = facts.context.take(),
+            "inside" => facts.context.as_mut().unwrap().has_machine = true,
             "keys" => facts.machine = Machine::HasKeys,
             "unreadable" => facts.machine = Machine::Unreadable,
             "local" => facts.default = DefaultCluster::OfRoot,
@@ -38,6 +39,7 @@ fn facts(line: &str) -> Facts {
                 let (name, place) = context.split_once('>').unwrap();
                 facts.context = Some(Context {
                     name: (name != "damaged").then(|| name.to_owned()),
+                    has_machine: place == "machine",
                     leads_to: match place {
                         "far" => Place::Elsewhere,
                         "machine" => Place::Machine,
@@ -63,6 +65,7 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::Administrator, "", "local ann>trireme", "-p trireme"),
     (Usage::Administrator, "", "server local trireme>trireme", "machine, not current"),
     (Usage::Administrator, "", "server prod>machine", "machine"),
+    (Usage::Administrator, "", "server trireme-a>a inside", "machine"),
     (Usage::Administrator, "", "unreadable local", "machine"),
     (Usage::Administrator, "", "unreadable sandboxed", "-p trireme"),
     (Usage::Administrator, "", "worker local", "-p trireme"),
@@ -153,5 +156,14 @@ fn advice_names_its_cluster_unless_there_is_only_one() {
             is_obvious,
             "`{given}` with {found}"
         );
+    }
+}
+
+#[test]
+fn a_refused_backup_command_names_the_one_for_a_local_cluster() {
+    for (command, has_remedy) in [(["backup", "key"], true), (["keys", "rotate"], false)] {
+        let error = super::check_leading_profile("a", &command.map(Into::into)).unwrap_err();
+        let remedy = "`trireme backup save BACKUP -p a --key-file FILE`";
+        assert_eq!(error.to_string().contains(remedy), has_remedy, "{error}");
     }
 }
