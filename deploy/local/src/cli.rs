@@ -298,6 +298,9 @@ pub struct Service {
     /// Print only the URLs, one for each port
     #[arg(long)]
     pub url: bool,
+    /// Begin the URLs with https instead of http
+    #[arg(long)]
+    pub https: bool,
     /// Seconds to wait for a ready endpoint
     #[arg(long, default_value_t = 30)]
     pub wait: u64,

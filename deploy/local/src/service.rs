@@ -29,10 +29,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let client = access::open(&options.target)?.client;
-    let way = Way(match options.target.cluster() {
-        Cluster::Local(name) => Sandbox::find(&name)?,
-        Cluster::Any(_) => None,
-    });
+    let way = Way {
+        sandbox: match options.target.cluster() {
+            Cluster::Local(name) => Sandbox::find(&name)?,
+            Cluster::Any(_) => None,
+        },
+        scheme: if options.https { "https" } else { "http" },
+    };
     // With `--url`, the word is the name of a Service.
     if options.name == "list" && !options.url {
         return list(&client, &way, options).await;
@@ -87,11 +90,14 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
 }
 
 /// The way to the nodes: through a sandbox, or directly.
-struct Way(Option<Sandbox>);
+struct Way {
+    sandbox: Option<Sandbox>,
+    scheme: &'static str,
+}
 
 impl Way {
     async fn connects(&self, target: SocketAddrV4) -> bool {
-        match &self.0 {
+        match &self.sandbox {
             Some(found) => sandbox::reaches(found, target, CONNECT_TIMEOUT).await,
             None => matches!(
                 timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await,
@@ -106,10 +112,10 @@ impl Way {
         let mut urls = Vec::new();
         for port in ports {
             let mut address = SocketAddrV4::new(node, port.number);
-            if let Some(found) = self.0.as_ref().filter(|_| port.is_tcp) {
+            if let Some(found) = self.sandbox.as_ref().filter(|_| port.is_tcp) {
                 address = sandbox::expose(found, address).await?;
             }
-            urls.push(format!("http://{address}"));
+            urls.push(format!("{}://{address}", self.scheme));
         }
         Ok(urls)
     }

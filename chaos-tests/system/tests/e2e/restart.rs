@@ -194,6 +194,8 @@ fn the_user_of_sudo_needs_no_root_afterwards(world: &World, url: &str) {
         succeed(command)
     };
     assert_eq!(types("./trireme service hw --url").trim(), url);
+    let secure = types("./trireme service hw --url --https");
+    assert_eq!(secure.trim(), url.replace("http://", "https://"));
     assert!(types("./trireme status").contains("nodes: 1 of 1 ready"));
     assert_eq!(types("./trireme kubectl get service hw -o name"), "service/hw\n");
 }
