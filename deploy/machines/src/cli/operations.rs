@@ -131,7 +131,7 @@ pub enum KeyCommand {
         #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
         pki: PathBuf,
     },
-    /// Rotate the CAs and the service account key of a running cluster, for example after a server was stolen
+    /// Rotate the CAs, the service account key and the built-in encryption key, for example after a server was stolen
     Rotate(Rotate),
     #[command(flatten)]
     Revocation(super::revocation::Command),
