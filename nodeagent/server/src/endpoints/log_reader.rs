@@ -14,6 +14,8 @@ pub(super) struct LogReader {
     /// The inode of the file that is being read. It stays the same when the file is rotated.
     file: u64,
     offset: usize,
+    /// The offset in `file` at which reading ends. `None` follows the log.
+    end: Option<usize>,
 }
 
 impl LogReader {
@@ -24,7 +26,13 @@ impl LogReader {
             path,
             file,
             offset,
+            end: None,
         }
+    }
+
+    /// Leaves out the entries that begin at or after `end`, and those of newer files.
+    pub fn stop_at(&mut self, end: usize) {
+        self.end = Some(end);
     }
 
     /// Moves back over the last `lines` lines, at most to the start of the file.
@@ -62,13 +70,11 @@ impl LogReader {
         None
     }
 
-    /// Whether the reader hasn't reached `offset` of `file` yet.
-    pub fn is_before(&self, file: u64, offset: usize) -> bool {
-        self.file == file && self.offset < offset
-    }
-
     /// The next complete lines. Empty if there are none yet.
     pub async fn next(&mut self) -> Vec<u8> {
+        if self.end.is_some_and(|end| self.offset >= end) {
+            return Vec::new();
+        }
         if let Some(lines) = self.lines_of(&self.path.clone()).await {
             return lines;
         }
@@ -106,6 +112,9 @@ impl LogReader {
     }
 
     async fn begin(&mut self, file: u64, path: &Path) -> Vec<u8> {
+        if self.end.is_some() {
+            return Vec::new();
+        }
         (self.file, self.offset) = (file, 0);
         self.lines_of(path).await.unwrap_or_default()
     }
@@ -117,6 +126,11 @@ impl LogReader {
             return None;
         }
         let mut lines = part.data;
+        if let Some(left) = self.end.map(|end| end - self.offset) {
+            // An entry that was half written at the end is returned whole.
+            let last = (left - 1..lines.len()).find(|at| lines[*at] == b'\n');
+            lines.truncate(last.map_or(lines.len(), |at| at + 1));
+        }
         let end = lines.iter().rposition(|byte| *byte == b'\n');
         // A full chunk without a newline isn't a valid entry. Pass it on anyway, so that reading continues.
         if end.is_some() || lines.len() < MAX_READ {
@@ -186,17 +200,53 @@ mod tests {
         let log = host.read_part(&path, 0, 0).await.expect("a log");
         for tail in [0, 1, 8, 9, 16, 17, 38, usize::MAX] {
             let mut reader = LogReader::new(Arc::clone(&host), path.clone(), log.file, log.file_bytes);
+            reader.stop_at(log.file_bytes);
             reader.rewind(tail).await;
-            let mut read = Vec::new();
-            while reader.is_before(log.file, log.file_bytes) {
-                let part = reader.next().await;
-                assert!((1..=super::MAX_READ).contains(&part.len()));
-                read.extend(part);
-            }
             assert!(
-                read == lines[lines.len().saturating_sub(tail)..].concat().as_bytes(),
+                rest(&mut reader).await == lines[lines.len().saturating_sub(tail)..].concat(),
                 "tail {tail}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tail_leaves_out_what_is_written_after_the_request() {
+        let config = NodeAgentConfig::new("n1", [127, 0, 0, 1].into(), "data".into(), "run".into());
+        let host: Arc<dyn NodeHost> = Arc::new(LinuxHost::new(&config, &Env::production()));
+        let whole = "t stdout F one\nt stdout F two\nt stdout F three\n";
+        // What the file has at the request and at the read, whether it is rotated between them, and the tail.
+        for (before, after, is_rotated, tail) in [
+            (30, whole.len(), false, "t stdout F two\n"),
+            (30, whole.len(), true, "t stdout F two\n"),
+            (28, whole.len(), false, "t stdout F two\n"),
+            (28, 28, true, ""),
+            (0, whole.len(), false, ""),
+        ] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let path = directory.path().join("0.log");
+            std::fs::write(&path, &whole[..before]).expect("a log");
+            let log = host.read_part(&path, 0, 0).await.expect("a log");
+            let mut reader = LogReader::new(Arc::clone(&host), path.clone(), log.file, log.file_bytes);
+            reader.stop_at(log.file_bytes);
+            reader.rewind(1).await;
+            std::fs::write(&path, &whole[..after]).expect("written");
+            if is_rotated {
+                assert!(host.rotate_log(&path, 0, 5).await.expect("rotated").is_some());
+                std::fs::write(&path, "t stdout F four\n").expect("a new log");
+            }
+            assert_eq!(rest(&mut reader).await, tail, "{before}, {after}, {is_rotated}");
+        }
+    }
+
+    async fn rest(reader: &mut LogReader) -> String {
+        let mut read = Vec::new();
+        loop {
+            let part = reader.next().await;
+            if part.is_empty() {
+                return String::from_utf8(read).expect("text");
+            }
+            assert!(part.len() <= super::MAX_READ);
+            read.extend(part);
         }
     }
 }

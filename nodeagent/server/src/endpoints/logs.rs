@@ -166,9 +166,12 @@ impl Log {
         };
         let offset = options.tail_lines.map_or(0, |_| log.file_bytes);
         let mut reader = LogReader::new(Arc::clone(host), self.path.clone(), log.file, offset);
+        if !follow {
+            reader.stop_at(log.file_bytes);
+        }
         reader.rewind(options.tail_lines.unwrap_or(0)).await;
         let mut selector = LogSelector::new(options);
-        while !self.sender.is_closed() && (follow || reader.is_before(log.file, log.file_bytes)) {
+        while !self.sender.is_closed() {
             // Check whether the container runs before reading, so that its final output isn't missed.
             let running = follow && self.is_running();
             let lines = reader.next().await;
