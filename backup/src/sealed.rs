@@ -8,8 +8,8 @@
 //! Each nonce holds the chunk's index and marks the last chunk (the STREAM construction), so dropped,
 //! repeated or reordered chunks and truncation are detected. The header is authenticated with every chunk.
 
+use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
-use aes_gcm::{Aes256Gcm, Nonce};
 use anyhow::{bail, ensure};
 use argon2::{Algorithm, Argon2, Params, Version};
 use std::io::{self, Read, Write};
@@ -122,7 +122,7 @@ impl<W: Write> Sealer<W> {
             msg: &self.chunk,
             aad: &self.seal.header,
         };
-        let sealed = self.seal.cipher.encrypt(Nonce::from_slice(&nonce), payload);
+        let sealed = self.seal.cipher.encrypt(&nonce.into(), payload);
         self.out
             .write_all(&sealed.map_err(|_| io::Error::other("failed to encrypt the backup"))?)?;
         self.chunk.clear();
@@ -267,7 +267,7 @@ impl<R: Read> Opener<R> {
             msg: &sealed,
             aad: &self.seal.header,
         };
-        let opened = self.seal.cipher.decrypt(Nonce::from_slice(&nonce), payload);
+        let opened = self.seal.cipher.decrypt(&nonce.into(), payload);
         let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, "the backup is damaged or incomplete");
         (self.chunk, self.read) = (opened.map_err(damaged)?, 0);
         Ok(())

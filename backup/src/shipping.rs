@@ -20,6 +20,7 @@ use crate::scratch::descriptor_path;
 use crate::settings::Settings;
 use anyhow::{bail, ensure};
 use audit::{Audit, Broken};
+use digest_io::IoWrapper;
 use jiff::Timestamp;
 use repairs::Repairs;
 use sha2::{Digest as _, Sha256};
@@ -318,8 +319,8 @@ impl Shipper<'_> {
 }
 
 fn sha256(mut file: &File) -> anyhow::Result<Vec<u8>> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     file.rewind()?;
     std::io::copy(&mut file, &mut digest)?;
-    Ok(digest.finalize().to_vec())
+    Ok(digest.0.finalize().to_vec())
 }

@@ -60,6 +60,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("trireme-telemetry", &["support"]),
     ("kubeschema", &["jsontree", "duration"]),
     ("jsontree", &[]),
+    ("jwt", &[]),
     ("kubekinds", &[]),
     ("kubeview", &["jsontree", "kubeschema"]),
     ("quantity", &["jsontree"]),
@@ -105,6 +106,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "disk",
             "duration",
+            "jwt",
             "log-limit",
             "proto",
             "support",
@@ -195,6 +197,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "jsontree",
             "api-faults",
             "http-client",
+            "jwt",
             "kuberules",
             "disk",
             "delta",

@@ -308,10 +308,10 @@ mod tests {
             ..DeleteOptions::default()
         };
         let orphaned = json!({"metadata": {"name": "a", "finalizers": ["orphan"]}});
-        assert!(matches!(
+        std::assert_matches!(
             outcome(&orphaned, "deployments", background),
             DeletionOutcome::Remove(_)
-        ));
+        );
     }
 
     #[test]
@@ -356,17 +356,14 @@ mod tests {
             assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
             pod["status"] = json!({"phase": "Failed"});
             for last in [marked, pod] {
-                assert!(matches!(
-                    outcome(&last, "pods", grace(0)),
-                    DeletionOutcome::Remove(_)
-                ));
+                std::assert_matches!(outcome(&last, "pods", grace(0)), DeletionOutcome::Remove(_));
             }
         }
         let unscheduled = json!({"metadata": {"name": "p"}, "spec": {}});
-        assert!(matches!(
+        std::assert_matches!(
             outcome(&unscheduled, "pods", DeleteOptions::default()),
             DeletionOutcome::Remove(_)
-        ));
+        );
     }
 
     #[test]

@@ -174,9 +174,6 @@ mod tests {
         let both = object(json!({"copy": copy, "reference": reference})).to_string();
         let harmless = object(json!({"reference": reference})).to_string();
         assert_eq!(&*without_secret_copies(both.as_bytes()), harmless.as_bytes());
-        assert!(matches!(
-            without_secret_copies(harmless.as_bytes()),
-            Cow::Borrowed(_)
-        ));
+        std::assert_matches!(without_secret_copies(harmless.as_bytes()), Cow::Borrowed(_));
     }
 }

@@ -345,7 +345,7 @@ mod tests {
         );
         let crd = r#"{"apiVersion": "apiextensions.k8s.io/v2", "kind": "CustomResourceDefinition", "metadata": {"name": "b"}}"#;
         let unknown = import("/registry/apiextensions.k8s.io/customresourcedefinitions/b", crd);
-        assert!(matches!(unknown, Err(Untranslatable::NotServed { .. })));
+        std::assert_matches!(unknown, Err(Untranslatable::NotServed { .. }));
         assert_eq!(import("compact_rev_key", "7"), Ok(Translation::Rebuilt));
         assert_eq!(import("/calico/ipam", "x"), Ok(Translation::Unrelated));
         assert_eq!(

@@ -40,16 +40,19 @@ pub fn repository(file: &str) -> String {
 
 /// Finds a program in a directory such as `target/debug`.
 fn find(name: &str) -> Result<PathBuf, String> {
-    let mut directory = std::env::current_exe().expect("this program");
-    directory.pop();
-    if directory.ends_with("deps") {
-        directory.pop();
-    }
-    let program = directory.join(name);
+    let program = profile_directory(&std::env::current_exe().expect("this program")).join(name);
     if std::env::var_os("TRIREME_JUST_BUILT").is_some() && program.exists() {
         return Ok(program);
     }
     up_to_date(program)
+}
+
+/// Cargo puts programs into the profile's directory, and tests into `build/PACKAGE/HASH/out` below it.
+fn profile_directory(program: &Path) -> &Path {
+    match Vec::from_iter(program.ancestors())[..] {
+        [_, out, _, _, build, profile, ..] if out.ends_with("out") && build.ends_with("build") => profile,
+        _ => program.parent().unwrap_or(program),
+    }
 }
 
 /// Cargo doesn't build a program for the tests of another package. But `cargo build` lists its
@@ -79,6 +82,14 @@ fn up_to_date(program: PathBuf) -> Result<PathBuf, String> {
 mod tests {
     use super::*;
     use std::time::{Duration, UNIX_EPOCH};
+
+    #[test]
+    fn a_test_and_a_program_find_the_same_directory() {
+        let test = std::env::current_exe().unwrap();
+        let profile = profile_directory(&test);
+        assert!(profile.join(".cargo-lock").exists(), "{}", profile.display());
+        assert_eq!(profile_directory(&profile.join("chaos-load")), profile);
+    }
 
     #[test]
     fn a_missing_or_stale_program_is_refused() {

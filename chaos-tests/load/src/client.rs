@@ -127,7 +127,9 @@ impl Client {
         };
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(pki.join(authority))?)?;
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let builder = ClientConfig::builder_with_provider(trireme_tls::crypto_provider().into())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
         let mut client = Self::plain(address)?;
         let mut config = if let User::Token(token) = user {
             client.authorization = Some(format!("Bearer {token}").try_into()?);

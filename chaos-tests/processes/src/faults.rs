@@ -263,7 +263,7 @@ impl<'a> Faults<'a> {
 
 impl Machines for Faults<'_> {
     type Error = anyhow::Error;
-    type Trouble = std::convert::Infallible;
+    type Trouble = !;
 
     async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> anyhow::Result<()> {
         self.effects.replace(after.clone());

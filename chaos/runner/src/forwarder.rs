@@ -12,7 +12,6 @@
 use anyhow::{Context as _, anyhow, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -37,7 +36,7 @@ pub type Delays = Vec<(String, String, Duration)>;
 ///
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
-pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
+pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<!> {
     let device = open(&Path::new("/run/netns").join(namespace))?;
     let mut table = Table::new(delays);
     forward(device, |frame, now| {
@@ -74,7 +73,7 @@ type Held = (Instant, Vec<u8>);
 fn forward(
     mut device: File,
     mut delay_of: impl FnMut(&[u8], Instant) -> anyhow::Result<Option<Duration>>,
-) -> anyhow::Result<Infallible> {
+) -> anyhow::Result<!> {
     let (held, receiver) = mpsc::sync_channel(MAX_FRAMES);
     let output = device.try_clone()?;
     std::thread::spawn(move || release(&receiver, output));

@@ -119,7 +119,7 @@ impl Oracles {
                     calls,
                 };
                 let editing = async {
-                    for number in 0.. {
+                    for number in 0..u64::MAX {
                         editor.edit(number).await;
                     }
                 };
@@ -284,8 +284,8 @@ mod tests {
             most: 3,
             ..Census::default()
         };
-        assert!(matches!(census.judgement(), Judgement::Kept(_)));
+        std::assert_matches!(census.judgement(), Judgement::Kept(_));
         census.gap = Some("unreadable".to_owned());
-        assert!(matches!(census.judgement(), Judgement::Unchecked(_)));
+        std::assert_matches!(census.judgement(), Judgement::Unchecked(_));
     }
 }

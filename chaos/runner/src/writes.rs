@@ -74,7 +74,7 @@ impl Writes {
 
     async fn write(self, writer: usize, journal: Journal, series: Vec<SeriesId>) {
         let mut connection = None;
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let key = (
                 format!("writer-{writer}-{}", number / KEYS_PER_MAP),
                 number.to_string(),

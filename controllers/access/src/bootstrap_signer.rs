@@ -8,7 +8,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use controllers_runtime::action::{Action, Plan, time_left};
 use controllers_runtime::object::{Key, MetaView};
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use sha2::Sha256;

@@ -195,7 +195,7 @@ mod tests {
             "{}",
             K::kind(&())
         );
-        assert!(matches!(Action::create(&object), Action::Create(body) if *body.value == whole));
+        std::assert_matches!(Action::create(&object), Action::Create(body) if *body.value == whole);
     }
 
     #[test]

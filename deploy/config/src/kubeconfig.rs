@@ -295,7 +295,7 @@ clusters:
             assert!(Source::from_file(&path).destination().is_ok());
             let access = super::read(&path).expect("readable");
             assert_eq!((access.server.as_str(), access.ca_pem.as_str()), ("c:443", "ca"));
-            assert!(matches!(access.credentials, super::Credentials::Token(token) if token == "0123"));
+            std::assert_matches!(access.credentials, super::Credentials::Token(token) if token == "0123");
         };
         for bytes in [
             Vec::from(text),

@@ -70,9 +70,9 @@ mod tests {
     #[test]
     fn only_an_unsafe_membership_change_counts_as_unhealthy() {
         let error = StoreError::from_status("m1:2379", &Status::unavailable("etcdserver: unhealthy cluster"));
-        assert!(matches!(error, StoreError::Unhealthy { .. }));
+        std::assert_matches!(error, StoreError::Unhealthy { .. });
         assert_eq!(error.to_string(), "m1:2379: etcdserver: unhealthy cluster");
         let error = StoreError::from_status("m1:2379", &Status::unavailable("etcdserver: no leader"));
-        assert!(matches!(error, StoreError::Other { .. }));
+        std::assert_matches!(error, StoreError::Other { .. });
     }
 }

@@ -2,8 +2,8 @@
 //! part of the token.
 
 use crate::named_files::NamedFiles;
+use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
-use aes_gcm::{Aes256Gcm, Nonce};
 use anyhow::{Context as _, bail};
 use hmac::{Hmac, Mac as _};
 use serde::{Deserialize, Serialize};
@@ -55,7 +55,7 @@ pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Res
         aad: about.as_bytes(),
     };
     let sealed = cipher(key)?
-        .encrypt(Nonce::from_slice(&nonce), payload)
+        .encrypt(&nonce.into(), payload)
         .map_err(|_| anyhow::anyhow!("failed to encrypt the servers' shared keys"))?;
     Ok([&[VERSION][..], &nonce, &sealed].concat())
 }
@@ -71,13 +71,13 @@ pub fn open(sealed: &[u8], key: &str, about: &str) -> anyhow::Result<Option<Vec<
         );
     };
     let (nonce, text) = rest
-        .split_at_checked(NONCE)
+        .split_first_chunk::<NONCE>()
         .context("the servers' shared keys are damaged")?;
     let payload = Payload {
         msg: text,
         aad: about.as_bytes(),
     };
-    Ok(cipher(key)?.decrypt(Nonce::from_slice(nonce), payload).ok())
+    Ok(cipher(key)?.decrypt(nonce.into(), payload).ok())
 }
 
 impl std::fmt::Debug for Bundle {
@@ -87,7 +87,7 @@ impl std::fmt::Debug for Bundle {
 }
 
 fn cipher(key: &str) -> anyhow::Result<Aes256Gcm> {
-    let mut mac = <Hmac<Sha256> as hmac::Mac>::new_from_slice(key.as_bytes())?;
+    let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes())?;
     mac.update(PURPOSE);
     Ok(Aes256Gcm::new(&mac.finalize().into_bytes()))
 }

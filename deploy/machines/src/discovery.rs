@@ -11,7 +11,6 @@ use apiserver_server::store_health::host;
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::crypto::ring;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -128,7 +127,7 @@ impl UnverifiedServer {
         for block in pem::parse_many(ca_pem)? {
             roots.add(block.into_contents().into())?;
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(trireme_tls::crypto_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
         let is_valid_for = |name: &str| {
             let name = ServerName::try_from(name)?;

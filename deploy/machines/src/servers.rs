@@ -369,16 +369,10 @@ mod tests {
         check(SERVER_LABEL, "Unknown").unwrap();
         check(CONTROL_PLANE, "Unknown").unwrap();
         for status in ["True", "False"] {
-            assert!(matches!(
-                check(SERVER_LABEL, status),
-                Err(NotRemovable::Running(_))
-            ));
+            std::assert_matches!(check(SERVER_LABEL, status), Err(NotRemovable::Running(_)));
         }
-        assert!(matches!(check("other", "Unknown"), Err(NotRemovable::Worker(_))));
-        assert!(matches!(
-            check_former_server("a", None),
-            Err(NotRemovable::Unknown(_))
-        ));
+        std::assert_matches!(check("other", "Unknown"), Err(NotRemovable::Worker(_)));
+        std::assert_matches!(check_former_server("a", None), Err(NotRemovable::Unknown(_)));
     }
 
     #[test]

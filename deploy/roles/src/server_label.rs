@@ -8,7 +8,6 @@ use controllers::API_SERVER_LABEL;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use std::convert::Infallible;
 use std::time::Duration;
 use support::{Backoff, Env};
 use trireme_config::api::{self, bounded};
@@ -29,7 +28,7 @@ pub fn is_on_server(agent: &Agent) -> bool {
 }
 
 /// Sets the label as soon as the node is registered. Never returns.
-pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
+pub async fn apply(env: &Env, agent: &Agent) -> ! {
     if let Some(pki) = keys_of_server(agent) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, env.random.fork());
         while let Err(error) = label(env, agent, &pki).await {

@@ -13,7 +13,6 @@ use http::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::shortcut::{self, Body as Incoming, Calls, Offer, Shortcuts};
@@ -67,7 +66,7 @@ pub struct Router {
 impl Router {
     pub fn with<S>(mut self, service: S) -> Self
     where
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+        S: Service<Request<Body>, Response = Response<Body>, Error = !>,
         S: NamedService + Clone + Send + Sync + 'static,
         S::Future: Send + 'static,
     {
@@ -195,7 +194,7 @@ impl Router {
         self: Arc<Self>,
         mut request: Request<Incoming>,
         identity: Option<Arc<PeerIdentity>>,
-    ) -> Result<Response<Counted<Body>>, Infallible> {
+    ) -> Result<Response<Counted<Body>>, !> {
         if self.serves == Serves::Http && is_grpc(&request) {
             let rejected = Status::unimplemented("this address serves HTTP only");
             return Ok(rejected.into_http::<Body>().map(Counted::plain));
@@ -339,7 +338,7 @@ struct Served {
 
 impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
     type Response = Response<ResponseBody>;
-    type Error = Infallible;
+    type Error = !;
     /// The future is boxed, because hyper moves it several times.
     type Future = Call;
 

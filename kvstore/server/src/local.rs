@@ -3,14 +3,13 @@
 use crate::metrics::Counted;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::body::Body;
 use tower::Service;
 
 /// A call in progress.
-type Call = BoxFuture<'static, Result<Response<Counted<Body>>, Infallible>>;
+type Call = BoxFuture<'static, Result<Response<Counted<Body>>, !>>;
 
 /// A channel for generated clients. Calls pass through the same checks as those from outside, with the
 /// metadata and extensions that the caller sets.
@@ -30,10 +29,10 @@ impl Local {
 
 impl Service<Request<Body>> for Local {
     type Response = Response<Counted<Body>>;
-    type Error = Infallible;
+    type Error = !;
     type Future = Call;
 
-    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

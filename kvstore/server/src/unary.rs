@@ -11,7 +11,6 @@ use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use prost::Message;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -23,7 +22,7 @@ use tonic::{Code, Status};
 use trireme_telemetry::traces::Span;
 
 /// A call in progress.
-pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
+pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, !>> + Send>>;
 
 /// The call's entry in the metrics, and the duration after which it is logged as slow.
 pub type Record = (Started, Duration);
@@ -314,7 +313,7 @@ mod tests {
             assert_eq!(ok.map(|status| status.as_bytes()), Some(&b"0"[..]));
             let bytes = body.to_bytes();
             assert_eq!(bytes.len(), length);
-            assert!(matches!(length_of(&bytes, length), Ok(Some(inner)) if inner == length - HEAD));
+            std::assert_matches!(length_of(&bytes, length), Ok(Some(inner)) if inner == length - HEAD);
             let message = RangeResponse::decode(&bytes[HEAD..]).expect("a message");
             assert_eq!((message.kvs.len(), message.count), (parts, 3));
             assert_eq!(message.header, head.header);

@@ -8,7 +8,7 @@
 //! let object = jsontree::json!({"spec": {"replicas": 3}});
 //! let mut run = Run::new();
 //! run.set("object", Value::json(&object));
-//! assert!(matches!(run.evaluate(&program), Ok(Value::Bool(true))));
+//! std::assert_matches!(run.evaluate(&program), Ok(Value::Bool(true)));
 //! ```
 //!
 //! [`Env`] declares variables and compiles: `lexer` → `parser` (which expands macros) → `checker` (types,

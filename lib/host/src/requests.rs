@@ -106,8 +106,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_command_outlasts_a_slow_server_and_a_change_of_leader() {
-        assert!(matches!(send(&[500, 429, 503]).await, (Ok(()), 4)));
-        assert!(matches!(send(&[403]).await, (Err(error), 1) if is_status(&error, 403)));
-        assert!(matches!(send(&[500; 9]).await, (Err(error), 6) if is_status(&error, 500)));
+        std::assert_matches!(send(&[500, 429, 503]).await, (Ok(()), 4));
+        std::assert_matches!(send(&[403]).await, (Err(error), 1) if is_status(&error, 403));
+        std::assert_matches!(send(&[500; 9]).await, (Err(error), 6) if is_status(&error, 500));
     }
 }

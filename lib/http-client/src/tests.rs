@@ -148,16 +148,16 @@ async fn the_tenth_redirect_and_a_line_break_in_a_header_are_errors() {
     let (result, requests) = exchange(url("/"), &[], &[moved("/").as_str(); 10]).await;
     assert!(matches!(result, Err(HttpError::Redirects(_))) && !requests[9].is_empty());
     let (result, _) = exchange(url("/"), &[("X", "1\r\nY: 2")], &[OK]).await;
-    assert!(matches!(result, Err(HttpError::Header(_))));
+    std::assert_matches!(result, Err(HttpError::Header(_)));
 }
 
 #[tokio::test]
 async fn tls_accepts_p_521_and_tells_a_plain_server_from_a_failing_one() {
     let url = Url::from_action(true, "pod", 443, "/");
     let (result, _) = exchange(url.clone(), &[], &[""]).await;
-    assert!(matches!(result, Err(HttpError::Tls(_))));
+    std::assert_matches!(result, Err(HttpError::Tls(_)));
     let (result, requests) = exchange(url, &[], &[OK]).await;
-    assert!(matches!(result, Err(HttpError::NotTls)));
+    std::assert_matches!(result, Err(HttpError::NotTls));
     let mut acceptor = rustls::server::Acceptor::default();
     acceptor.read_tls(&mut &requests[0][..]).unwrap();
     let accepted = acceptor.accept().ok().flatten().expect("a ClientHello");

@@ -2,7 +2,7 @@
 
 use super::HttpError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, DigitallySignedStruct, InvalidMessage, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::io;
@@ -67,7 +67,7 @@ pub(super) async fn connect_unverified(
 }
 
 async fn handshake(host: &str, stream: BoxedIo, alpn: &[&[u8]]) -> io::Result<TlsStream<BoxedIo>> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(trireme_tls::crypto_provider());
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

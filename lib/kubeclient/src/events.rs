@@ -330,11 +330,10 @@ mod tests {
         next_suffix,
     };
     use kube::client::Body;
-    use std::convert::Infallible;
 
     fn writer() -> Writer {
         let service = tower::service_fn(|_: http::Request<Body>| {
-            std::future::pending::<Result<http::Response<Body>, Infallible>>()
+            std::future::pending::<Result<http::Response<Body>, !>>()
         });
         Writer::new(Client::new(service, "default"), &Env::production(), "test", None)
     }

@@ -55,7 +55,6 @@ mod tests {
     use crate::transport::TransportError;
     use hyper_util::rt::TokioIo;
     use kube::core::Status;
-    use std::convert::Infallible;
     use tokio::io::AsyncWriteExt as _;
 
     #[test]
@@ -83,7 +82,7 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(1024);
         client.write_all(b"\0\r\n\r\n").await.unwrap();
         let service = hyper::service::service_fn(|_: http::Request<hyper::body::Incoming>| {
-            std::future::pending::<Result<http::Response<String>, Infallible>>()
+            std::future::pending::<Result<http::Response<String>, !>>()
         });
         let builder = hyper::server::conn::http1::Builder::new();
         let served = builder.serve_connection(TokioIo::new(server), service).await;

@@ -1,8 +1,8 @@
 //! Sends requests to the kernel, and reads its responses.
 
 use crate::message::messages;
+use linux_raw_sys::netlink::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG};
 use netlink_packet_core::{NLM_F_DUMP_INTR, NetlinkPayload};
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, netdevice, recv, send};
@@ -49,15 +49,15 @@ impl Socket {
         Self::open(NETLINK_SOCK_DIAG)
     }
 
-    fn open(protocol: isize) -> io::Result<Self> {
-        let mut socket = netlink_sys::Socket::new(protocol)?;
+    fn open(protocol: u32) -> io::Result<Self> {
+        let socket = netlink_sys::Socket::new(protocol.cast_signed())?;
         let port = socket.bind_auto()?.port_number();
         set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
         // These options shorten errors, explain them, and let the kernel filter dumps.
         // Everything works without them.
         let _ = socket.set_cap_ack(true);
         let _ = socket.set_ext_ack(true);
-        let _ = socket.set_netlink_get_strict_chk(true);
+        let _ = socket.set_netlink_strict_chk(true);
         Ok(Self { socket, port })
     }
 

@@ -1,7 +1,7 @@
 //! Seeded randomness, passed down from the process or the simulation.
 
 use parking_lot::Mutex;
-use rand::{Rng as _, RngCore, SeedableRng};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha20Rng;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub struct Random(Arc<Mutex<ChaCha20Rng>>);
 
 impl Random {
     pub fn from_os() -> Self {
-        Self(Arc::new(Mutex::new(ChaCha20Rng::from_os_rng())))
+        Self(Arc::new(Mutex::new(rand::make_rng())))
     }
 
     pub fn seeded(seed: u64) -> Self {

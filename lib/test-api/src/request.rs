@@ -8,9 +8,8 @@ use http::{Method, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
-use std::convert::Infallible;
 
-pub(crate) type ApiResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type ApiResponse = Response<UnsyncBoxBody<Bytes, !>>;
 
 pub(crate) fn handle(api: &Api, by: &str, call: &Call) -> ApiResponse {
     if matches!(call.path.trim_end_matches('/'), "/api" | "/apis") {

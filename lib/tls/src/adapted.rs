@@ -82,9 +82,7 @@ impl Adapted {
         roots: &RootCertStore,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let supported = rustls::crypto::ring::default_provider()
-            .signature_verification_algorithms
-            .all;
+        let supported = crate::crypto_provider().signature_verification_algorithms.all;
         let adapted: Vec<OverOriginal<'_>> = supported
             .iter()
             .map(|inner| OverOriginal {

@@ -34,7 +34,7 @@ pub use files::{IdentityFiles, TlsFiles, Trust};
 pub use identity::{ClientCredential, Identity, PeerIdentity, ProxyTrust, peer_identity};
 pub use pem_text::to_sec1;
 pub use pkcs8::{KeyKind, to_pkcs8};
-pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};
+pub use policy::{Allowed, TlsPolicy, TlsVersion, crypto_provider, is_cipher_suite};
 pub use signing_request::{AltName, SigningRequest, SigningRequestError};
 pub use subject::Subject;
 

@@ -1,7 +1,7 @@
 //! Requirements for a handshake: versions, cipher suites, names of the peer.
 
 use super::TlsError;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl TlsPolicy {
     }
 
     pub(super) fn provider(&self) -> Result<Arc<CryptoProvider>, TlsError> {
-        let mut provider = ring::default_provider();
+        let mut provider = crypto_provider();
         if !self.cipher_suites.is_empty() {
             let known = std::mem::take(&mut provider.cipher_suites);
             provider
@@ -71,9 +71,18 @@ impl TlsPolicy {
     }
 }
 
+/// Returns the algorithms of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is the one crypto stack; see the root manifest"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Whether there is a cipher suite with this IANA name that can be selected.
 pub fn is_cipher_suite(name: &str) -> bool {
-    ring::default_provider()
+    crypto_provider()
         .cipher_suites
         .iter()
         .any(|suite| suite_name(suite) == name)

@@ -46,7 +46,7 @@ pub(crate) fn load(text: &str) -> Result<Document, Failure> {
 /// Returns the line number of a parser event, or `None` for the events that even an empty document produces.
 fn line_of_content(event: Result<(Event<'_>, Span), ScanError>) -> Option<usize> {
     match event {
-        Ok((Event::Scalar(text, ..), _)) if matches!(&*text, "" | "~") => None,
+        Ok((Event::Scalar { value, .. }, _)) if matches!(&*value, "" | "~") => None,
         Ok((event, span)) => event.is_node().then(|| span.start.line()),
         Err(error) => Some(error.marker().line()),
     }
@@ -83,27 +83,33 @@ impl Loader {
     /// Processes one parser event. Returns the root once it is complete.
     fn event(&mut self, event: Event<'_>, line: usize) -> Result<Option<Node>, Error> {
         let (node, size, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let scalar = Scalar::resolve(&text, style, tag.as_deref())?;
+            Event::Scalar {
+                value,
+                style,
+                anchor_id,
+                tag,
+                ..
+            } => {
+                let scalar = Scalar::resolve(&value, style, tag.as_deref())?;
                 let size = Size {
                     values: 1,
                     bytes: scalar.text().len(),
                     depth: 0,
                 };
                 let content = Content::Scalar(scalar);
-                (Node { line, content }, size, anchor)
+                (Node { line, content }, size, anchor_id)
             }
-            Event::Alias(anchor) => {
-                let anchored = self.anchors.get(&anchor).cloned();
+            Event::Alias { anchor_id, .. } => {
+                let anchored = self.anchors.get(&anchor_id).cloned();
                 let (node, size) = anchored.ok_or_else(|| Error::new("an anchor contains itself"))?;
                 self.check_depth(size.depth)?;
                 self.count_copy(size)?;
                 (Node { line, ..node }, size, 0)
             }
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 self.check_depth(1)?;
                 self.open.push(Open {
-                    anchor,
+                    anchor: anchor_id,
                     line,
                     size: Size {
                         values: 1,
@@ -111,11 +117,11 @@ impl Loader {
                         depth: 1,
                     },
                     children: Vec::new(),
-                    keys: matches!(event, Event::MappingStart(..)).then(BTreeSet::new),
+                    keys: matches!(event, Event::MappingStart { .. }).then(BTreeSet::new),
                 });
                 return Ok(None);
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let open = self
                     .open
                     .pop()

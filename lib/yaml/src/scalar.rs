@@ -93,7 +93,7 @@ impl Scalar {
 
     pub(crate) fn resolve(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Self, Error> {
         let kind = match tag {
-            None if style == ScalarStyle::Plain => Kind::resolve(text),
+            None if matches!(style, ScalarStyle::Plain { .. }) => Kind::resolve(text),
             None => Kind::String,
             Some(tag) => match (
                 tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref(),

@@ -6,6 +6,7 @@
 use crate::error::{Error, Result};
 use crate::oci::{self, Descriptor, Index, MAX_JSON_BYTES, Manifest, nullable};
 use bytes::Bytes;
+use digest_io::IoWrapper;
 use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -201,12 +202,12 @@ impl Files {
                 EntryType::Regular => {
                     let start = entry.raw_file_position();
                     let size = entry.size();
-                    let mut hash = Sha256::new();
+                    let mut hash = IoWrapper(Sha256::new());
                     if io::copy(&mut entry, &mut hash)? != size {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
                     let source = source.clone();
-                    let digest = oci::digest(hash);
+                    let digest = oci::digest(hash.0);
                     files.insert(
                         path,
                         Blob {
@@ -298,7 +299,7 @@ mod tests {
         assert_eq!(read(&layers[0].digest), "plain");
         assert_eq!(layers[0].media_type, DOCKER_LAYER);
         assert_eq!(layers[1].media_type, DOCKER_COMPRESSED_LAYER);
-        assert!(matches!(archive.index.named("aarch64", ""), Err(Error::Platform)));
+        std::assert_matches!(archive.index.named("aarch64", ""), Err(Error::Platform));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! Root's local clusters share one cache. A rootless cluster or a container has its own. To move the cache to
 //! another disk, mount that at `/var/lib/trireme`.
 
+use digest_io::IoWrapper;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
@@ -155,14 +156,14 @@ fn damaged(directory: &Path, scope: Scope, intact: &mut BTreeSet<(OsString, u64)
         if intact.contains(&key) {
             continue;
         }
-        let mut first = [b'{'];
-        let mut hasher = Sha256::new();
+        let mut first = *b"{";
+        let mut hasher = IoWrapper(Sha256::new());
         let read = file.read_at(&mut first, 0);
-        if read.is_ok() && scope == Scope::Documents && first != [b'{'] {
+        if read.is_ok() && scope == Scope::Documents && first != *b"{" {
             continue;
         }
         match io::copy(&mut file, &mut hasher) {
-            Ok(_) if name == hex::encode(hasher.finalize()).as_str() => intact.insert(key),
+            Ok(_) if name == hex::encode(hasher.0.finalize()).as_str() => intact.insert(key),
             Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => return Err(error),
             _ => found.insert(name),
         };

@@ -559,8 +559,8 @@ mod tests {
                 serde_json::from_value(json!({"name": "v", "configMap": {"name": "m", "items": items}}));
             volume_plan(&model, &volume.expect("a volume"), &sources)
         };
-        assert!(matches!(plan(0), Ok(VolumePlan::Files { files, .. }) if files.contains_key("k")));
+        std::assert_matches!(plan(0), Ok(VolumePlan::Files { files, .. }) if files.contains_key("k"));
         assert!(plan(31).is_ok());
-        assert!(matches!(plan(33), Err(VolumeError::TooLarge(_))));
+        std::assert_matches!(plan(33), Err(VolumeError::TooLarge(_)));
     }
 }

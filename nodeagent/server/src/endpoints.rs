@@ -28,7 +28,6 @@ use hyper_util::server::conn::auto;
 use nodeagent_server_host::tasks::{self, EXECUTOR};
 use nodeagent_server_pods::pod::PodManager;
 use nodeagent_server_runtime::context::Context;
-use std::convert::Infallible;
 use std::error::Error;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -148,7 +147,7 @@ async fn connection(endpoints: Arc<Endpoints>, stream: trireme_grpc::Incoming) {
                 // Over HTTP/2, hyper would send the body, and clients treat that as a protocol error.
                 *response.body_mut() = response::Body::default();
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let server = auto::Builder::new(EXECUTOR);

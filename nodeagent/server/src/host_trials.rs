@@ -183,10 +183,10 @@ mod tests {
             verdicts
         };
         assert_eq!(failures("plain"), []);
-        assert!(matches!(
+        std::assert_matches!(
             failures("overlay")[..],
             [(HostFeature::Overlay, HostVerdict::Fails(_))]
-        ));
+        );
         assert_eq!(traces(), before);
         shell("umount --lazy $0");
     }

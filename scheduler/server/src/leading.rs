@@ -18,7 +18,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubeclient::{Lanes, Leadership};
 use scheduler_core::{Attempt, Plugins, PodInfo, schedule};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
@@ -113,7 +112,7 @@ impl Leading {
     }
 
     /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
-    async fn run(&mut self, progress: &Progress) -> Result<Infallible, Panicked> {
+    async fn run(&mut self, progress: &Progress) -> Result<!, Panicked> {
         if self.env.injected_bug.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {

@@ -12,7 +12,6 @@ use crate::watches::Watches;
 use changes::Subscriptions;
 use scheduler_core::{Budget, Cluster, Plugins, PodInfo, Profiles, SchedulingQueue, Volumes};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
@@ -65,7 +64,7 @@ impl View {
     }
 
     /// Applies changes until dropped. This is cancel safe.
-    pub(crate) async fn follow(&mut self) -> Infallible {
+    pub(crate) async fn follow(&mut self) -> ! {
         loop {
             let step = async {
                 self.changed().await;

@@ -11,8 +11,7 @@ use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::Value;
-use jsonwebtoken::jwk::JwkSet;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jwt::{Algorithm, DecodingKey, JwkSet};
 use std::time::Duration;
 use support::Env;
 use tokio::sync::Mutex;
@@ -153,19 +152,14 @@ impl Oidc {
 
     /// Verifies the token's signature with the issuer's keys and returns its claims.
     async fn verified(&self, token: &str) -> anyhow::Result<Value> {
-        let header = jsonwebtoken::decode_header(token)?;
+        let header = jwt::decode_header(token)?;
         anyhow::ensure!(
             ALGORITHMS.contains(&header.alg),
             "unsupported signature algorithm {:?}",
             header.alg
         );
         let key = self.key(header.kid.as_deref()).await?;
-        let mut validation = Validation::new(header.alg);
-        // Expiry and audience are checked later with the other claims, using the injected clock.
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
-        Ok(jsonwebtoken::decode::<Value>(token, &key, &validation)?.claims)
+        Ok(jwt::verify(token, &key, header.alg)?)
     }
 
     async fn key(&self, id: Option<&str>) -> anyhow::Result<DecodingKey> {

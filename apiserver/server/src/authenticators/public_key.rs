@@ -5,7 +5,7 @@ use crate::private_key::{self, KeyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::{Value, json};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jwt::{Algorithm, DecodingKey};
 use rcgen::PublicKeyData as _;
 use sha2::{Digest as _, Sha256};
 use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384};
@@ -23,7 +23,6 @@ pub(super) struct PublicKey {
     /// The key as a JWK, once for each of its ids.
     pub published: Vec<Value>,
     verifying: DecodingKey,
-    validation: Validation,
 }
 
 impl PublicKey {
@@ -91,23 +90,16 @@ impl PublicKey {
             jwk["kid"] = id.into();
             jwk.clone()
         };
-        let mut validation = Validation::new(algorithm);
-        validation.validate_exp = false;
-        validation.validate_nbf = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
         Some(Self {
             id,
             algorithm,
             published: ids.into_iter().map(with_id).collect(),
             verifying,
-            validation,
         })
     }
 
     /// Returns the claims of a token that this key has signed. Nothing but the signature is checked.
     pub(super) fn decode<T: serde::de::DeserializeOwned>(&self, token: &str) -> Option<T> {
-        let decoded = jsonwebtoken::decode(token, &self.verifying, &self.validation);
-        decoded.ok().map(|decoded| decoded.claims)
+        jwt::verify(token, &self.verifying, self.algorithm).ok()
     }
 }

@@ -7,7 +7,7 @@ use crate::private_key::{KeyError, private_key};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::{Value, json};
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use jwt::{Algorithm, EncodingKey, Header};
 use parking_lot::Mutex;
 use rcgen::PublicKeyData as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -77,7 +77,7 @@ pub(crate) struct SecretClaims {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error("failed to sign the token")]
-    Sign(#[source] jsonwebtoken::errors::Error),
+    Sign(#[source] jwt::Error),
     #[error("the token wasn't issued by this cluster")]
     Foreign,
     #[error("service account token has expired")]
@@ -180,7 +180,7 @@ impl TokenKeys {
     }
 
     pub(crate) fn sign(&self, claims: &impl Serialize) -> Result<String, TokenError> {
-        jsonwebtoken::encode(&self.header, claims, &self.signing).map_err(TokenError::Sign)
+        jwt::sign(&self.header, claims, &self.signing).map_err(TokenError::Sign)
     }
 
     /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds).

@@ -27,7 +27,7 @@ impl Slots {
     fn is_first_list(&self) -> bool {
         let count = |reads| (reads < 2).then_some(reads + 1);
         self.1
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, count)
             .is_ok()
     }
 }

@@ -12,7 +12,6 @@ use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
 use apiserver_core::history::{Author, Batch, Moment, is_only_status, without_secret_copies};
 use k8s_openapi::api::coordination::v1::Lease;
 use sha2::{Digest as _, Sha256};
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +123,7 @@ async fn follow(
     history: &Arc<History>,
     store: &StoreClient,
     rewinds: &mut watch::Receiver<u64>,
-) -> Result<Infallible, Interruption> {
+) -> Result<!, Interruption> {
     let present = Moment {
         revision: store.current_revision().await?,
         time: history.now(),

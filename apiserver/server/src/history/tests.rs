@@ -193,9 +193,9 @@ async fn the_searches_of_one_tenant_delay_no_other_and_those_of_all_no_operator(
             assert!(search.now_or_never().is_none());
         }
         let search = history.searcher(lane, &other).search(|| Ok(()));
-        assert!(matches!(
+        std::assert_matches!(
             tokio::time::timeout(Duration::from_secs(60), search).await,
             Ok(Ok(()))
-        ));
+        );
     }
 }

@@ -8,7 +8,6 @@ use crate::state::State;
 use crate::store::layout::EVENTS;
 use crate::store::{Pager, StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 const PAGE: i64 = 2000;
@@ -79,7 +78,7 @@ impl Meter {
         Ok(())
     }
 
-    async fn follow(&mut self, store: &StoreClient) -> Result<Infallible, StoreError> {
+    async fn follow(&mut self, store: &StoreClient) -> Result<!, StoreError> {
         let end = prefix_end(EVENTS);
         let mut watch = StoreWatch::open(store, EVENTS.as_bytes(), &end, self.revision + 1).await?;
         loop {

@@ -3,16 +3,17 @@
 //! An encrypted value is `k8s:enc:PROVIDER:v1:NAME:`, a random nonce, and the ciphertext. Follows
 //! apiserver/pkg/storage/value/encrypt/{aes,secretbox} (Kubernetes 1.36).
 
+use aes_gcm::aead::array::typenum::Unsigned as _;
 use aes_gcm::aead::consts::U12;
-use aes_gcm::aead::generic_array::typenum::Unsigned as _;
-use aes_gcm::aead::{Aead, Nonce, Payload};
+use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::aes::cipher::block_padding::Pkcs7;
 use aes_gcm::aes::cipher::{
-    BlockCipher, BlockDecrypt, BlockDecryptMut as _, BlockEncrypt, BlockEncryptMut as _, InnerIvInit as _,
+    BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt as _, BlockModeEncrypt as _, InnerIvInit as _,
 };
 use aes_gcm::aes::{Aes128, Aes192, Aes256};
-use aes_gcm::{AesGcm, KeyInit};
-use crypto_secretbox::XSalsa20Poly1305;
+use aes_gcm::{AesGcm, KeyInit as _};
+use crypto_secretbox::aead::Aead as _;
+use crypto_secretbox::{KeyInit as _, XSalsa20Poly1305};
 use std::sync::Arc;
 use support::Random;
 
@@ -56,12 +57,12 @@ impl Key {
     /// Returns `None` if `secret` has a length that the algorithm doesn't take.
     pub(super) fn new(algorithm: Algorithm, name: &str, secret: &[u8]) -> Option<Self> {
         let cipher: Arc<dyn Cipher> = match (algorithm, secret.len()) {
-            (Algorithm::AesCbc, 16) => Arc::new(Cbc(Aes128::new(secret.into()))),
-            (Algorithm::AesCbc, 24) => Arc::new(Cbc(Aes192::new(secret.into()))),
-            (Algorithm::AesCbc, 32) => Arc::new(Cbc(Aes256::new(secret.into()))),
-            (Algorithm::AesGcm, 16) => Arc::new(Gcm(AesGcm::<Aes128, U12>::new(secret.into()))),
-            (Algorithm::AesGcm, 24) => Arc::new(Gcm(AesGcm::<Aes192, U12>::new(secret.into()))),
-            (Algorithm::AesGcm, 32) => Arc::new(Gcm(AesGcm::<Aes256, U12>::new(secret.into()))),
+            (Algorithm::AesCbc, 16) => Arc::new(Cbc(Aes128::new_from_slice(secret).ok()?)),
+            (Algorithm::AesCbc, 24) => Arc::new(Cbc(Aes192::new_from_slice(secret).ok()?)),
+            (Algorithm::AesCbc, 32) => Arc::new(Cbc(Aes256::new_from_slice(secret).ok()?)),
+            (Algorithm::AesGcm, 16) => Arc::new(Gcm(AesGcm::<Aes128, U12>::new_from_slice(secret).ok()?)),
+            (Algorithm::AesGcm, 24) => Arc::new(Gcm(AesGcm::<Aes192, U12>::new_from_slice(secret).ok()?)),
+            (Algorithm::AesGcm, 32) => Arc::new(Gcm(AesGcm::<Aes256, U12>::new_from_slice(secret).ok()?)),
             (Algorithm::Secretbox, 32) => Arc::new(Secretbox(XSalsa20Poly1305::new(secret.into()))),
             _ => return None,
         };
@@ -103,34 +104,32 @@ impl<A: Aead + Send + Sync> Cipher for Gcm<A> {
     }
 
     fn encrypt(&self, nonce: &[u8], aad: &[u8], msg: &[u8]) -> Vec<u8> {
-        let ciphertext = self
-            .0
-            .encrypt(Nonce::<A>::from_slice(nonce), Payload { msg, aad });
+        let nonce = nonce.try_into().expect("the nonce has `nonce_bytes`");
+        let ciphertext = self.0.encrypt(nonce, Payload { msg, aad });
         ciphertext.expect("AES-GCM fails only beyond 64 GiB")
     }
 
     fn decrypt(&self, nonce: &[u8], aad: &[u8], msg: &[u8]) -> Option<Vec<u8>> {
-        self.0
-            .decrypt(Nonce::<A>::from_slice(nonce), Payload { msg, aad })
-            .ok()
+        self.0.decrypt(nonce.try_into().ok()?, Payload { msg, aad }).ok()
     }
 }
 
 /// AES-CBC with PKCS#7 padding. It doesn't authenticate the value.
 struct Cbc<A>(A);
 
-impl<A: BlockCipher + BlockEncrypt + BlockDecrypt + Clone + Send + Sync> Cipher for Cbc<A> {
+impl<A: BlockCipherEncrypt + BlockCipherDecrypt + Clone + Send + Sync> Cipher for Cbc<A> {
     fn nonce_bytes(&self) -> usize {
         AES_BLOCK_BYTES
     }
 
     fn encrypt(&self, nonce: &[u8], _: &[u8], plaintext: &[u8]) -> Vec<u8> {
-        cbc::Encryptor::inner_iv_init(self.0.clone(), nonce.into()).encrypt_padded_vec_mut::<Pkcs7>(plaintext)
+        let nonce = nonce.try_into().expect("the nonce has `nonce_bytes`");
+        cbc::Encryptor::inner_iv_init(self.0.clone(), nonce).encrypt_padded_vec::<Pkcs7>(plaintext)
     }
 
     fn decrypt(&self, nonce: &[u8], _: &[u8], ciphertext: &[u8]) -> Option<Vec<u8>> {
-        let decryptor = cbc::Decryptor::inner_iv_init(self.0.clone(), nonce.into());
-        let plaintext = decryptor.decrypt_padded_vec_mut::<Pkcs7>(ciphertext).ok()?;
+        let decryptor = cbc::Decryptor::inner_iv_init(self.0.clone(), nonce.try_into().ok()?);
+        let plaintext = decryptor.decrypt_padded_vec::<Pkcs7>(ciphertext).ok()?;
         // A wrong key gives valid padding once in 256 tries, so the start of the object is checked too.
         (plaintext.starts_with(b"{\"") || kubeschema::protobuf::is_protobuf(&plaintext)).then_some(plaintext)
     }

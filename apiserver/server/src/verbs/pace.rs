@@ -144,9 +144,9 @@ mod tests {
             [pause(15, 900, 0, false).await, pause(5000, 0, 3, false).await],
             [0, 0]
         );
-        assert!(matches!(pause(100, 0, 2, false).await, 240..=300));
-        assert!(matches!(pause(5000, 19, 0, false).await, 800..=1000));
-        assert!(matches!(pause(5000, 900, 0, false).await, 3200..=4000));
-        assert!(matches!(pause(5000, 900, 0, true).await, 800..=1000));
+        std::assert_matches!(pause(100, 0, 2, false).await, 240..=300);
+        std::assert_matches!(pause(5000, 19, 0, false).await, 800..=1000);
+        std::assert_matches!(pause(5000, 900, 0, false).await, 3200..=4000);
+        std::assert_matches!(pause(5000, 900, 0, true).await, 800..=1000);
     }
 }

@@ -177,7 +177,7 @@ async fn change_from(
     let bytes = to_storage(state, &new, resource).await?;
     let mut pending = Pending::new(resource, new, bytes, needs_owners);
     // The old tree is dropped too, unless the new one is kept.
-    let old = Some(existing.value.take()).filter(|_| pending.tree().is_some());
+    let old = pending.tree().is_some().then_some(existing.value.take());
     // An updated Event gets a new lease, so its TTL starts again.
     let lease = if existing.lease == 0 {
         0

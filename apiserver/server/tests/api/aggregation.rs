@@ -11,7 +11,6 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex};
 use support::{BoxedIo, Listener, Network, TokioNetwork};
@@ -65,7 +64,7 @@ async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle
     (address, serving)
 }
 
-async fn reply(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn reply(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
     if let Some(response) = crate::advisories::scripted(&request.uri().to_string()) {
         return Ok(response);
     }

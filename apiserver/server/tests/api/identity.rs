@@ -435,12 +435,12 @@ async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::R
 }
 
 fn id_token(issuer: &str, key: &rcgen::KeyPair, key_id: &str, audience: &str) -> String {
-    let mut header = jsonwebtoken::Header::new(jsonwebtoken::Algorithm::ES256);
+    let mut header = jwt::Header::new(jwt::Algorithm::ES256);
     header.kid = Some(key_id.to_owned());
     let expires = jiff::Timestamp::now().as_second() + 600;
     let claims = json!({"iss": issuer, "sub": "ann", "aud": audience, "exp": expires, "groups": ["people"]});
-    let signing = jsonwebtoken::EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
-    jsonwebtoken::encode(&header, &claims, &signing).expect("a token")
+    let signing = jwt::EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
+    jwt::sign(&header, &claims, &signing).expect("a token")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -45,7 +45,7 @@ async fn the_kube_crate_writes_lists_applies_and_informs() {
     let conflict = api
         .patch("a", &PatchParams::apply("other"), &Patch::Apply(&applied))
         .await;
-    assert!(matches!(conflict, Err(kube::Error::Api(status)) if status.code == 409));
+    std::assert_matches!(conflict, Err(kube::Error::Api(status)) if status.code == 409);
     let forced = api
         .patch("a", &PatchParams::apply("other").force(), &Patch::Apply(&applied))
         .await

@@ -8,7 +8,6 @@ use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use support::{Network as _, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use trireme_tls::{CertificateAuthority, Identity, ServerTls, Usage};
@@ -198,7 +197,7 @@ async fn agent(cluster: &Cluster, identity: &Identity) -> u16 {
                         path
                     };
                     let body = Full::new(Bytes::from(text)).boxed();
-                    return Ok::<_, Infallible>(http::Response::new(body));
+                    return Ok::<_, !>(http::Response::new(body));
                 };
                 tokio::spawn(async move {
                     let upgraded = hyper::upgrade::on(&mut request).await.expect("upgraded");

@@ -7,7 +7,6 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use support::{Network as _, TokioNetwork};
 use trireme_tls::{ServerTls, Usage};
@@ -90,7 +89,7 @@ pub async fn serve_json(
     port
 }
 
-async fn treat(request: Request<Incoming>, reply: Arc<Reply>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn treat(request: Request<Incoming>, reply: Arc<Reply>) -> Result<Response<Full<Bytes>>, !> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.expect("a body").to_bytes();
     let posted: Value = serde_json::from_slice(&body).expect("JSON");

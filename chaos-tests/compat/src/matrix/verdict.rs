@@ -139,10 +139,7 @@ mod tests {
         let mut busy = outage(20);
         busy.insert("late_percent".to_owned(), 5.0);
         for theirs in [busy, outage(60)] {
-            assert!(matches!(
-                compare(SERIES, &outage(5), &theirs),
-                Some(Verdict::Unknown(_))
-            ));
+            std::assert_matches!(compare(SERIES, &outage(5), &theirs), Some(Verdict::Unknown(_)));
         }
         assert_eq!(compare(SERIES, &outage(0), &Figures::new()), None);
     }
@@ -153,7 +150,7 @@ mod tests {
         strays.insert(format!("{SERIES}_failed_at_end"), 1.0);
         assert_eq!(compare(SERIES, &outage(5), &strays), Some(Verdict::Passed));
         for (ours, theirs) in [(&outage(40), &strays), (&strays, &outage(40)), (&strays, &strays)] {
-            assert!(matches!(compare(SERIES, ours, theirs), Some(Verdict::Worse(_))));
+            std::assert_matches!(compare(SERIES, ours, theirs), Some(Verdict::Worse(_)));
         }
     }
 

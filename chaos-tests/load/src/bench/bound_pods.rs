@@ -4,7 +4,6 @@ use crate::client::Client;
 use anyhow::ensure;
 use serde::Deserialize;
 use std::collections::HashSet;
-use std::convert::Infallible;
 
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "camelCase")]
@@ -33,7 +32,7 @@ struct Object {
 pub async fn follow(
     connection: Client,
     mut report: impl FnMut(Metadata) -> anyhow::Result<()>,
-) -> anyhow::Result<Infallible> {
+) -> anyhow::Result<!> {
     const FROM_ALL_PODS: &str = "0";
     let mut seen = HashSet::new();
     let mut version = FROM_ALL_PODS.to_owned();

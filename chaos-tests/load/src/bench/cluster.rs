@@ -19,7 +19,6 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -152,7 +151,7 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
 }
 
 /// Reads the changes of all pods, as a stock informer does.
-async fn inform(connection: Client) -> anyhow::Result<Infallible> {
+async fn inform(connection: Client) -> anyhow::Result<!> {
     let mut watch = connection
         .watch_as(&format!("{PODS}?watch=1&timeoutSeconds=86400"), PROTOBUF)
         .await?;
@@ -175,7 +174,7 @@ async fn relist(connection: &Client, pods: usize) -> anyhow::Result<()> {
 }
 
 /// Sends a small request now and then, so that the server doesn't close the connection as idle.
-async fn keep_open(connection: Client) -> anyhow::Result<Infallible> {
+async fn keep_open(connection: Client) -> anyhow::Result<!> {
     loop {
         sleep(MAX_IDLE).await;
         connection.get("/api/v1/namespaces/kube-system").await?;
@@ -254,7 +253,7 @@ fn unsettled(before: &[Node], now: &[Node]) -> usize {
         .count()
 }
 
-async fn renew(connection: Client, number: usize, log: EventLog) -> anyhow::Result<Infallible> {
+async fn renew(connection: Client, number: usize, log: EventLog) -> anyhow::Result<!> {
     let path = format!("{LEASES}/{}", objects::node_name(number));
     sleep(RENEWAL.mul_f64(rand::random())).await;
     loop {
@@ -276,7 +275,7 @@ async fn start_pods(
     connection: Client,
     mut pods: mpsc::Receiver<Metadata>,
     log: EventLog,
-) -> anyhow::Result<Infallible> {
+) -> anyhow::Result<!> {
     let mut reports = stream::poll_fn(move |context| pods.poll_recv(context))
         .enumerate()
         .map(|(number, pod)| report_running(&connection, number, pod))

@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, ensure};
 use results::Figures;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -68,7 +67,7 @@ pub async fn drive(
 #[derive(Default)]
 pub struct Events {
     log: EventLog,
-    tasks: JoinSet<anyhow::Result<Infallible>>,
+    tasks: JoinSet<anyhow::Result<!>>,
 }
 
 #[derive(Clone, Default)]
@@ -94,7 +93,7 @@ impl Events {
         self.log.clone()
     }
 
-    pub fn spawn(&mut self, task: impl Future<Output = anyhow::Result<Infallible>> + Send + 'static) {
+    pub fn spawn(&mut self, task: impl Future<Output = anyhow::Result<!>> + Send + 'static) {
         self.tasks.spawn(task);
     }
 

@@ -158,7 +158,7 @@ authorizers:
     assert!(wait(|| server.status(Some(&bob), "/api/v1/pods") == 200));
     assert_eq!(server.status(Some(&ann), DENIED), 200);
     assert_eq!(server.status(Some(&bob), DENIED), 403);
-    assert!(matches!(server.status(Some(&bob), FAILING), 403 | 500));
+    std::assert_matches!(server.status(Some(&bob), FAILING), 403 | 500);
 }
 
 #[test]

@@ -147,7 +147,7 @@ async fn observed(source: Source, fails: fn(u64) -> bool) -> (Ending, Record) {
     let fake = Fake::new();
     let series = fake.journal.add_series("web", source);
     let observing = async {
-        for attempt in 0.. {
+        for attempt in 0..u64::MAX {
             let from = fake.journal.now();
             sleep(Duration::from_millis(100)).await;
             fake.journal

@@ -413,7 +413,7 @@ mod tests {
         draw.tempo.overlap = Overlap::Always;
         let mut steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
         steps.retain(|step| step.fault == Fault::Wipe);
-        assert!(matches!(&steps[..], [step] if matches!(step.start, Start::Rest(_))));
+        std::assert_matches!(&steps[..], [step] if matches!(step.start, Start::Rest(_)));
     }
 
     #[test]

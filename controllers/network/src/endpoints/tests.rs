@@ -263,7 +263,7 @@ fn the_slices_of_an_earlier_service_are_replaced() {
     let pods = [offering("a", "10.0.0.1", json!({}))];
     let slice = made(&slices_of(&service(json!({})), &pods, &[])[0], "s");
     let actions = slices_of(&service(json!({"metadata": {"uid": "again"}})), &pods, &[slice]);
-    assert!(matches!(actions[..], [Action::Create(_), Action::Delete(_)]));
+    std::assert_matches!(actions[..], [Action::Create(_), Action::Delete(_)]);
 }
 
 #[test]

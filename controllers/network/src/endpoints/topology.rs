@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(hints("ab", "aaaa").unwrap(), "bbaa");
         assert_eq!(hints("aab", "abb").unwrap(), "aab");
         assert_eq!(hints("a", "aa"), Err(NoHints::UnknownNodes));
-        assert!(matches!(hints("abc", "ab"), Err(NoHints::TooFew { .. })));
-        assert!(matches!(hints("ab", "aab"), Err(NoHints::Overload { .. })));
+        std::assert_matches!(hints("abc", "ab"), Err(NoHints::TooFew { .. }));
+        std::assert_matches!(hints("ab", "aab"), Err(NoHints::Overload { .. }));
     }
 }

@@ -42,7 +42,7 @@ fn in_use(users: &[&str]) -> Value {
 }
 
 fn plan(pod: &Pod, claims: &[Arc<ResourceClaim>]) -> Plan {
-    for_pod(pod, claims, |name| Some(template()).filter(|_| name == "gpu"))
+    for_pod(pod, claims, |name| (name == "gpu").then(template))
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl Pass<'_> {
         let permit = self.brake.slots_of(self.namespace()).acquire_owned().await.ok()?;
         let spend = |credit: usize| credit.checked_sub(1);
         let is_admitted = self.brake.has_room_in(self.namespace())
-            || self.credit.fetch_update(Relaxed, Relaxed, spend).is_ok();
+            || self.credit.try_update(Relaxed, Relaxed, spend).is_ok();
         is_admitted.then_some(permit)
     }
 

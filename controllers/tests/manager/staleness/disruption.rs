@@ -14,7 +14,7 @@ fn serves(pod: &Value) -> bool {
 
 /// A client that keeps four pods running and replaces each one that is deleted.
 async fn replaces(world: World) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         sleep(Duration::from_millis(world.random.below(20..300))).await;
         let pods = world.api.list("pods");
         for pod in &pods {

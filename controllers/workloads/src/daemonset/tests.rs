@@ -410,7 +410,7 @@ fn a_missing_pod_does_not_keep_a_relieved_one() {
     let Some(Action::Sweep(parts)) = plan.actions.last() else {
         panic!("a sweep")
     };
-    assert!(matches!(parts.as_slice(), [Action::Sweep(_), Action::Batch(_)]));
+    std::assert_matches!(parts.as_slice(), [Action::Sweep(_), Action::Batch(_)]);
     assert_eq!(world.moves(&pods), ["delete a", "create on n2"]);
 }
 

@@ -1,6 +1,5 @@
 //! The values of `--endpoint`.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 
 /// Default port of the API server.
@@ -24,7 +23,7 @@ pub fn endpoint_host(text: &str) -> Result<String, InvalidEndpoint> {
 }
 
 /// Like [`endpoint_host`], but keeps any other value, because earlier releases have accepted and saved it.
-pub fn saved_endpoint(text: &str) -> Result<String, Infallible> {
+pub fn saved_endpoint(text: &str) -> Result<String, !> {
     endpoint_host(text).or_else(|_| Ok(text.to_owned()))
 }
 

@@ -176,10 +176,10 @@ mod tests {
     #[test]
     fn modes_are_authorizers_in_their_order() {
         let authorizers = modes(&["Webhook", "RBAC"], Some("file")).expect("good");
-        assert!(matches!(
+        std::assert_matches!(
             authorizers.as_slice(),
             [AuthorizerConfig::Webhook(_), AuthorizerConfig::Rbac]
-        ));
+        );
         for (given, webhook, why) in [
             (["Node", "Node"], None, "has Node twice"),
             (["Node", "ABAC"], None, "ABAC: unknown authorizer"),

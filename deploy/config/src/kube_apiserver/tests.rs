@@ -93,7 +93,7 @@ fn a_flag_works_or_is_logged_or_is_refused_by_name() {
     let notices = with("--endpoint-reconciler-type master-count")
         .expect("accepted")
         .notices;
-    assert!(matches!(&notices[..], [one] if one.contains("master-count has no effect")));
+    std::assert_matches!(&notices[..], [one] if one.contains("master-count has no effect"));
     let options = with("--runtime-config=apps/v1=false,batch/v1=0 --runtime-config=apps/v1=true");
     let batch = OptionalApi::find("batch/v1").expect("optional");
     assert_eq!(options.expect("accepted").disabled_apis, [batch]);

@@ -73,7 +73,7 @@ contexts:
         for context in ["trireme.replaced-1", "shop"] {
             let access = read_context(&path, context).unwrap();
             assert_eq!(access.server, "prod:6443");
-            assert!(matches!(access.credentials, Credentials::Token(token) if token == "secret"));
+            std::assert_matches!(access.credentials, Credentials::Token(token) if token == "secret");
         }
     }
 }

@@ -185,7 +185,7 @@ users: [{name: u, user: {token: hidden}}, {name: v, user: {exec: {command: x, ar
         let selection = select(FIRST).unwrap();
         assert_eq!(selection.namespace.as_deref(), Some("shop"));
         assert_eq!(selection.access.ca_pem, "the CA");
-        assert!(matches!(selection.access.credentials, Credentials::Token(token) if token == "fresh"));
+        std::assert_matches!(selection.access.credentials, Credentials::Token(token) if token == "fresh");
 
         let error = select(&FIRST.replace("token", "other"))
             .err()

@@ -8,6 +8,8 @@ use super::CopyFile;
 use crate::cluster::Cluster;
 use crate::machine::View;
 use anyhow::{Context as _, bail, ensure};
+use digest_io::IoWrapper;
+use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::Seek as _;
 use std::path::{Path, PathBuf};
@@ -140,11 +142,10 @@ pub fn copy(options: &CopyFile) -> anyhow::Result<()> {
 }
 
 fn is_same(content: &mut File, path: &Path) -> std::io::Result<bool> {
-    use sha2::{Digest as _, Sha256};
     let digest = |file: &mut File| {
-        let mut digest = Sha256::new();
+        let mut digest = IoWrapper(Sha256::new());
         file.rewind()?;
-        std::io::copy(file, &mut digest).map(|_| digest.finalize())
+        std::io::copy(file, &mut digest).map(|_| digest.0.finalize())
     };
     Ok(digest(content)? == digest(&mut File::open(path)?)?)
 }

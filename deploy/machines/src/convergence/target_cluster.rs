@@ -254,10 +254,7 @@ mod tests {
             again("metadata: {name: shop}\nmachines: [{name: later}]").unwrap(),
             shop
         );
-        assert!(matches!(
-            again("metadata: {name: test}"),
-            Err(Mismatch::Name { .. })
-        ));
+        std::assert_matches!(again("metadata: {name: test}"), Err(Mismatch::Name { .. }));
         assert_eq!(
             again(&format!("metadata: {{name: shop, uid: {OTHER}}}")),
             Err(Mismatch::Uid(ClusterId(2)))
@@ -272,10 +269,7 @@ mod tests {
     fn a_copy_refuses_the_name_of_its_original() {
         let inherited = Naming::new(ClusterId(2), "shop");
         let copy = |text: &str| accept(Real, text, Some(&inherited));
-        assert!(matches!(
-            copy("metadata: {name: shop}"),
-            Err(Mismatch::Original(_))
-        ));
+        std::assert_matches!(copy("metadata: {name: shop}"), Err(Mismatch::Original(_)));
         assert_eq!(copy(&format!("metadata: {{uid: {OWN}}}")), Ok(None));
         assert!(copy("metadata: {name: rehearsal}").is_ok());
     }

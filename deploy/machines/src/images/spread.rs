@@ -10,6 +10,7 @@ use super::{keep, kept, repair};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use anyhow::{Context as _, bail};
+use digest_io::IoWrapper;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::Api;
@@ -260,11 +261,11 @@ fn archives_in(directory: &Path) -> BTreeMap<String, PathBuf> {
 }
 
 fn is_named_by_content(file: &Path) -> std::io::Result<bool> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     std::io::copy(&mut std::fs::File::open(file)?, &mut digest)?;
     Ok(file
         .file_stem()
-        .is_some_and(|stem| stem == hex::encode(digest.finalize()).as_str()))
+        .is_some_and(|stem| stem == hex::encode(digest.0.finalize()).as_str()))
 }
 
 #[cfg(test)]

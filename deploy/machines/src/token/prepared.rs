@@ -5,7 +5,7 @@
 //! joining machine still verifies the CA before it sends a secret, and needs no anonymous request for that.
 
 use super::{ALPHABET, AUTHORITY, Token};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 use support::Random;
 

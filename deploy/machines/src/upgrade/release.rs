@@ -1,6 +1,7 @@
 //! Installs a new binary, and keeps the previous one next to it for a rollback.
 
 use anyhow::{Context as _, ensure};
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 use std::fs::{File, Permissions};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -153,9 +154,9 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 pub(crate) fn digest(path: &Path) -> std::io::Result<String> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     std::io::copy(&mut File::open(path)?, &mut digest)?;
-    Ok(hex::encode(digest.finalize()))
+    Ok(hex::encode(digest.0.finalize()))
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ fn either_meta_page_is_enough() {
     }
     let mut bytes = write(&buckets);
     bytes[..2 * 4096].fill(0);
-    assert!(matches!(read(bytes), Err(FormatError::NoMeta)));
+    std::assert_matches!(read(bytes), Err(FormatError::NoMeta));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_page_that_refers_to_itself_is_refused() {
         }
     }
     assert!(branches > 0);
-    assert!(matches!(read(bytes), Err(FormatError::Page { .. })));
+    std::assert_matches!(read(bytes), Err(FormatError::Page { .. }));
 }
 
 /// Random bytes from one seed. A strategy for each byte would take most of the tests' time.

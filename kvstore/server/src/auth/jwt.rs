@@ -4,7 +4,7 @@
 
 use super::jwt_key::{JwtKey, KeyError};
 use super::token_options::{AuthError, JwtOptions};
-use jsonwebtoken::{Header, Validation};
+use jwt::Header;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,11 +79,7 @@ impl Jwt {
                 .as_second()
                 .saturating_add_unsigned(self.ttl.as_secs()),
         };
-        Ok(jsonwebtoken::encode(
-            &Header::new(self.key.algorithm),
-            &claims,
-            signing,
-        )?)
+        Ok(jwt::sign(&Header::new(self.key.algorithm), &claims, signing)?)
     }
 
     /// The user of a token, if the token is valid now.
@@ -100,16 +96,9 @@ impl Jwt {
         })
     }
 
-    /// The claims of a token with a valid signature. The caller checks the expiry, because the JWT library
-    /// can only use the system clock and not a simulated one.
+    /// The claims of a token with a valid signature. The caller checks the expiry.
     fn claims(&self, token: &str) -> Option<Claims> {
-        let mut validation = Validation::new(self.key.algorithm);
-        validation.required_spec_claims.clear();
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        jsonwebtoken::decode(token, &self.key.checking, &validation)
-            .ok()
-            .map(|decoded| decoded.claims)
+        jwt::verify(token, &self.key.checking, self.key.algorithm).ok()
     }
 }
 

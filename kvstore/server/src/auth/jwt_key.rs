@@ -3,7 +3,7 @@
 //! `openssl ecparam -genkey` (SEC 1).
 
 use super::token_options::{AuthError, JwtOptions};
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
+use jwt::{Algorithm, DecodingKey, EncodingKey};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
@@ -24,7 +24,7 @@ pub enum KeyError {
     #[error(transparent)]
     Rejected(#[from] ring::error::KeyRejected),
     #[error(transparent)]
-    Jwt(#[from] jsonwebtoken::errors::Error),
+    Jwt(#[from] jwt::Error),
 }
 
 /// The key that verifies tokens, and the one that signs them if it is configured.
@@ -58,13 +58,12 @@ impl JwtKey {
             why: why.to_string(),
         };
         if matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
-            let secret = private
-                .filter(|secret| !secret.is_empty())
-                .ok_or(AuthError::MissingKey)?;
+            let secret = private.ok_or(AuthError::MissingKey)?;
+            // Only an empty secret is refused.
             return Ok(Self {
                 algorithm,
-                signing: Some(EncodingKey::from_secret(&secret)),
-                checking: DecodingKey::from_secret(&secret),
+                signing: Some(EncodingKey::from_secret(&secret).map_err(|_| AuthError::MissingKey)?),
+                checking: DecodingKey::from_secret(&secret).map_err(|_| AuthError::MissingKey)?,
             });
         }
         let pair = private

@@ -8,7 +8,6 @@ use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use prost_reflect::DynamicMessage;
 use serde_json::json;
-use std::convert::Infallible;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
 use tonic::{Code, Status, Streaming};
@@ -100,7 +99,7 @@ enum Line {
     End,
 }
 
-fn frame(text: Bytes) -> Result<Frame<Bytes>, Infallible> {
+fn frame(text: Bytes) -> Result<Frame<Bytes>, !> {
     Ok(Frame::data(text))
 }
 

@@ -12,7 +12,6 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use std::convert::Infallible;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
@@ -82,7 +81,7 @@ async fn exchange(
     call: Call,
 ) -> Result<(), tokio_tungstenite::tungstenite::Error> {
     let (mut outgoing, mut messages) = socket.split();
-    let (requests, pieces) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(QUEUE);
+    let (requests, pieces) = mpsc::channel::<Result<Frame<Bytes>, !>>(QUEUE);
     let receive = async move {
         while let Some(Ok(message)) = messages.next().await {
             let piece = match message {

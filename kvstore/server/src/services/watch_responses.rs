@@ -80,7 +80,7 @@ mod tests {
     async fn many_small_responses_are_queued_at_once_and_in_order() {
         let (sender, receiver) = channel();
         let sent = sender.send(numbered(100, 1000)).now_or_never();
-        assert!(matches!(sent, Some(Ok(()))));
+        std::assert_matches!(sent, Some(Ok(())));
         drop(sender);
         let numbers: Vec<u8> = receiver.map(|response| response.unwrap().0[0][0]).collect().await;
         assert_eq!(numbers, (0..100).collect::<Vec<u8>>());

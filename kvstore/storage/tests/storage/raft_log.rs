@@ -258,7 +258,7 @@ fn a_log_that_does_not_continue_the_state_is_refused() {
     log.purge(LogId { term: 1, index: 5 }).unwrap();
     log.sync().unwrap();
     let refused = RaftLog::open(&engine).err();
-    assert!(matches!(refused, Some(StorageError::Gap { state: 0, log: 5 })));
+    std::assert_matches!(refused, Some(StorageError::Gap { state: 0, log: 5 }));
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn a_crash_of_the_simulated_disk_keeps_a_prefix_of_the_writes() {
     assert_eq!(keys(&after, Space::Live), [b"1", b"2"]);
     // The engine from before the crash is dead.
     assert!(engine.write(&Batch::default()).is_err());
-    assert!(matches!(engine.sync(), Err(StorageError::Poisoned(_))));
+    std::assert_matches!(engine.sync(), Err(StorageError::Poisoned(_)));
 }
 
 #[test]
@@ -49,12 +49,9 @@ fn a_failed_sync_poisons() {
     let disk = MemoryDisk::new();
     let engine = MemoryDisk::open(&disk, Duration::ZERO);
     disk.fail();
-    assert!(matches!(engine.sync(), Err(StorageError::Io { .. })));
-    assert!(matches!(engine.sync(), Err(StorageError::Poisoned(_))));
-    assert!(matches!(
-        engine.write(&Batch::default()),
-        Err(StorageError::Poisoned(_))
-    ));
+    std::assert_matches!(engine.sync(), Err(StorageError::Io { .. }));
+    std::assert_matches!(engine.sync(), Err(StorageError::Poisoned(_)));
+    std::assert_matches!(engine.write(&Batch::default()), Err(StorageError::Poisoned(_)));
 }
 
 #[test]
@@ -69,7 +66,7 @@ fn a_full_simulated_disk_refuses_and_works_again_after_room_was_made() {
     batch.put(Space::Live, &b"key"[..], &b"value"[..]);
     let full = engine.write(&batch).expect_err("no room");
     assert!(full.to_string().contains("No space left on device"), "{full}");
-    assert!(matches!(engine.sync(), Err(StorageError::Poisoned(_))));
+    std::assert_matches!(engine.sync(), Err(StorageError::Poisoned(_)));
     disk.heal();
     let engine = MemoryDisk::open(&disk, Duration::ZERO);
     assert_eq!(keys(&engine, Space::Live), [b"kept"]);

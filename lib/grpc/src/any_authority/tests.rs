@@ -8,7 +8,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use loona_hpack::Encoder;
 use loona_hpack::encoder::encode_integer;
-use std::convert::Infallible;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
 
@@ -158,7 +157,7 @@ async fn h2_serves_requests_that_refer_to_a_replaced_authority() {
     let (uris, mut received) = mpsc::channel(2);
     let service = service_fn(move |request: http::Request<_>| {
         uris.try_send(request.uri().to_string()).expect("there is room");
-        async { Ok::<_, Infallible>(http::Response::new(String::new())) }
+        async { Ok::<_, !>(http::Response::new(String::new())) }
     });
     let server = TokioIo::new(AnyAuthority::new(server));
     tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(server, service));

@@ -9,10 +9,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::BoxedIo;
@@ -35,7 +33,7 @@ fn acceptor(alpn: &[&str]) -> TlsAcceptor {
     let identity = self_signed(&request, "2026-01-01T00:00:00Z".parse().unwrap()).unwrap();
     let certificate = CertificateDer::from_pem_slice(identity.cert_pem.as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).unwrap();
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(trireme_tls::crypto_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
@@ -46,7 +44,7 @@ fn acceptor(alpn: &[&str]) -> TlsAcceptor {
 }
 
 /// Describes the request, unless its path asks for something else.
-async fn respond(request: Request<Incoming>) -> http::Result<http::Response<BoxBody<Bytes, Infallible>>> {
+async fn respond(request: Request<Incoming>) -> http::Result<http::Response<BoxBody<Bytes, !>>> {
     let response = http::Response::builder();
     let text = |text: String| Full::new(Bytes::from(text)).boxed();
     match request.uri().path() {

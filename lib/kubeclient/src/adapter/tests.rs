@@ -238,10 +238,7 @@ fn events_are_adapted_however_the_stream_is_cut() {
         )
         .unwrap();
         let (first, second) = text.split_once('\n').unwrap();
-        assert!(matches!(
-            serde_json::from_str(first),
-            Ok(WatchEvent::<Pod>::Added(_))
-        ));
+        std::assert_matches!(serde_json::from_str(first), Ok(WatchEvent::<Pod>::Added(_)));
         assert_eq!(second, format!("{expired}\n"));
     }
 }

@@ -103,7 +103,6 @@ mod tests {
     use kube::client::Body;
     use parking_lot::Mutex;
     use serde_json::Value;
-    use std::convert::Infallible;
     use std::ops::Range;
     use std::sync::Arc;
     use std::time::Duration;
@@ -123,7 +122,7 @@ mod tests {
                 let message = event["message"].as_str().unwrap().to_owned();
                 let count = event["count"].as_i64().unwrap();
                 written.lock().push((head.method, count, message));
-                Ok::<_, Infallible>(Response::new(Body::empty()))
+                Ok::<_, !>(Response::new(Body::empty()))
             }
         });
         let client = kube::Client::new(service, "default");

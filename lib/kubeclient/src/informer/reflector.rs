@@ -21,7 +21,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -202,7 +201,7 @@ impl Reflector {
     }
 
     /// Watches again after each end. An expired revision is left to the next ordinary watch.
-    async fn keep_watching(&self, position: &mut Position) -> Infallible {
+    async fn keep_watching(&self, position: &mut Position) -> ! {
         loop {
             if let Some(after) = position.revision.clone()
                 && let Err(error) = self.watch(position, &after).await

@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Random};
@@ -81,7 +80,7 @@ fn serve() -> (kube::Api<ConfigMap>, Env, Arc<Mutex<Script>>) {
         // A string is sent as it is.
         let frames = stream::iter(lines)
             .map(|line: Value| line.as_str().map_or_else(|| line.to_string(), str::to_owned))
-            .map(|line| Ok::<_, Infallible>(Frame::data(Bytes::from(format!("{line}\n")))));
+            .map(|line| Ok::<_, !>(Frame::data(Bytes::from(format!("{line}\n")))));
         let frames = frames.chain(stream::pending().take(usize::from(stays_open)));
         std::future::ready(response.body(StreamBody::new(frames).boxed_unsync()))
     });

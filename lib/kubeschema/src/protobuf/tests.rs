@@ -205,10 +205,10 @@ fn hostile_bytes_give_errors_and_never_panic() {
     }
     assert_eq!(decode(b"{}"), Err(ProtobufError::NotProtobuf));
     let unknown = GroupVersionKind::new("example.com", "v1", "Toy");
-    assert!(matches!(
+    std::assert_matches!(
         decode(&seal(&unknown, b"")),
         Err(ProtobufError::UnknownKind { .. })
-    ));
+    );
 }
 
 #[test]

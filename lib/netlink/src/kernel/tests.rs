@@ -8,7 +8,7 @@ use crate::{
     Protocol, Route, RouteKind, Rule, Scope, Socket, Verb, events,
 };
 use ipnet::IpNet;
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
+use linux_raw_sys::netlink::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -403,11 +403,11 @@ fn as_root_a_batch_writes_elements_as_nft_does_or_not_at_all() {
     }
 }
 
-fn notified(protocol: isize, groups: &[u32], script: &str) -> Vec<Event> {
+fn notified(protocol: u32, groups: &[u32], script: &str) -> Vec<Event> {
     let datagrams = isolated(|_| {
-        let mut socket = netlink_sys::Socket::new(protocol).unwrap();
+        let socket = netlink_sys::Socket::new(protocol.cast_signed()).unwrap();
         socket.bind_auto().unwrap();
-        socket.set_non_blocking(true).unwrap();
+        socket.set_nonblocking(true).unwrap();
         for group in groups {
             socket.add_membership(*group).unwrap();
         }

@@ -189,7 +189,7 @@ mod tests {
     fn addresses_and_protocols_that_cannot_work_are_rejected() {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317");
         let found = export_from(&[endpoint]).expect("valid").expect("a collector");
-        assert!(matches!(found.address(), Err(TraceError::Address(_))));
+        std::assert_matches!(found.address(), Err(TraceError::Address(_)));
         let rejected =
             export_from(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
         assert!(rejected.to_string().contains("http/protobuf"), "{rejected}");

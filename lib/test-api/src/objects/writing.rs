@@ -303,7 +303,7 @@ impl Api {
             by: by.to_owned(),
             sent_bytes: 0,
         });
-        let new = Some(object.as_ref()).filter(|_| !gone);
+        let new = (!gone).then_some(object.as_ref());
         check_invariants(state, by, revision, &key, old.as_deref(), new);
         self.0.revisions.send_replace(revision);
         object.as_ref().clone()

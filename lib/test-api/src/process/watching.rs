@@ -12,7 +12,6 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use serde_json::json;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use tokio::sync::watch::Receiver;
 
 pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
@@ -29,7 +28,7 @@ pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
         owes_bookmark,
     };
     let lines = stream::unfold(watcher, Watcher::next);
-    let frames = lines.map(|line| Ok::<_, Infallible>(Frame::data(line)));
+    let frames = lines.map(|line| Ok::<_, !>(Frame::data(line)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     if owes_bookmark {
         response

@@ -239,6 +239,6 @@ mod tests {
             "spec": {"nfs": {}, "mountOptions": ["soft"]}});
         let volume = resolve("volumeMounts", &[false], bound).unwrap();
         assert_eq!(volume.group, Some(7));
-        assert!(matches!(volume.source, PersistentSource::Nfs(share) if share.options == ["hard", "noexec"]));
+        std::assert_matches!(volume.source, PersistentSource::Nfs(share) if share.options == ["hard", "noexec"]);
     }
 }

@@ -114,10 +114,7 @@ mod tests {
         assert_eq!(of("HugePages", &both[..1]), pages(2 << 20));
         assert_eq!(of("HugePages-1024Mi", &both), pages(1 << 30));
         assert_eq!(of("HugePages", &both), Err(VolumeError::SeveralPageSizes));
-        assert!(matches!(
-            of("HugePages-1Gi", &both[..1]),
-            Err(VolumeError::NoHugePages(_))
-        ));
+        std::assert_matches!(of("HugePages-1Gi", &both[..1]), Err(VolumeError::NoHugePages(_)));
         assert_eq!(of("memory", &both), Ok(Medium::Disk));
     }
 }

@@ -25,7 +25,6 @@ use nodeagent_server_host::tasks;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::rule_states::Rules;
 use program::Program;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -141,7 +140,7 @@ async fn redirect(context: &Context, nft: &Nft, addresses: Vec<SocketAddr>) -> i
     Ok(())
 }
 
-async fn report_mistakes(context: &Context, settings: &Store<ConfigMap>) -> Infallible {
+async fn report_mistakes(context: &Context, settings: &Store<ConfigMap>) -> ! {
     let mut changes = settings.subscribe();
     loop {
         let map = changes.recv().await.new.unwrap_or_default();

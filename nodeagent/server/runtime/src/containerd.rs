@@ -28,7 +28,6 @@ use nodeagent_server_host::host::network::{cni_directories, tools};
 use nodeagent_server_host::programs::{self, Version};
 use nodeagent_server_host::small_pages;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -192,7 +191,7 @@ impl Containerd {
     ///
     /// # Errors
     /// When it cannot be started at all.
-    pub async fn supervise(&self, adopted: Option<Process>, ready: impl FnOnce()) -> io::Result<Infallible> {
+    pub async fn supervise(&self, adopted: Option<Process>, ready: impl FnOnce()) -> io::Result<!> {
         let mut registries = self.registries.clone();
         let mut settings = registries.borrow_and_update().clone();
         configuration::write_hosts(&self.hosts_dir, &settings)?;

@@ -6,7 +6,6 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nodeagent_server_host::tasks::EXECUTOR;
-use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +33,7 @@ pub enum OtherSockets {
 /// Serves `kubelet.sock` in `dir` until dropped.
 pub async fn serve<S>(context: &Context, dir: &Path, others: OtherSockets, service: S)
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {
@@ -58,7 +57,7 @@ where
 
 async fn listen<S>(context: &Context, socket: &Path, service: S) -> io::Result<()>
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {

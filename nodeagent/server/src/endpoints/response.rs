@@ -6,12 +6,11 @@ use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use serde::Serialize;
-use std::convert::Infallible;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-pub(crate) type Body = BoxBody<Bytes, Infallible>;
+pub(crate) type Body = BoxBody<Bytes, !>;
 pub(crate) type Response = http::Response<Body>;
 
 fn with(status: StatusCode, content_type: &'static str, body: Body) -> Response {
@@ -45,7 +44,7 @@ pub(super) fn json(value: &impl Serialize) -> Response {
 
 /// Builds a streaming response that ends when the sender is dropped.
 pub(super) fn stream(chunks: mpsc::Receiver<Bytes>) -> Response {
-    let frames = ReceiverStream::new(chunks).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+    let frames = ReceiverStream::new(chunks).map(|chunk| Ok::<_, !>(Frame::data(chunk)));
     with(
         StatusCode::OK,
         "text/plain; charset=utf-8",

@@ -403,7 +403,7 @@ fn has_matching_key(identity: &Identity) -> bool {
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes())) else {
         return false;
     };
-    rustls::sign::CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).is_ok()
+    rustls::sign::CertifiedKey::from_der(chain, key, &trireme_tls::crypto_provider()).is_ok()
 }
 
 /// Whether the certificate names a CA in `ca_pem` as its issuer, but no such CA has signed it.

@@ -277,7 +277,8 @@ fn quantity(value: &mut Value) -> Result<(), TypeError> {
 
 fn base64_error(error: &base64::DecodeError, length: usize) -> String {
     let at = match error {
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => *at,
+        base64::DecodeError::InvalidByte(at, _)
+        | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => *at,
         _ => length / 4 * 4,
     };
     format!("illegal base64 data at input byte {at}")

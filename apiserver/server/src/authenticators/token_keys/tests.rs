@@ -4,7 +4,7 @@ use super::{Claims, PrivateClaims, TokenKeys};
 use crate::config::{ServiceAccountConfig, TokenSettings};
 use crate::private_key::{KeyError, private_key};
 use jsontree::json;
-use jsonwebtoken::decode_header;
+use jwt::decode_header;
 use std::sync::Arc;
 
 const RSA: &str = include_str!("rsa.pem");

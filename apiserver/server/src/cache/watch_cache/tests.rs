@@ -82,13 +82,13 @@ async fn objects_enter_and_leave_a_selection() {
     let resumed = cache.subscribe(Start::After(13), front()).expect("a watch");
     assert_eq!(resumed.initial.len(), 3);
     let lost = cache.subscribe(Start::After(9), front());
-    assert!(matches!(
+    std::assert_matches!(
         lost.map(|_| ()),
         Err(CacheError::TooOld {
             wanted: 9,
             oldest: 10
         })
-    ));
+    );
 }
 
 #[tokio::test]
@@ -179,7 +179,7 @@ async fn wait_for_lagging_member(lag: Duration, within: Duration) -> (Result<(),
 #[tokio::test(start_paused = true)]
 async fn progress_requests_to_a_lagging_member_back_off() {
     let (result, requests) = wait_for_lagging_member(Duration::MAX, Duration::from_secs(3)).await;
-    assert!(matches!(result, Err(CacheError::Behind { .. })));
+    std::assert_matches!(result, Err(CacheError::Behind { .. }));
     // Kubernetes sends one every 100 ms.
     assert!((30..40).contains(&requests), "{requests}");
 }
@@ -199,13 +199,13 @@ async fn a_reader_waits_for_its_revision_and_not_for_ever() {
     cache.progress(12);
     assert!(waiter.await.expect("no panic").is_ok());
     let late = cache.wait_until(99, Duration::from_millis(20)).await;
-    assert!(matches!(
+    std::assert_matches!(
         late,
         Err(CacheError::Behind {
             wanted: 99,
             current: 12
         })
-    ));
+    );
 }
 
 #[tokio::test]

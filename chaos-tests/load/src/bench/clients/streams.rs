@@ -14,7 +14,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use serde_json::json;
-use std::convert::Infallible;
 use std::sync::Arc;
 use test_harness::isolation::ADDRESS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -41,11 +40,14 @@ pub async fn start_node(
     plane: &Plane,
     client: &Client,
     namespace: &str,
-) -> anyhow::Result<impl Future<Output = anyhow::Result<Infallible>> + use<>> {
-    let mut config = ServerConfig::builder().with_no_client_auth().with_single_cert(
-        vec![CertificateDer::from_pem_file(plane.path("pki/apiserver.crt"))?],
-        PrivateKeyDer::from_pem_file(plane.path("pki/apiserver.key"))?,
-    )?;
+) -> anyhow::Result<impl Future<Output = anyhow::Result<!>> + use<>> {
+    let mut config = ServerConfig::builder_with_provider(trireme_tls::crypto_provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(
+            vec![CertificateDer::from_pem_file(plane.path("pki/apiserver.crt"))?],
+            PrivateKeyDer::from_pem_file(plane.path("pki/apiserver.key"))?,
+        )?;
     config.alpn_protocols = vec!["h2".into(), "http/1.1".into()];
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind((ADDRESS, 0)).await?;

@@ -9,7 +9,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use jwt::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Provider {
             kid: Some("1".to_owned()),
             ..Header::new(Algorithm::ES256)
         };
-        jsonwebtoken::encode(&header, &claims, &self.key).expect("a token")
+        jwt::sign(&header, &claims, &self.key).expect("a token")
     }
 
     /// The kubeconfig for the webhook.

@@ -120,5 +120,5 @@ fn an_expired_ca_signs_nothing() {
         HOUR,
         now() + SignedDuration::from_secs(CA_SECONDS),
     );
-    assert!(matches!(outcome, Err(TlsError::CaExpired)));
+    std::assert_matches!(outcome, Err(TlsError::CaExpired));
 }

@@ -67,7 +67,7 @@ fn a_node_that_vanishes_in_its_trial_proves_nothing() {
     let (mut progress, mut nodes) = begun();
     progress.enter(one("a"));
     nodes[0].health = Health::Lost;
-    assert!(matches!(progress.step(&nodes, STEP_TIMEOUT), Step::Undo(_)));
+    std::assert_matches!(progress.step(&nodes, STEP_TIMEOUT), Step::Undo(_));
     assert_eq!(progress.step(&nodes[1..2], Duration::ZERO), Step::Enter(one("b")));
 }
 

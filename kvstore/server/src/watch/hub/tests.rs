@@ -164,5 +164,5 @@ fn more_equal_watchers_than_a_queue_has_places_stay_synced() {
     hub.publish(vec![published(2, "a/x")]);
     assert_eq!(hub.sizes().behind, 0);
     let message = stream.queue.try_recv().unwrap();
-    assert!(matches!(message, Message::Events(delivery) if delivery.watch_ids == watch_ids));
+    std::assert_matches!(message, Message::Events(delivery) if delivery.watch_ids == watch_ids);
 }

@@ -378,7 +378,7 @@ fn fragments_are_cut_where_etcd_cuts_them() {
             }
             // The second one carries the values of both.
             let mut shape = Vec::new();
-            for byte in [b'x', b'y'] {
+            for byte in *b"xy" {
                 let put = |number| {
                     let put = PutRequest {
                         key: format!("f/{number:02}").into(),

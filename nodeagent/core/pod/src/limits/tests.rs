@@ -72,6 +72,6 @@ fn a_probe_whose_command_expands_beyond_the_limit_is_not_run() {
     let model = model(json!({"env": [{"name": "A", "value": "x".repeat(1024)}]}));
     let target =
         |words| HandlerTarget::Exec(vec!["$(A)".to_owned(); words]).with_variables(&model.containers[0]);
-    assert!(matches!(target(128), HandlerTarget::Exec(_)));
-    assert!(matches!(target(129), HandlerTarget::TooLarge(_)));
+    std::assert_matches!(target(128), HandlerTarget::Exec(_));
+    std::assert_matches!(target(129), HandlerTarget::TooLarge(_));
 }

@@ -77,7 +77,7 @@ fn init_containers_run_one_after_the_other_and_sidecars_stay() {
     story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
     let actions = story.step().actions;
     assert_eq!(actions.len(), 1);
-    assert!(matches!(&actions[0], Action::StopContainer { name, .. } if name == "c"));
+    std::assert_matches!(&actions[0], Action::StopContainer { name, .. } if name == "c");
     story.pass(10);
     story.exit("c-0", 0);
     assert_eq!(

@@ -14,8 +14,8 @@ fn hooks_of_sidecars_run_beside_those_of_the_others() {
     story.pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
     story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
     let actions = story.step().actions;
-    assert!(matches!(&actions[0], Action::PreStop { name, .. } if name == "side"));
-    assert!(matches!(&actions[1], Action::StopContainer { name, .. } if name == "c"));
+    std::assert_matches!(&actions[0], Action::PreStop { name, .. } if name == "side");
+    std::assert_matches!(&actions[1], Action::StopContainer { name, .. } if name == "c");
     assert_eq!(actions.len(), 2);
     story.exit("c-0", 0);
     assert!(story.step().actions.is_empty(), "its hook still runs");
@@ -50,10 +50,10 @@ fn a_second_deletion_with_a_shorter_grace_hurries_the_stop() {
     story.pass(2);
     assert!(story.step().actions.is_empty());
     story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(1);
-    assert!(matches!(
+    std::assert_matches!(
         story.step().actions[..],
         [Action::StopContainer { grace_seconds: 1, .. }]
-    ));
+    );
 }
 
 #[test]
@@ -175,13 +175,13 @@ fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
         story.settle();
         story.state.shut_down(&story.model(), SUSPENSION, 35);
         assert!(story.state.note_interruptions(&story.model(), &story.observed));
-        assert!(matches!(
+        std::assert_matches!(
             story.step().actions[..],
             [Action::StopContainer {
                 grace_seconds: 30,
                 ..
             }]
-        ));
+        );
         story.exit("c-0", code);
         assert_eq!(story.settle(), ["stop sandbox s0"]);
         assert_eq!(

@@ -30,7 +30,9 @@ pub(super) fn add_records(reply: &mut Message, zone: &DnsZone, question: &Query,
             let targets = names.iter().filter_map(|name| full_name(name));
             targets.map(|target| RData::PTR(PTR(target))).collect()
         }
-        (Lookup::Version, RecordType::TXT) => vec![RData::TXT(TXT::new(vec![SPECIFICATION.to_owned()]))],
+        (Lookup::Version, RecordType::TXT) => {
+            Vec::from_iter(TXT::try_new([SPECIFICATION.as_bytes()].into_iter()).map(RData::TXT))
+        }
         (Lookup::Apex, RecordType::SOA) => Vec::from_iter(authority(zone).map(|record| record.data)),
         (Lookup::Apex, RecordType::NS) => Vec::from_iter(name_server(zone, &mut reply.additionals)),
         _ => Vec::new(),

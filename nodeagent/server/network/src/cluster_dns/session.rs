@@ -7,7 +7,6 @@ use crate::network_rules;
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::rule_states::Rules;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use tokio::net::UnixStream;
@@ -41,7 +40,7 @@ async fn send_updates(
     mut server: OwnedWriteHalf,
     start: &Start,
     sources: &Sources,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     send(&mut server, &[start]).await?;
     let mut feed = sources.feed();
     let mut machine = context.dns.subscribe();
@@ -75,7 +74,7 @@ async fn receive_reports(
     context: &Context,
     mut server: Receiver,
     starting: &CancellationToken,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let mut report = server.next_within(START_HEARTBEATS).await?;
     starting.cancel();
     network_rules::report(context, Rules::Dns, &io::Result::Ok(()));

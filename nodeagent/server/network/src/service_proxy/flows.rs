@@ -7,7 +7,6 @@ use crate::nftables::RulesetSink;
 use ipnet::IpNet;
 use nodeagent_core::{Family, UdpEndpoints};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Notify};
@@ -74,7 +73,7 @@ impl FlowCleaner {
     }
 
     /// The future holds the endpoints of all Services, so it must live as long as the ruleset.
-    pub async fn run(&self, sink: &dyn RulesetSink) -> Infallible {
+    pub async fn run(&self, sink: &dyn RulesetSink) -> ! {
         tokio::select! {
             biased;
             never = self.end_attempts(sink) => never,
@@ -83,7 +82,7 @@ impl FlowCleaner {
     }
 
     /// Endpoints of a large cluster change all the time, so this rests between its searches.
-    async fn end_attempts(&self, sink: &dyn RulesetSink) -> Infallible {
+    async fn end_attempts(&self, sink: &dyn RulesetSink) -> ! {
         loop {
             self.search_due.notified().await;
             // This also notices a loss during the search.
@@ -102,7 +101,7 @@ impl FlowCleaner {
     }
 
     /// Runs one round after each change. Changes during a round share the next one.
-    async fn end_udp_flows(&self, sink: &dyn RulesetSink) -> Infallible {
+    async fn end_udp_flows(&self, sink: &dyn RulesetSink) -> ! {
         let mut endpoints = UdpEndpoints::default();
         loop {
             self.changed.notified().await;

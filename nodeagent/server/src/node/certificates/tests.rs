@@ -96,7 +96,7 @@ fn signing_client(certificate: &str) -> kube::Client {
         "status": {"certificate": k8s_openapi::ByteString(certificate.into())}});
     let respond = move |_| {
         let body = kube::client::Body::from(signed.to_string().into_bytes());
-        std::future::ready(Ok::<_, std::convert::Infallible>(http::Response::new(body)))
+        std::future::ready(Ok::<_, !>(http::Response::new(body)))
     };
     kube::Client::new(tower::service_fn(respond), "default")
 }

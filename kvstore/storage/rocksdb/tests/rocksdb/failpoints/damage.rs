@@ -141,10 +141,7 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
     assert!(failures > 0);
     let failure = engine.failure().expect("a failure").to_string();
     assert!(failure.contains("restore a backup"), "{failure}");
-    assert!(matches!(
-        engine.write(&Batch::default()),
-        Err(StorageError::Poisoned(_))
-    ));
+    std::assert_matches!(engine.write(&Batch::default()), Err(StorageError::Poisoned(_)));
     let view = engine.view();
     let mut cursor = view.cursor(Space::Live);
     let mut outcome = cursor.seek(&[]);

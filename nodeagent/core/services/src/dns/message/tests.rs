@@ -338,10 +338,10 @@ fn a_response_that_is_too_large_has_the_records_that_fit() {
 fn garbage_and_answers_get_no_conversation() {
     let zone = zone();
     assert_eq!(respond(&zone, &[1], true), DnsOutcome::Ignore);
-    assert!(matches!(
+    std::assert_matches!(
         respond(&zone, &[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 99], true),
         DnsOutcome::Reply(_)
-    ));
+    );
     let mut reply = Message::from_vec(&query("a.", RecordType::A))
         .expect("decodable")
         .into_response();

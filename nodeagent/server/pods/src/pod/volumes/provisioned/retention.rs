@@ -53,7 +53,7 @@ pub async fn maintain(context: Arc<Context>, pods: Arc<PodManager>) {
         turn: 0,
     };
     let mut saved = collector.ages.clone();
-    for round in 1_u64.. {
+    for round in 1..u64::MAX {
         if let Err(error) = collector.round().await {
             tracing::warn!(%error, "failed to read the volumes directory");
         }
