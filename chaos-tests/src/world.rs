@@ -247,7 +247,7 @@ pub(crate) fn populate(
     has_budgets: bool,
 ) -> BTreeMap<&'static str, Hardware> {
     // All replicas use the same key. Its signatures never cross the network.
-    let key: Arc<str> = rcgen::KeyPair::generate()
+    let key: Arc<str> = trireme_tls::generate_key()
         .expect("a P-256 key can be made")
         .serialize_pem()
         .into();

@@ -134,7 +134,7 @@ fn user_headers(user: &UserInfo) -> HeaderMap {
     let mut add = |name: &str, value: &str| {
         if let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(name.as_bytes()),
-            HeaderValue::from_str(value),
+            HeaderValue::from_bytes(value.as_bytes()),
         ) {
             headers.append(name, value);
         }
@@ -311,4 +311,21 @@ async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> 
         state.change_registry(|_| {});
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UserInfo, user_headers};
+
+    #[test]
+    fn an_identity_that_is_not_ascii_is_passed_on() {
+        let user = UserInfo {
+            username: "zoë".to_owned(),
+            groups: vec!["開発".to_owned()],
+            ..UserInfo::default()
+        };
+        let headers = user_headers(&user);
+        assert_eq!(headers["x-remote-user"].as_bytes(), "zoë".as_bytes());
+        assert_eq!(headers["x-remote-group"].as_bytes(), "開発".as_bytes());
+    }
 }

@@ -17,7 +17,7 @@ use crate::garbage_collector::Monitor;
 use anyhow::{Context as _, anyhow};
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView, ResourceType};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Labeled, SyncError, Watches};
 use futures::future::BoxFuture;
 use history::History;
@@ -78,8 +78,8 @@ impl AutoscalingController {
             .await
             .map_err(RequestError)?
             .with_context(|| format!("no matches for kind \"{}\" in group \"{group}\"", reference.kind))?;
-        let name = path_segment(&reference.name)?;
-        let request = resource.requests(namespace).get_subresource("scale", &name)?;
+        let name = valid_name(&reference.name)?;
+        let request = resource.requests(namespace).get_subresource("scale", name)?;
         let scale = context.client.request(request).await.map_err(RequestError)?;
         Ok(Target { resource, scale })
     }

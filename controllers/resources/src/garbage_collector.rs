@@ -15,7 +15,7 @@ mod tests;
 use crate::discovery::group_of_version;
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::runner::{Context, Controller, Informers, SyncError, Watches};
 use futures::future::BoxFuture;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
@@ -114,7 +114,7 @@ impl GarbageCollector {
         let requests = found
             .resource
             .requests(if found.namespaced { namespace } else { "" });
-        let request = requests.get_metadata(&path_segment(&reference.name)?, &GetParams::default())?;
+        let request = requests.get_metadata(valid_name(&reference.name)?, &GetParams::default())?;
         match context.client.request::<PartialObjectMeta>(request).await {
             Ok(owner) if owner.metadata.uid() == reference.uid => Ok(graph::state_of(&owner.metadata)),
             Ok(_) => Ok(OwnerState::Absent),

@@ -1,4 +1,4 @@
-//! Escapes user-supplied object names for use in URL paths.
+//! Checks and escapes user-supplied object names for use in URL paths.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -12,21 +12,42 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 #[error("invalid resource name: may not be '.' or '..', or contain '/' or '%'")]
 pub struct InvalidName;
 
-/// Percent-encodes an object name. An unescaped name could address another object, or turn the request into a
-/// watch that blocks its worker. Source: `IsValidPathSegmentName` (1.36).
+/// Returns a name that an object can have. Pass this to `kube`, which escapes names itself.
+/// Source: `IsValidPathSegmentName` (1.36).
 ///
 /// # Errors
 /// Fails if the name is `.` or `..`, or contains `/` or `%`.
-pub fn path_segment(name: &str) -> Result<String, InvalidName> {
+pub fn valid_name(name: &str) -> Result<&str, InvalidName> {
     if matches!(name, "." | "..") || name.contains(['/', '%']) {
         return Err(InvalidName);
     }
-    Ok(utf8_percent_encode(name, ESCAPED).to_string())
+    Ok(name)
+}
+
+/// Percent-encodes a namespace, or a name for a path that `kube` doesn't build. Unescaped, it could address
+/// another object, or turn the request into a watch that blocks its worker.
+///
+/// # Errors
+/// As [`valid_name`].
+pub fn path_segment(name: &str) -> Result<String, InvalidName> {
+    Ok(utf8_percent_encode(valid_name(name)?, ESCAPED).to_string())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{InvalidName, path_segment};
+    use super::{InvalidName, path_segment, valid_name};
+
+    #[test]
+    fn kube_escapes_a_valid_name_once() {
+        for (name, path) in [
+            ("alice@corp", "alice@corp"),
+            ("é ?watch=1#", "%C3%A9%20%3Fwatch=1%23"),
+        ] {
+            let request =
+                kube::core::Request::new("/roles").get(valid_name(name).unwrap(), &Default::default());
+            assert_eq!(request.unwrap().uri(), format!("/roles/{path}").as_str());
+        }
+    }
 
     #[test]
     fn a_name_can_not_change_the_request() {

@@ -7,7 +7,7 @@ mod tests;
 
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::runner::{
     Cache, Children, Context, Controller, Informers, Stems, SyncError, Watches, distinct,
 };
@@ -69,11 +69,11 @@ impl Controller for CronJobController {
                     .name
                     .as_deref()
                     .filter(|name| !known && !name.is_empty());
-                if let Some(name) = name.and_then(|name| path_segment(name).ok()) {
+                if let Some(name) = name.and_then(|name| valid_name(name).ok()) {
                     // The cache may be stale, so ask the API server before concluding that an
                     // active Job no longer exists.
                     let api = Api::<Job>::namespaced(context.client.clone(), &key.namespace);
-                    let live = api.get_opt(&name).await?;
+                    let live = api.get_opt(name).await?;
                     jobs.extend(live.filter(|job| job.metadata.uid == reference.uid).map(Arc::new));
                 }
             }

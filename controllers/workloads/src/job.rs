@@ -19,7 +19,7 @@ pub use ttl::TtlAfterFinishedController;
 use crate::adoption;
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::runner::{
     Cache, Children, Context, Controller, Informers, SyncError, Urgency, Watches,
 };
@@ -90,10 +90,10 @@ impl JobController {
         let cached = self.jobs.get(job);
         pods.retain(|pod| abandoned::is_abandoned(pod, cached.as_ref().map(|job| job.metadata.uid())));
         // The pod of a Job that another controller manages may reach the caches before its Job.
-        let live = match path_segment(&job.name) {
+        let live = match valid_name(&job.name) {
             Ok(name) if !name.is_empty() && !pods.is_empty() => {
                 let api = Api::<Job>::namespaced(context.client.clone(), &job.namespace);
-                api.get_opt(&name).await?
+                api.get_opt(name).await?
             }
             _ => None,
         };

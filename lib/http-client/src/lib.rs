@@ -337,5 +337,5 @@ async fn send(stream: BoxedIo, request: Request<Full<Bytes>>) -> Result<Response
 }
 
 fn value(name: &HeaderName, text: &str) -> Result<HeaderValue, HttpError> {
-    HeaderValue::from_str(text).map_err(|_| HttpError::Header(name.to_string()))
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| HttpError::Header(name.to_string()))
 }

@@ -111,6 +111,17 @@ async fn a_given_host_header_lasts_until_an_absolute_redirect() {
 }
 
 #[tokio::test]
+async fn a_header_that_is_not_ascii_is_sent_as_utf_8() {
+    let (result, requests) = exchange(url("/"), &[("X-City", "Zürich")], &[OK]).await;
+    assert_eq!(result.unwrap(), "200 ok");
+    assert!(
+        str::from_utf8(&requests[0])
+            .unwrap()
+            .contains("X-City: Zürich\r\n")
+    );
+}
+
+#[tokio::test]
 async fn the_responses_of_simple_servers_are_understood() {
     let long = "x".repeat(MAX_BODY_BYTES);
     for (response, expected) in [

@@ -2,31 +2,28 @@
 //!
 //! `serde_json`'s own tree is unfit for this in two ways:
 //! - Its parser rejects more than 127 levels of nesting, but earlier Trireme releases stored deeper objects.
-//! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit.
+//! - With the feature `raw_value`, it parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit.
 //!   So a value can change after validation, or overflow the stack.
 
 use crate::value::document;
 use crate::value::scan::MAX_DEPTH;
 use crate::{Error, Map, Value};
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
 
 /// No stored object may have this key, because typed clients would misread it.
 pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-/// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its
-/// recursion limit.
-const HANDOVER_DEPTH: usize = 100;
 
 /// Parses a whole text.
 ///
 /// # Errors
 /// For text that isn't JSON or has more than 160 levels. The error never quotes the input.
 pub fn parse(text: &[u8]) -> Result<Value, Error> {
-    Tree {
-        depth: 0,
-        hands_over: true,
-    }
-    .parse(text)
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    // `Tree` has its own limit.
+    parser.disable_recursion_limit();
+    let value = Value::deserialize(&mut parser)?;
+    parser.end()?;
+    Ok(value)
 }
 
 /// Like [`parse`], but parses each object only when it is read. Until then, it is a part of a copy of `text`.
@@ -52,10 +49,7 @@ pub fn parse_after(text: &[u8], previous: &Value) -> Result<Value, Error> {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
-        parser.deserialize_any(Tree {
-            depth: 0,
-            hands_over: false,
-        })
+        parser.deserialize_any(Tree { depth: 0 })
     }
 }
 
@@ -72,25 +66,15 @@ impl<'de> Deserialize<'de> for Map {
 #[derive(Clone, Copy)]
 struct Tree {
     depth: usize,
-    /// Whether the input is JSON text, whose deep parts can go to another parser.
-    hands_over: bool,
 }
 
 impl Tree {
-    fn parse(self, text: &[u8]) -> Result<Value, Error> {
-        let mut parser = serde_json::Deserializer::from_slice(text);
-        let value = parser.deserialize_any(self)?;
-        parser.end()?;
-        Ok(value)
-    }
-
     fn child<E: de::Error>(self) -> Result<Self, E> {
         if self.depth == MAX_DEPTH {
             return Err(E::custom("exceeded max depth"));
         }
         Ok(Self {
             depth: self.depth + 1,
-            ..self
         })
     }
 }
@@ -99,10 +83,6 @@ impl<'de> DeserializeSeed<'de> for Tree {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
-        if self.hands_over && self.depth == HANDOVER_DEPTH {
-            let rest = <&RawValue>::deserialize(parser)?;
-            return self.parse(rest.get().as_bytes()).map_err(de::Error::custom);
-        }
         parser.deserialize_any(self)
     }
 }

@@ -251,8 +251,11 @@ fn documents_are_read_up_to_the_depth_limit() {
 #[test]
 fn no_key_has_a_special_meaning() {
     let value = json!([{RESERVED_KEY: "[1]"}, null, true, -1, u64::MAX, f64::MAX, "\n"]);
+    let deep = (0..130).fold(value.clone(), |inner, _| json!([inner]));
     for read in [parse, parse_lazily] {
-        assert_eq!(read(value.to_string().as_bytes()).unwrap(), value);
+        for value in [&value, &deep] {
+            assert_eq!(&read(value.to_string().as_bytes()).unwrap(), value);
+        }
     }
 }
 

@@ -27,14 +27,16 @@ mod tree;
 pub(crate) use decoder::Decoder;
 pub use parameters::pack_parameters;
 pub(crate) use status_fallback::StatusFallback;
+pub(crate) use tree::members;
 
 use crate::transport::{ResponseBody, Transport};
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_LENGTH;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use kube::client::Body;
-use kube::core::ObjectMeta;
+use kube::core::response::reason;
+use kube::core::{ObjectMeta, Status};
 use route::Route;
 use slot::Slot;
 use tower::BoxError;
@@ -86,6 +88,12 @@ pub(crate) async fn send(
         Some(route) if route.merges_status => fallback.send(transport, &route.resource, parts, body).await?,
         _ => transport.send(parts, body).await?,
     };
+    if route.is_some() && response.status() == StatusCode::NOT_FOUND {
+        let (mut head, body) = response.into_parts();
+        head.headers.remove(CONTENT_LENGTH);
+        let body = Full::new(not_found(body.collect().await?.to_bytes())?).map_err(|never| match never {});
+        return Ok(Response::from_parts(head, body.boxed_unsync()));
+    }
     let Some(route) = route.filter(|_| adapts_response && response.status().is_success()) else {
         return Ok(response);
     };
@@ -105,6 +113,16 @@ pub(crate) async fn send(
     }
     let body = Full::new(body).map_err(|never| match never {});
     Ok(Response::from_parts(head, body.boxed_unsync()))
+}
+
+/// Gives a 404 that isn't a Status a reason other than `NotFound`. `Api::get_opt` would otherwise take a proxy's
+/// error page as proof that the object is gone, and data is deleted on that proof.
+fn not_found(body: Bytes) -> serde_json::Result<Bytes> {
+    if serde_json::from_slice::<Status>(&body).is_ok_and(|status| reason::is_known(&status.reason)) {
+        return Ok(body);
+    }
+    let status = Status::failure(String::from_utf8_lossy(&body).trim(), reason::INTERNAL_ERROR);
+    Ok(serde_json::to_vec(&status.with_code(404))?.into())
 }
 
 /// Adapts each complete line in `data`, a chunk of a watch response.

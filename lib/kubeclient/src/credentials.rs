@@ -215,8 +215,8 @@ fn activate(ca_pem: Option<&str>, credentials: &Credentials) -> Result<ActiveCre
     };
     let authorization = match credentials {
         Credentials::Token(token) => {
-            let mut value =
-                HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
+            let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
+                .map_err(|_| ClientError::Token)?;
             value.set_sensitive(true);
             Some(value)
         }

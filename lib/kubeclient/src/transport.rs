@@ -146,7 +146,7 @@ impl Transport {
         }
         Ok(Self(Arc::new(Inner {
             env: env.clone(),
-            user_agent: HeaderValue::try_from(&config.user_agent)
+            user_agent: HeaderValue::from_bytes(config.user_agent.as_bytes())
                 .unwrap_or(HeaderValue::from_static("trireme")),
             handle: ClientHandle::new(
                 config.ca_pem.as_deref(),

@@ -7,6 +7,7 @@
 //! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON.
 //! It decodes objects into those types only for quotas.
 
+pub mod address;
 pub mod built_in;
 pub mod csi_migration;
 pub mod declared_features;

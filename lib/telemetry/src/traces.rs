@@ -172,7 +172,10 @@ struct HeadersMut<'a>(&'a mut HeaderMap);
 
 impl Injector for HeadersMut<'_> {
     fn set(&mut self, key: &str, value: String) {
-        if let (Ok(key), Ok(value)) = (HeaderName::try_from(key), HeaderValue::try_from(value)) {
+        if let (Ok(key), Ok(value)) = (
+            HeaderName::try_from(key),
+            HeaderValue::from_bytes(value.as_bytes()),
+        ) {
             self.0.insert(key, value);
         }
     }

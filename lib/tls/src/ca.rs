@@ -14,6 +14,14 @@ use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
 
+/// Returns a new ECDSA P-256 key. rcgen's default is P-384, with which ring is several times slower.
+///
+/// # Errors
+/// When the operating system gives no random bytes.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// What a certificate may be used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
@@ -57,7 +65,7 @@ pub struct CertificateAuthority {
 impl CertificateAuthority {
     /// Generates a root CA that is valid for ten years from `now`.
     pub fn generate(common_name: &str, now: Timestamp) -> Result<Self, TlsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let cert_pem = ca_params(common_name, now)?.self_signed(&key)?.pem();
         Self::from_pem(&cert_pem, &key.serialize_pem())
     }
@@ -123,7 +131,7 @@ impl CertificateAuthority {
     /// # Errors
     /// When a name is neither a DNS name nor an address, or signing fails.
     pub fn issue(&self, request: &CertificateRequest, now: Timestamp) -> Result<Identity, TlsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let params = end_params(request, now)?;
         let subject = Subject::new(&request.common_name, &request.organizations);
         let cert_pem = self.certify(params, &subject, &key, now)?;
@@ -186,7 +194,7 @@ impl CertificateAuthority {
 /// # Errors
 /// When a name is neither a DNS name nor an address, or signing fails.
 pub fn self_signed(request: &CertificateRequest, now: Timestamp) -> Result<Identity, TlsError> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let params = end_params(request, now)?;
     Ok(Identity {
         cert_pem: params.self_signed(&key)?.pem(),

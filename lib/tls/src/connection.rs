@@ -3,6 +3,7 @@
 use super::adapted::key_holder;
 use super::check::{ClientCheck, Conditions, DeferredClientCheck, ServerCheck};
 use super::files::TlsFiles;
+use super::key_exchange::ServerConfigs;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
@@ -20,7 +21,7 @@ use std::io;
 use std::sync::Arc;
 use support::BoxFuture;
 use support::BoxedIo;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 /// A TLS client configuration: the trusted CAs and an optional client certificate.
 #[derive(Clone)]
@@ -109,7 +110,7 @@ impl ClientTls {
 /// the newest one.
 #[derive(Clone)]
 pub struct ServerTls {
-    config: Arc<Reloading<ServerConfig>>,
+    config: Arc<Reloading<ServerConfigs>>,
     /// The verifier of the configurations that [`ServerTls::replace`] builds.
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The check that follows the handshake, because `verifier` leaves it out.
@@ -238,10 +239,10 @@ impl ServerTls {
     pub fn handshake(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, ClientCredential)>> {
         Box::pin(async move {
             let config = self.config.newest().await;
-            let stream = TlsAcceptor::from(Arc::clone(&config)).accept(stream).await?;
+            let stream = config.accept(stream).await?;
             // A resumed session has the chain of its first handshake, so that is checked again.
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            let credential = self.credential(chain, config.time_provider.current_time());
+            let credential = self.credential(chain, config.usual.time_provider.current_time());
             Ok((Box::new(stream) as BoxedIo, credential))
         })
     }
@@ -355,18 +356,20 @@ fn server_config(
     identity: &Identity,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     policy: &TlsPolicy,
-) -> Result<ServerConfig, TlsError> {
+) -> Result<ServerConfigs, TlsError> {
     let provider = policy.provider()?;
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&policy.versions())?;
-    let builder = match verifier {
-        None => builder.with_no_client_auth(),
-        Some(verifier) => builder.with_client_cert_verifier(verifier),
-    };
     let resolver = presented(identity, &provider)?;
-    let mut config = builder.with_cert_resolver(resolver);
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(config)
+    ServerConfigs::new(provider, |provider| {
+        let builder =
+            ServerConfig::builder_with_provider(provider).with_protocol_versions(&policy.versions())?;
+        let builder = match verifier.clone() {
+            None => builder.with_no_client_auth(),
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+        };
+        let mut config = builder.with_cert_resolver(resolver.clone());
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(config)
+    })
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod failure;
 mod file_checks;
 mod files;
 mod identity;
+mod key_exchange;
 mod pem_text;
 mod pkcs8;
 mod policy;
@@ -26,7 +27,9 @@ mod subject;
 mod tests;
 mod trusted_cas;
 
-pub use ca::{CertificateAuthority, CertificateRequest, Terms, Usage, is_outdated, self_signed};
+pub use ca::{
+    CertificateAuthority, CertificateRequest, Terms, Usage, generate_key, is_outdated, self_signed,
+};
 pub use connection::{ClientTls, ServerTls};
 pub use failure::{handshake_failure, is_from_another_ca};
 pub use file_checks::FileChecks;

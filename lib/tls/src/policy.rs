@@ -77,7 +77,10 @@ impl TlsPolicy {
     reason = "ring has no post-quantum key exchange, but it is the one crypto stack; see the root manifest"
 )]
 pub fn crypto_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    CryptoProvider {
+        kx_groups: super::key_exchange::GROUPS.to_vec(),
+        ..rustls::crypto::ring::default_provider()
+    }
 }
 
 /// Whether there is a cipher suite with this IANA name that can be selected.

@@ -45,7 +45,7 @@ impl Drop for TempDir {
     }
 }
 
-fn new_ca() -> CertificateAuthority {
+pub(super) fn new_ca() -> CertificateAuthority {
     CertificateAuthority::generate("test", Timestamp::now()).expect("a root")
 }
 
@@ -59,7 +59,7 @@ fn request(common_name: &str, host: &str) -> CertificateRequest {
     }
 }
 
-fn issue(ca: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
+pub(super) fn issue(ca: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
     ca.issue(&request(common_name, host), Timestamp::now())
         .expect("a valid request")
 }
@@ -241,7 +241,7 @@ async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_an
 
 /// Like `openssl req -x509`: a CA certificate that also names a server.
 fn self_signed_ca(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
-    let key = KeyPair::generate().expect("a key");
+    let key = crate::generate_key().expect("a key");
     let mut params = CertificateParams::new([host.to_owned()]).expect("a name");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     change(&mut params);
@@ -298,4 +298,10 @@ fn a_self_made_certificate_ends_when_it_should() {
     let (_, certificate) = X509Certificate::from_der(pem.contents()).expect("a certificate");
     let end = (now + SignedDuration::from_hours(1)).as_second();
     assert_eq!(certificate.validity().not_after.timestamp(), end);
+}
+
+#[test]
+fn new_keys_are_p_256() {
+    let key = KeyPair::from_pem(&issue(&new_ca(), "server", "a").key_pem).expect("a key");
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
 }

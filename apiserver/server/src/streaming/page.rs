@@ -45,7 +45,7 @@ pub(super) async fn handle(
         ("x-forwarded-uri", format!("{prefix}{below}")),
         ("x-forwarded-host", requested_host),
     ] {
-        if let Ok(value) = HeaderValue::from_str(&value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             add.insert(HeaderName::from_static(name), value);
         }
     }
@@ -67,7 +67,7 @@ pub(super) async fn handle(
 async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Response {
     let headers = response.headers_mut();
     if let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok())
-        && let Ok(location) = HeaderValue::from_str(&view.link(location))
+        && let Ok(location) = HeaderValue::from_bytes(view.link(location).as_bytes())
     {
         headers.insert(LOCATION, location);
     }

@@ -55,7 +55,7 @@ pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
         .uri
         .query()
         .map_or(String::new(), |query| format!("?{query}"));
-    let location = http::HeaderValue::from_str(&format!("{path}/{query}")).ok()?;
+    let location = http::HeaderValue::from_bytes(format!("{path}/{query}").as_bytes()).ok()?;
     Some(crate::http::redirect(
         http::StatusCode::MOVED_PERMANENTLY,
         Some(location),

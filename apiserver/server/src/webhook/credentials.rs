@@ -189,8 +189,8 @@ impl Authorization {
 }
 
 fn secret(text: &str) -> anyhow::Result<HeaderValue> {
-    let mut value =
-        HeaderValue::try_from(text).context("the credentials aren't a valid HTTP header value")?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes())
+        .context("the credentials aren't a valid HTTP header value")?;
     value.set_sensitive(true);
     Ok(value)
 }

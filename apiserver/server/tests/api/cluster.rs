@@ -143,7 +143,7 @@ impl Cluster {
         Self {
             store,
             ca: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
-            signing_key: rcgen::KeyPair::generate().expect("a key").serialize_pem(),
+            signing_key: trireme_tls::generate_key().expect("a key").serialize_pem(),
             directory: TempDir::new().expect("a folder"),
             servers: Vec::new(),
             stores: None,
@@ -334,7 +334,7 @@ impl Client {
             .uri(path)
             .header("host", &self.address);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));

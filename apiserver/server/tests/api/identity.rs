@@ -446,7 +446,7 @@ fn id_token(issuer: &str, key: &rcgen::KeyPair, key_id: &str, audience: &str) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_token_of_the_issuer_identifies_its_user() {
     let mut cluster = Cluster::without_server().await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = trireme_tls::generate_key().expect("a key");
     let (issuer, _) = issuer(&mut cluster, &key).await;
     let token = |key: &rcgen::KeyPair, audience: &str| id_token(&issuer, key, "k", audience);
     let mut ann = cluster.client_to(0, None);
@@ -456,7 +456,7 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
     let user = &who["status"]["userInfo"];
     assert_eq!(user["username"], "oidc:ann");
     assert_eq!(user["groups"], json!(["people", "system:authenticated"]));
-    let stolen = rcgen::KeyPair::generate().expect("a key");
+    let stolen = trireme_tls::generate_key().expect("a key");
     for token in [token(&key, "another"), token(&stolen, "trireme")] {
         ann.token = Some(token);
         assert_eq!(ann.post(reviews, json!({})).await.0, 401);
@@ -466,7 +466,7 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_known_key_is_accepted_while_the_fetch_of_an_unknown_one_hangs() {
     let mut cluster = Cluster::without_server().await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = trireme_tls::generate_key().expect("a key");
     let (issuer, mut fetches) = issuer(&mut cluster, &key).await;
     let is_accepted = async |key_id: &str| {
         let mut ann = cluster.client_to(0, None);

@@ -49,7 +49,7 @@ async fn a_requested_duration_is_counted_once_when_its_certificate_is_stored() {
     let cluster = Cluster::start().await;
     let admin = cluster.client();
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = trireme_tls::generate_key().expect("a key");
     let request = rcgen::CertificateParams::default()
         .serialize_request(&key)
         .expect("a request");

@@ -141,7 +141,7 @@ fn invalid_requests() -> Vec<(CertificateSigningRequest, String)> {
 
 /// A node's request with a second organization, in a string type that Go doesn't read.
 fn with_unreadable_organization() -> Vec<u8> {
-    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+    use rcgen::{CertificateParams, DnType, DnValue};
     let mut params = CertificateParams::default();
     let subject = &mut params.distinguished_name;
     subject.push(DnType::CommonName, "system:node:n1");
@@ -150,7 +150,9 @@ fn with_unreadable_organization() -> Vec<u8> {
         DnType::CustomDnType(vec![2, 5, 4, 10]),
         DnValue::UniversalString("system:masters".try_into().unwrap()),
     );
-    let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+    let request = params
+        .serialize_request(&trireme_tls::generate_key().unwrap())
+        .unwrap();
     request.pem().unwrap().into_bytes()
 }
 

@@ -4,7 +4,7 @@
 use crate::discovery::group_of_version;
 use crate::garbage_collector::Monitor;
 use controllers_runtime::object::{Key, MetaView, Object};
-use controllers_runtime::path_segment::{InvalidName, path_segment};
+use controllers_runtime::path_segment::{InvalidName, valid_name};
 use controllers_runtime::runner::{Cache, Informers};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1 as autoscaling;
@@ -130,8 +130,8 @@ impl Workloads {
             let name = format!("{}.{group}", found.resource.plural);
             return Err(ScaleError::NotScalable(name.trim_end_matches('.').to_owned()));
         }
-        let name = path_segment(&owner.name)?;
-        let request = found.resource.requests(namespace).get_subresource("scale", &name);
+        let name = valid_name(&owner.name)?;
+        let request = found.resource.requests(namespace).get_subresource("scale", name);
         match client
             .request::<autoscaling::Scale>(request.map_err(kube::Error::BuildRequest)?)
             .await

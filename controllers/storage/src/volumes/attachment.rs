@@ -17,7 +17,7 @@ use super::{claims_of, named_volume};
 use caches::Caches;
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use disk::Disk;
@@ -155,7 +155,7 @@ impl Controller for AttachmentController {
             // The cache may not show yet that a node has mounted the disk (`verifyVolumeIsSafeToDetach`).
             for name in nodes_to_detach(&observed) {
                 let api = Api::<Node>::all(context.client.clone());
-                let node = api.get_opt(&path_segment(&name)?).await?;
+                let node = api.get_opt(valid_name(&name)?).await?;
                 observed.nodes.remove(&name);
                 observed.nodes.extend(node.map(|node| (name, Arc::new(node))));
             }

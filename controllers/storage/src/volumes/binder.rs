@@ -7,7 +7,7 @@ use super::{
 use super::{WITHOUT_VOLUME, claim, claim_key, claims_by_volume, keys_of, pods_by_claim, release};
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::path_segment;
+use controllers_runtime::path_segment::{path_segment, valid_name};
 use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use futures::future::BoxFuture;
@@ -66,7 +66,7 @@ impl VolumeBinder {
                     // The cache may be stale, so confirm that the PV is gone before the PVC is
                     // marked as lost.
                     let api = Api::<PersistentVolume>::all(context.client.clone());
-                    let live = api.get_opt(&path_segment(name)?).await?;
+                    let live = api.get_opt(valid_name(name)?).await?;
                     is_uncached = live.is_some();
                     live.map(Arc::new)
                 }
@@ -122,11 +122,7 @@ impl VolumeBinder {
                     context.client.clone(),
                     &path_segment(&namespace)?,
                 );
-                claim = api
-                    .get_opt(&path_segment(&name)?)
-                    .await?
-                    .filter(same)
-                    .map(Arc::new);
+                claim = api.get_opt(valid_name(&name)?).await?.filter(same).map(Arc::new);
                 is_uncached = claim.is_some();
             }
             if claim.is_none()
@@ -134,7 +130,7 @@ impl VolumeBinder {
                 && self.nodes.get(&Key::cluster(node)).is_none()
             {
                 let api = Api::<Node>::all(context.client.clone());
-                has_node = api.get_opt(&path_segment(node)?).await?.is_some();
+                has_node = api.get_opt(valid_name(node)?).await?.is_some();
             }
         }
         let mut plan = release::plan(&release::Observed {

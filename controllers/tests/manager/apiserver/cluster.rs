@@ -79,7 +79,7 @@ impl Cluster {
                 encryption_key: None,
             },
             service_account: ServiceAccountConfig {
-                signing_key_pem: rcgen::KeyPair::generate().unwrap().serialize_pem(),
+                signing_key_pem: trireme_tls::generate_key().unwrap().serialize_pem(),
                 issuer: "https://kubernetes.default.svc.cluster.local".into(),
             },
             service_cidr: "10.96.0.0/12".parse().unwrap(),

@@ -43,7 +43,7 @@ impl Pki {
         let file = self.path("sa.key");
         // Never replace an existing signing key, because that would invalidate all service account tokens.
         if !file.exists() && !file.is_symlink() {
-            let key = rcgen::KeyPair::generate()?;
+            let key = trireme_tls::generate_key()?;
             files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;
         }
         let key = read_key(&file).context("failed to derive the missing sa.pub")?;

@@ -80,7 +80,7 @@ pub fn replace(keys: &mut Keys, other: &Keys) {
 
 /// Gives a copy new signing keys, and takes the credentials of the original's store away.
 pub fn renew(keys: &mut Keys, random: &Random, now: Timestamp) -> anyhow::Result<()> {
-    let accounts = rcgen::KeyPair::generate()?;
+    let accounts = trireme_tls::generate_key()?;
     let mut new = Keys::from([
         ("sa.key".to_owned(), accounts.serialize_pem()),
         ("sa.pub".to_owned(), accounts.public_key_pem()),

@@ -152,7 +152,7 @@ impl Keys {
             old: Key::read(directory, "ca.crt", "ca.key").context("the CA's key is missing")?,
             new: Key::authority("kubernetes", random, now)?,
         };
-        let pair = rcgen::KeyPair::generate()?;
+        let pair = trireme_tls::generate_key()?;
         let vouched = api
             .old
             .as_authority()?

@@ -43,7 +43,7 @@ pub fn failure(status: &Status) -> Response<Body> {
     let text = json::error(status).to_string();
     let mut response = respond(http_status(status.code()), Body::new(Full::from(text)));
     if status.code() == Code::Unauthenticated
-        && let Ok(message) = HeaderValue::from_str(status.message())
+        && let Ok(message) = HeaderValue::from_bytes(status.message().as_bytes())
     {
         response.headers_mut().insert(WWW_AUTHENTICATE, message);
     }

@@ -7,9 +7,7 @@
 use super::route::Route;
 use super::slot::Slot;
 use bytes::Bytes;
-use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::value::RawValue;
 use std::borrow::Cow;
 
 const MANAGED_FIELDS: &str = "\"managedFields\"";
@@ -110,25 +108,13 @@ fn last_name(json: &[u8]) -> Option<&[u8]> {
 /// Replaces the object's own managed fields with `null`.
 /// Also returns whether others may remain, such as a template's.
 fn without_managed_fields(json: &str) -> (Cow<'_, str>, bool) {
-    #[derive(Deserialize)]
-    struct Object<'a> {
-        #[serde(borrow)]
-        metadata: Metadata<'a>,
-    }
-    #[derive(Deserialize)]
-    struct Metadata<'a> {
-        #[serde(borrow, rename = "managedFields")]
-        managed_fields: &'a RawValue,
-    }
-
     if !json.contains(MANAGED_FIELDS) {
         return (json.into(), false);
     }
-    let Ok(object) = serde_json::from_str::<Object<'_>>(json) else {
+    let metadata = super::tree::member(json, "metadata");
+    let Some(fields) = metadata.and_then(|metadata| super::tree::member(metadata, "managedFields")) else {
         return (json.into(), true);
     };
-    // The raw value is a part of `json`.
-    let fields = object.metadata.managed_fields.get();
     let start = fields.as_ptr().addr() - json.as_ptr().addr();
     let before = &json[..start];
     let after = &json[start + fields.len()..];

@@ -3,7 +3,7 @@
 
 use super::tree::{self, Members};
 use jiff::Timestamp;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 
 /// The placeholder for a required time that is missing. Go treats a missing time and the zero time alike.
 pub(super) const ZERO_TIME: &str = "\"0001-01-01T00:00:00Z\"";
@@ -52,7 +52,7 @@ pub(super) fn wrap(json: &str) -> String {
 /// Returns the original value if `json` is a wrapper object.
 pub(super) fn unwrap(json: &str) -> Option<String> {
     let original = tree::string(tree::members(json)?.get(VERBATIM)?)?;
-    serde_json::from_str::<&RawValue>(&original)
+    serde_json::from_str::<IgnoredAny>(&original)
         .is_ok()
         .then_some(original)
 }

@@ -254,3 +254,16 @@ fn bodies_that_are_no_objects_are_left_alone() {
         assert!(route(path).is_none(), "{path}");
     }
 }
+
+#[test]
+fn only_a_status_says_that_an_object_is_gone() {
+    for (body, is_gone) in [
+        (r#"{"kind":"Status","reason":"NotFound","code":404}"#, true),
+        (r#"{"message":"no route","code":404}"#, false),
+        ("<h1>404 Not Found</h1>", false),
+    ] {
+        let status: kube::core::Status =
+            serde_json::from_slice(&super::not_found(body.into()).unwrap()).unwrap();
+        assert_eq!((status.is_not_found(), status.code), (is_gone, 404), "{body}");
+    }
+}

@@ -1,26 +1,75 @@
 //! Splits and joins JSON texts one level at a time. Unlike `serde_json::Value`, this works at any depth.
 
+use serde::de::IgnoredAny;
 use serde_json::Value;
-use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The keys of an object, with the JSON texts of their values.
-pub(super) type Members<'a> = BTreeMap<String, Cow<'a, str>>;
+pub(crate) type Members<'a> = BTreeMap<String, Cow<'a, str>>;
 
-pub(super) fn members(json: &str) -> Option<Members<'_>> {
-    let members: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
-    Some(
-        members
-            .into_iter()
-            .map(|(key, value)| (key, value.get().into()))
-            .collect(),
-    )
+pub(crate) fn members(json: &str) -> Option<Members<'_>> {
+    let mut members = Members::new();
+    for_each_member(json, |key, value| drop(members.insert(key, value.into())))?;
+    Some(members)
+}
+
+/// Returns the part of `json` that is the value of `key`.
+pub(super) fn member<'a>(json: &'a str, key: &str) -> Option<&'a str> {
+    let mut found = None;
+    for_each_member(json, |name, value| {
+        found = (name == key).then_some(value).or(found)
+    })?;
+    found
 }
 
 pub(super) fn items(json: &str) -> Option<impl Iterator<Item = &str>> {
-    let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-    Some(items.into_iter().map(RawValue::get))
+    let mut items = Vec::new();
+    for_each(json, '[', ']', |rest| {
+        let (item, rest) = split_value(rest)?;
+        items.push(item);
+        Some(rest)
+    })?;
+    Some(items.into_iter())
+}
+
+fn for_each_member<'a>(json: &'a str, mut visit: impl FnMut(String, &'a str)) -> Option<()> {
+    for_each(json, '{', '}', |rest| {
+        let (key, rest) = split_value(rest)?;
+        let (value, rest) = split_value(after(rest, ':')?)?;
+        visit(string(key)?, value);
+        Some(rest)
+    })
+}
+
+/// Calls `read` at each entry of a list or an object. It returns the text after that entry.
+fn for_each<'a>(
+    json: &'a str,
+    open: char,
+    close: char,
+    mut read: impl FnMut(&'a str) -> Option<&'a str>,
+) -> Option<()> {
+    let mut rest = after(json, open)?;
+    if after(rest, close).is_none() {
+        rest = read(rest)?;
+        while let Some(entry) = after(rest, ',') {
+            rest = read(entry)?;
+        }
+    }
+    after(rest, close)?.trim_ascii().is_empty().then_some(())
+}
+
+fn after(json: &str, token: char) -> Option<&str> {
+    json.trim_ascii_start().strip_prefix(token)
+}
+
+/// Splits a text after its first value. `serde_json`'s `RawValue` would scan that value twice, and reject
+/// one of [`RESERVED_KEYS`](super::stand_ins::RESERVED_KEYS) in it.
+fn split_value(json: &str) -> Option<(&str, &str)> {
+    let json = json.trim_ascii_start();
+    let mut values = serde_json::Deserializer::from_str(json).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    json.split_at_checked(values.byte_offset())
 }
 
 pub(super) fn string(json: &str) -> Option<String> {
@@ -30,7 +79,7 @@ pub(super) fn string(json: &str) -> Option<String> {
 pub(super) fn string_at(json: &str, path: &[&str]) -> Option<String> {
     match path {
         [] => string(json),
-        [key, rest @ ..] => string_at(members(json)?.get(*key)?, rest),
+        [key, rest @ ..] => string_at(member(json, key)?, rest),
     }
 }
 
@@ -64,4 +113,47 @@ pub(super) fn quoted(text: &str) -> String {
 pub(super) fn name_of(object: &str) -> String {
     let parts = ["namespace", "name"].map(|key| string_at(object, &["metadata", key]));
     parts.into_iter().flatten().collect::<Vec<_>>().join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{items, member, members};
+
+    #[test]
+    fn a_text_is_split_into_its_values_as_they_are_written() {
+        let reserved = r#"{"$serde_json::private::RawValue":1}"#;
+        let values = ["-1.50", "null", r#""é\"],""#, "[ 1, {} ]", reserved, "true"];
+        let list = format!(" [{} ]\n", values.join(" , "));
+        assert_eq!(Vec::from_iter(items(&list).unwrap()), values);
+        for value in values {
+            let object = format!(r#"{{"a":0,"\u0061" : {value},"b":{value}}}"#);
+            assert_eq!([member(&object, "a"), member(&object, "b")], [Some(value); 2]);
+            assert_eq!(
+                Vec::from_iter(members(&object).unwrap().into_values()),
+                [value; 2]
+            );
+        }
+        assert_eq!(items("[ ]").unwrap().count(), 0);
+        assert_eq!(member("{}", "a"), None);
+    }
+
+    #[test]
+    fn invalid_json_is_not_split() {
+        for text in [
+            "", "1", "[", "[1", "[1,]", "[,1]", "[1 2]", "[1]]", "[1}", "[nul]", "[[1]",
+        ] {
+            assert!(items(text).is_none(), "{text}");
+        }
+        for text in [
+            "[]",
+            "{",
+            "{1:2}",
+            r#"{"a"}"#,
+            r#"{"a":}"#,
+            r#"{"a":1,}"#,
+            r#"{"a":1}{}"#,
+        ] {
+            assert!(members(text).is_none(), "{text}");
+        }
+    }
 }

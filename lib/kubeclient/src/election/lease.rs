@@ -136,11 +136,8 @@ pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<Head
     let acquired = serde_json::to_value(lease.spec.as_ref()?.acquire_time.as_ref()?).ok()?;
     let acquired = acquired.as_str()?;
     let holder = LeaseRecord::from_lease(lease).holder;
-    HeaderValue::try_from(format!(
-        "{}/{} {acquired} {holder}",
-        config.namespace, config.name
-    ))
-    .ok()
+    let fence = format!("{}/{} {acquired} {holder}", config.namespace, config.name);
+    HeaderValue::from_bytes(fence.as_bytes()).ok()
 }
 
 pub(super) fn set_report(lease: &mut Lease, report: &Report) {

@@ -18,7 +18,6 @@ use super::texts::Texts;
 use bytes::BytesMut;
 use kube::core::ObjectMeta;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,14 +85,6 @@ impl Position {
         let own: u64 = self.revision.as_deref()?.parse().ok()?;
         Some(own.cmp(&target.parse().ok()?))
     }
-}
-
-#[derive(Deserialize)]
-struct Event<'a> {
-    #[serde(rename = "type")]
-    kind: EventKind,
-    #[serde(borrow)]
-    object: &'a RawValue,
 }
 
 #[derive(Deserialize, PartialEq, Eq)]
@@ -367,7 +358,7 @@ impl Reflector {
         }
         let revision = match written_object(line).map(|json| self.put(position, json)) {
             Some(Ok(revision)) => revision,
-            _ => self.apply_event(position, serde_json::from_slice(line)?)?,
+            _ => self.apply_event(position, str::from_utf8(line).map_err(|_| Error::Malformed)?)?,
         };
         let revision = revision.filter(|revision| !revision.is_empty());
         self.advance(position, revision.ok_or(Error::NoResourceVersion)?);
@@ -375,14 +366,17 @@ impl Reflector {
     }
 
     /// Applies an event, and returns its revision.
-    fn apply_event(&self, position: &mut Position, event: Event<'_>) -> Result<Option<String>, Error> {
-        let Event { kind, object } = event;
-        Ok(match kind {
-            EventKind::Error => return Err(serde_json::from_str::<kube::core::Status>(object.get())?.into()),
-            EventKind::Bookmark => serde_json::from_str::<Bookmark>(object.get())?.metadata.version,
-            EventKind::Added | EventKind::Modified => self.put(position, object.get())?,
+    fn apply_event(&self, position: &mut Position, event: &str) -> Result<Option<String>, Error> {
+        let members = crate::adapter::members(event).ok_or(Error::Malformed)?;
+        let (Some(kind), Some(object)) = (members.get("type"), members.get("object")) else {
+            return Err(Error::Malformed);
+        };
+        Ok(match serde_json::from_str(kind)? {
+            EventKind::Error => return Err(serde_json::from_str::<kube::core::Status>(object)?.into()),
+            EventKind::Bookmark => serde_json::from_str::<Bookmark>(object)?.metadata.version,
+            EventKind::Added | EventKind::Modified => self.put(position, object)?,
             EventKind::Delta => {
-                let delta = serde_json::from_str(object.get())?;
+                let delta = serde_json::from_str(object)?;
                 let Some(json) = position.texts.as_ref().and_then(|texts| texts.expand(&delta)) else {
                     // Servers of different releases may encode an object differently.
                     // That would happen again.
@@ -392,7 +386,7 @@ impl Reflector {
                 self.put(position, &json)?
             }
             EventKind::Deleted => {
-                let object = self.kind.decode(object.get())?;
+                let object = self.kind.decode(object)?;
                 let key = key_of(object.meta());
                 if let Some(texts) = &mut position.texts {
                     texts.remove(&key);

@@ -196,7 +196,7 @@ impl Certificates {
     /// # Errors
     /// When the CSR is denied or times out, or the certificate can't be stored.
     pub async fn request(&self, client: &Client, use_it: impl FnOnce(&Identity)) -> anyhow::Result<Identity> {
-        let key = KeyPair::generate()?;
+        let key = trireme_tls::generate_key()?;
         let request = self.request_text(&key)?;
         let requests: Api<CertificateSigningRequest> = Api::all(client.clone());
         let object = CertificateSigningRequest {
@@ -242,7 +242,7 @@ impl Certificates {
 
     /// A self-signed certificate, used until the cluster has signed one (upstream's default).
     pub fn self_signed(&self) -> anyhow::Result<Identity> {
-        let key = KeyPair::generate()?;
+        let key = trireme_tls::generate_key()?;
         let mut params = CertificateParams::new(vec![self.node_name.clone(), self.node_ip.to_string()])?;
         let mut subject = DistinguishedName::new();
         subject.push(DnType::CommonName, format!("{}@self-signed", self.node_name));

@@ -44,7 +44,7 @@ fn a_token_is_good_until_it_expires_and_only_for_its_own_key() {
     );
     assert!(ours.verify(&token, 2000).is_err());
     assert!(ours.verify(&token, 900).is_err());
-    let other = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    let other = trireme_tls::generate_key().expect("a key").serialize_pem();
     assert!(keys(&other, "a").verify(&token, 1500).is_err());
 }
 

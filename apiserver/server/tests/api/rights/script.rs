@@ -101,7 +101,7 @@ fn signing_request(common_names: &str) -> String {
     for (kind, name) in types.into_iter().zip(common_names.split(' ')) {
         params.distinguished_name.push(kind, name);
     }
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = trireme_tls::generate_key().expect("a key");
     let pem = params
         .serialize_request(&key)
         .expect("a request")

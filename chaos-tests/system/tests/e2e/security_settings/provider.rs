@@ -46,7 +46,7 @@ impl Provider {
             validity: Duration::from_secs(3600),
         };
         let identity = ca.issue(&request, Timestamp::now()).expect("a certificate");
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = trireme_tls::generate_key().expect("a key");
         // An uncompressed point is one byte for the format and two coordinates.
         let (x, y) = key.public_key_raw()[1..].split_at(32);
         let runtime = Runtime::new().expect("a runtime");

@@ -5,10 +5,10 @@ use super::selection::namespace;
 use super::{LocalPod, PolicyError, PolicyInput};
 use crate::family::Family;
 use crate::ranges::{Range, Ranges, range_of};
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kuberules::address::sloppy_cidr;
 use kuberules::selector::selects;
 use kuberules::status::is_terminal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,9 +95,9 @@ impl<'a> Peers<'a> {
     /// Returns the ranges of an `ipBlock` minus its exceptions.
     /// `None` if any part is invalid, because ignoring an exception would allow its traffic.
     fn block(&self, block: &IPBlock) -> Option<Vec<Range>> {
-        let whole: IpNet = block.cidr.parse().ok()?;
+        let whole = sloppy_cidr(&block.cidr)?;
         let exceptions = block.except.iter().flatten().map(|text| {
-            let net: IpNet = text.parse().ok()?;
+            let net = sloppy_cidr(text)?;
             (net.addr().is_ipv4() == whole.addr().is_ipv4()).then(|| range_of(net))
         });
         let exceptions: Ranges = exceptions.collect::<Option<_>>()?;

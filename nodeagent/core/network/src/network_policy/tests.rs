@@ -97,6 +97,20 @@ fn a_policy_without_a_spec_denies_all_ingress() {
 }
 
 #[test]
+fn a_stored_block_with_leading_zeros_is_decimal() {
+    let block = json!({"cidr": "192.000.002.008/030", "except": ["192.0.2.010/31"]});
+    let text = plan(&input(&[(
+        "shop",
+        json!({"ingress": [{"from": [{"ipBlock": block}]}]}),
+    )]))
+    .text;
+    assert_eq!(
+        rules(&text, "ingress", "10.244.1.3"),
+        ["ip saddr 192.0.2.8-192.0.2.9 accept", "drop"]
+    );
+}
+
+#[test]
 fn other_namespaces_and_outside_addresses_can_be_allowed() {
     let spec = json!({"ingress": [{"from": [{"namespaceSelector": {"matchLabels": {"name": "other"}}}]},
         {"from": [{"ipBlock": {"cidr": "192.0.2.0/30", "except": ["192.0.2.1/32"]}}],

@@ -354,7 +354,7 @@ fn limit_sources(
     // Skip invalid source ranges, so that they allow no client.
     let ranges = ranges
         .iter()
-        .filter_map(|range| range.trim().parse::<IpNet>().ok());
+        .filter_map(|range| kuberules::address::sloppy_cidr(range.trim()));
     let ranges: Ranges = ranges
         .filter(|range| settings.family.has(range.addr()))
         .map(range_of)

@@ -132,7 +132,7 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
 
 /// Makes a CA for the node, and returns a certificate of it.
 fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> trireme_tls::Identity {
-    let [ca_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
+    let [ca_key, key] = [(); 2].map(|()| trireme_tls::generate_key().expect("a key"));
     let ca = rcgen::CertificateParams::default();
     let mut own = rcgen::CertificateParams::default();
     config.ca_pem = Some(ca.self_signed(&ca_key).expect("a CA").pem());

@@ -41,7 +41,7 @@ pub async fn behind_tls(url: &str, dir: &Path) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "CA");
-    let key = || rcgen::KeyPair::generate().expect("a key");
+    let key = || trireme_tls::generate_key().expect("a key");
     let ca = rcgen::CertifiedIssuer::self_signed(params, key()).expect("a CA");
     let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]);
     let key = key();

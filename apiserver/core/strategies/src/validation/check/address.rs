@@ -5,28 +5,7 @@ use std::net::IpAddr;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use ipnet::IpNet;
-
-/// Parses an address. An IPv4 address may have leading zeros, and counts as decimal (`ParseIPSloppy`).
-pub(in crate::validation) fn sloppy_ip(text: &str) -> Option<IpAddr> {
-    text.parse().ok().or_else(|| {
-        let mut parts = text.split('.');
-        let mut octets = [0; 4];
-        for octet in &mut octets {
-            *octet = decimal(parts.next()?)?;
-        }
-        parts.next().is_none().then(|| octets.into())
-    })
-}
-
-/// Parses a CIDR, which may have leading zeros and host bits (`ParseCIDRSloppy`).
-pub(in crate::validation) fn sloppy_cidr(text: &str) -> Option<IpNet> {
-    let (address, length) = text.split_once('/')?;
-    IpNet::new(sloppy_ip(address)?, decimal(length)?).ok()
-}
-
-fn decimal(text: &str) -> Option<u8> {
-    text.parse().ok().filter(|_| !text.starts_with('+'))
-}
+pub(in crate::validation) use kuberules::address::{sloppy_cidr, sloppy_ip};
 
 fn is_mapped(address: IpAddr) -> bool {
     address != address.to_canonical()
