@@ -24,7 +24,7 @@ pub fn valid_name(name: &str) -> Result<&str, InvalidName> {
     Ok(name)
 }
 
-/// Percent-encodes a namespace, or a name for a path that `kube` doesn't build. Unescaped, it could address
+/// Percent-encodes a name for a path that `kube` doesn't build. Unescaped, it could address
 /// another object, or turn the request into a watch that blocks its worker.
 ///
 /// # Errors

@@ -115,14 +115,16 @@ pub(crate) async fn send(
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
-/// Gives a 404 that isn't a Status a reason other than `NotFound`. `Api::get_opt` would otherwise take a proxy's
+/// Gives a 404 without a known reason one other than `NotFound`. `Api::get_opt` would otherwise take a proxy's
 /// error page as proof that the object is gone, and data is deleted on that proof.
 fn not_found(body: Bytes) -> serde_json::Result<Bytes> {
-    if serde_json::from_slice::<Status>(&body).is_ok_and(|status| reason::is_known(&status.reason)) {
-        return Ok(body);
-    }
-    let status = Status::failure(String::from_utf8_lossy(&body).trim(), reason::INTERNAL_ERROR);
-    Ok(serde_json::to_vec(&status.with_code(404))?.into())
+    let mut status = match serde_json::from_slice::<Status>(&body) {
+        Ok(status) if reason::is_known(&status.reason) => return Ok(body),
+        Ok(status) => status,
+        Err(_) => Status::failure(String::from_utf8_lossy(&body).trim(), "").with_code(404),
+    };
+    reason::INTERNAL_ERROR.clone_into(&mut status.reason);
+    Ok(serde_json::to_vec(&status)?.into())
 }
 
 /// Adapts each complete line in `data`, a chunk of a watch response.

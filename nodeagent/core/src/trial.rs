@@ -3,7 +3,6 @@
 //! The pods of a node that isn't Ready leave their Services and are evicted.
 //! So one failure proves nothing, and a pod's failure is never an input: it only prompts a trial.
 
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use std::net::IpAddr;
 
@@ -69,12 +68,14 @@ impl Trial {
 pub fn free_addresses(node: &Node, leases: &[IpAddr], sandboxes: usize) -> Option<usize> {
     let spec = node.spec.as_ref()?;
     let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());
-    let free = ranges.filter_map(|text| text.parse::<IpNet>().ok()).map(|range| {
-        let size = 2_usize.saturating_pow(u32::from(range.max_prefix_len() - range.prefix_len()));
-        let leased = leases.iter().filter(|lease| range.contains(*lease)).count();
-        // The network, the gateway and the broadcast have one each.
-        size.saturating_sub(leased.max(sandboxes) + 3)
-    });
+    let free = ranges
+        .filter_map(|text| kuberules::address::sloppy_cidr(text))
+        .map(|range| {
+            let size = 2_usize.saturating_pow(u32::from(range.max_prefix_len() - range.prefix_len()));
+            let leased = leases.iter().filter(|lease| range.contains(*lease)).count();
+            // The network, the gateway and the broadcast have one each.
+            size.saturating_sub(leased.max(sandboxes) + 3)
+        });
     free.min()
 }
 

@@ -7,7 +7,7 @@ use super::{
 use super::{WITHOUT_VOLUME, claim, claim_key, claims_by_volume, keys_of, pods_by_claim, release};
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::path_segment::{path_segment, valid_name};
+use controllers_runtime::path_segment::valid_name;
 use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use futures::future::BoxFuture;
@@ -118,10 +118,8 @@ impl VolumeBinder {
                 .filter(|claim| same(claim));
             if claim.is_none() {
                 // The cache may be stale, so confirm that the PVC is gone before its data is deleted.
-                let api = Api::<PersistentVolumeClaim>::namespaced(
-                    context.client.clone(),
-                    &path_segment(&namespace)?,
-                );
+                let api =
+                    Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), valid_name(&namespace)?);
                 claim = api.get_opt(valid_name(&name)?).await?.filter(same).map(Arc::new);
                 is_uncached = claim.is_some();
             }

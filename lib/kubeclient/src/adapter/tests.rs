@@ -257,13 +257,14 @@ fn bodies_that_are_no_objects_are_left_alone() {
 
 #[test]
 fn only_a_status_says_that_an_object_is_gone() {
-    for (body, is_gone) in [
-        (r#"{"kind":"Status","reason":"NotFound","code":404}"#, true),
-        (r#"{"message":"no route","code":404}"#, false),
-        ("<h1>404 Not Found</h1>", false),
+    for (body, is_gone, code) in [
+        (r#"{"kind":"Status","reason":"NotFound","code":404}"#, true, 404),
+        (r#"{"message":"no route","code":404}"#, false, 404),
+        (r#"{"message":"no route"}"#, false, 0),
+        ("<h1>404 Not Found</h1>", false, 404),
     ] {
         let status: kube::core::Status =
             serde_json::from_slice(&super::not_found(body.into()).unwrap()).unwrap();
-        assert_eq!((status.is_not_found(), status.code), (is_gone, 404), "{body}");
+        assert_eq!((status.is_not_found(), status.code), (is_gone, code), "{body}");
     }
 }

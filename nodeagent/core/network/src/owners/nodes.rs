@@ -202,7 +202,9 @@ impl<'a> NodeClaim<'a> {
         let Some(text) = text.filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
-        let range: Ipv4Net = text.parse().map_err(|_| NodeRefusal::Invalid(text.to_owned()))?;
+        let Some(IpNet::V4(range)) = kuberules::address::sloppy_cidr(text) else {
+            return Err(NodeRefusal::Invalid(text.to_owned()));
+        };
         let mut both = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
         let is_own = machine.node_name == Some(name(node));
         let address = is_own.then_some(machine.address).or_else(|| address(node));
