@@ -12,14 +12,13 @@
 
 mod header_block;
 
+use crate::preface::PREFACE;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The connection preface of HTTP/2 (RFC 9113, section 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD: usize = 9;
 /// The default limit of `h2` for a frame, and of hyper for the headers of a request.
 const MAX_FRAME: usize = 16 << 10;

@@ -2,11 +2,13 @@
 
 mod any_authority;
 mod handshakes;
+mod preface;
 
 pub use any_authority::AnyAuthority;
 
 use handshakes::Handshakes;
 use hyper_util::rt::TokioIo;
+use preface::WholePreface;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -148,6 +150,7 @@ impl ConnectInfo {
 /// An accepted connection, ready for `tonic::transport::Server::serve_with_incoming` or hyper.
 pub struct Incoming {
     io: BoxedIo,
+    preface: WholePreface,
     info: ConnectInfo,
 }
 
@@ -165,12 +168,9 @@ impl Connected for Incoming {
 }
 
 impl AsyncRead for Incoming {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf)
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        this.preface.poll_read(Pin::new(&mut this.io), cx, buf)
     }
 }
 
@@ -311,7 +311,8 @@ fn accept(
                     Ok((io, credential)) => {
                         let info = ConnectInfo::new(remote, credential);
                         // If the server has stopped, the send fails and the connection is dropped.
-                        let _ = sender.send(Ok(Incoming { io, info })).await;
+                        let preface = WholePreface::default();
+                        let _ = sender.send(Ok(Incoming { io, preface, info })).await;
                     }
                     Err(error) => rejected(remote, &error),
                 }
