@@ -19,6 +19,7 @@ use clap::{CommandFactory as _, Parser};
 use http::HeaderName;
 use ipnet::IpNet;
 use jiff::Timestamp;
+use kuberules::address::sloppy_cidr;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -370,10 +371,11 @@ impl KubeApiserver {
 }
 
 fn ranges(text: &str) -> anyhow::Result<(IpNet, Option<IpNet>)> {
+    let range = |text: &str| sloppy_cidr(text.trim()).with_context(|| format!("{text:?} isn't a CIDR"));
     let Some((first, second)) = text.split_once(',') else {
-        return Ok((text.trim().parse()?, None));
+        return Ok((range(text)?, None));
     };
-    let (first, second): (IpNet, IpNet) = (first.trim().parse()?, second.trim().parse()?);
+    let (first, second) = (range(first)?, range(second)?);
     let differ = first.addr().is_ipv4() != second.addr().is_ipv4();
     ensure!(differ, "the ranges must be of different IP families");
     Ok((first, Some(second)))

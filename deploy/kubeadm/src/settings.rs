@@ -135,7 +135,7 @@ fn endpoints(api: &Component, shared: Option<&str>) -> anyhow::Result<Vec<String
     let service_range = api
         .value("service-cluster-ip-range")
         .and_then(|ranges| ranges.split(',').next());
-    let service_range = service_range.and_then(|range| range.parse::<ipnet::IpNet>().ok());
+    let service_range = service_range.and_then(kuberules::address::sloppy_cidr);
     let mut flags = Vec::new();
     for name in names {
         let is_service = |ip: IpAddr| service_range.is_some_and(|range| range.contains(&ip));

@@ -131,7 +131,7 @@ fn is_exempt(address: &str, no_proxy: &str) -> bool {
     let (host, port) = host_and_port(&address);
     let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
     let covers = |entry: &str| {
-        if let Ok(range) = entry.parse::<IpNet>() {
+        if let Some(range) = cidr(entry) {
             return ip.is_some_and(|ip| range.contains(&ip));
         }
         let (name, only_port) = host_and_port(entry);
@@ -146,6 +146,17 @@ fn is_exempt(address: &str, no_proxy: &str) -> bool {
     host == "localhost"
         || ip.is_some_and(|ip| ip.is_loopback())
         || no_proxy.split(',').map(str::trim).any(covers)
+}
+
+/// Parses a CIDR, whose numbers may have leading zeros.
+fn cidr(text: &str) -> Option<IpNet> {
+    let (address, length) = text.split_once('/')?;
+    let plain = |part: &str| {
+        part.parse()
+            .map_or_else(|_| part.to_owned(), |number: u8| number.to_string())
+    };
+    let address = Vec::from_iter(address.split('.').map(plain)).join(".");
+    IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
 }
 
 fn host_and_port(text: &str) -> (&str, &str) {
@@ -202,6 +213,12 @@ mod tests {
                 connects
             );
         }
+    }
+
+    #[test]
+    fn an_exempt_range_may_have_leading_zeros() {
+        assert!(is_exempt("10.8.0.1:443", "010.008.0.0/16"));
+        assert!(!is_exempt("8.8.0.1:443", "010.008.0.0/16"));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The value of `--pod-cidr` and `--service-cidr`.
 
-use anyhow::{Context as _, bail};
-use ipnet::{Ipv4Net, Ipv6Net};
+use anyhow::bail;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use kuberules::address::sloppy_cidr;
 use std::fmt::{self, Display, Formatter};
 use std::net::Ipv4Addr;
 use std::str::FromStr;
@@ -28,13 +29,15 @@ impl FromStr for Ranges {
             Some((v4, v6)) => (v4, Some(v6)),
             None => (text, None),
         };
-        let v4 = v4.trim().parse().context("the first range must be IPv4")?;
+        let Some(IpNet::V4(v4)) = sloppy_cidr(v4.trim()) else {
+            bail!("the first range must be IPv4, as in 10.96.0.0/16");
+        };
         let Some(v6) = v6 else {
             return Ok(Self { v4, v6: None });
         };
-        match v6.trim().parse() {
-            Ok(v6) => Ok(Self { v4, v6: Some(v6) }),
-            Err(_) => bail!("the second range must be IPv6"),
+        match sloppy_cidr(v6.trim()) {
+            Some(IpNet::V6(v6)) => Ok(Self { v4, v6: Some(v6) }),
+            _ => bail!("the second range must be IPv6"),
         }
     }
 }
@@ -61,5 +64,11 @@ mod tests {
         for text in ["", "fd00:96::/112", "10.96.0.0/16,10.97.0.0/16", "10.96.0.0/16,"] {
             assert!(text.parse::<Ranges>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn leading_zeros_are_decimal() {
+        let ranges: Ranges = "010.096.0.0/16,fd00::/064".parse().expect("good");
+        assert_eq!(ranges.to_string(), "10.96.0.0/16,fd00::/64");
     }
 }

@@ -211,7 +211,10 @@ impl<'a> NodeClaim<'a> {
         Ok(Some(Self {
             name: name(node),
             range: range.trunc(),
-            range_v6: both.find_map(|text| Some(text.parse::<Ipv6Net>().ok()?.trunc())),
+            range_v6: both.find_map(|text| match kuberules::address::sloppy_cidr(text)? {
+                IpNet::V6(range) => Some(range.trunc()),
+                IpNet::V4(_) => None,
+            }),
             address,
             is_here: address.is_some_and(|address| {
                 address == machine.address || machine.subnets.iter().any(|subnet| subnet.addr() == address)
