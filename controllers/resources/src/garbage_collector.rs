@@ -26,6 +26,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::GetParams;
 use kube::core::PartialObjectMeta;
+use kube::core::response::reason::NOT_FOUND;
 pub use monitor::Monitor;
 use orphaned_owners::OrphanedOwners;
 use plan::{Item, Observed, OwnerState};
@@ -118,7 +119,8 @@ impl GarbageCollector {
         match context.client.request::<PartialObjectMeta>(request).await {
             Ok(owner) if owner.metadata.uid() == reference.uid => Ok(graph::state_of(&owner.metadata)),
             Ok(_) => Ok(OwnerState::Absent),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(OwnerState::Absent),
+            // The code alone could be that of a proxy's error page.
+            Err(kube::Error::Api(status)) if status.reason == NOT_FOUND => Ok(OwnerState::Absent),
             Err(error) => Err(error.into()),
         }
     }

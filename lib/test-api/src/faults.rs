@@ -31,6 +31,8 @@ pub struct Faults {
     pub without_store: bool,
     /// The requests that get 403, such as `PATCH pods/status`.
     pub forbidden: &'static [&'static str],
+    /// The requests that get a proxy's error page instead of a Status, with its code.
+    pub error_page: Option<(&'static str, u16)>,
 }
 
 impl Faults {
@@ -50,6 +52,7 @@ impl Faults {
         ignores_fences: false,
         without_store: false,
         forbidden: &[],
+        error_page: None,
     };
 
     /// Returns faults for a long run without crashes, in which some watches lag by minutes.

@@ -9,7 +9,7 @@ use crate::objects::StatusError;
 use crate::request::{self, ApiResponse};
 use crate::world::{World, chance};
 use futures::future::pending;
-use http::{HeaderValue, Method, Request};
+use http::{HeaderValue, Method, Request, StatusCode};
 use kube::client::Body;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -141,6 +141,9 @@ impl Process {
         self.state(|state| *state.requests.entry(call.summary()).or_default() += 1);
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
+        if let Some((_, code)) = faults.error_page.filter(|(kind, _)| call.summary() == *kind) {
+            return Ok(request::error_page(StatusCode::from_u16(code)?));
+        }
         let mut response = match faults.without_store {
             true => {
                 request::error_response(&StatusError::new(503, "ServiceUnavailable", "store unavailable"))

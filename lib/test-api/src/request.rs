@@ -122,6 +122,12 @@ fn respond(code: StatusCode, body: &Value) -> ApiResponse {
     response
 }
 
+pub(crate) fn error_page(code: StatusCode) -> ApiResponse {
+    let mut response = Response::new(Full::from(format!("<h1>{code}</h1>")).boxed_unsync());
+    *response.status_mut() = code;
+    response
+}
+
 pub(crate) fn error_response(failure: &StatusError) -> ApiResponse {
     let causes: Vec<Value> = failure
         .cause

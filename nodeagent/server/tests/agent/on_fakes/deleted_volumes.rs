@@ -7,6 +7,7 @@ use nodeagent_server_host::host::DiskUsage;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
+use test_api::Faults;
 
 fn name(number: u8) -> String {
     format!("pvc-{number:032}")
@@ -159,6 +160,28 @@ async fn only_deleted_volumes_expire() {
         world.directories() == ["photos".to_owned(), name(1), name(2)]
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_error_page_of_a_proxy_lets_no_deleted_volume_expire() {
+    for code in [403, 404] {
+        let mut world = World::for_volumes().await;
+        world.config.deleted_volume_retention = Duration::ZERO;
+        let kept = format!(".deleted-1-{}", name(1));
+        world.directory(&kept).await;
+        world.server.set_faults(Faults {
+            error_page: Some(("GET persistentvolumes", code)),
+            ..Faults::NONE
+        });
+        world.serve().await;
+        eventually("several rounds", || {
+            world.server.requests().get("GET persistentvolumes") > Some(&10)
+        })
+        .await;
+        assert_eq!(world.directories(), [kept]);
+        world.server.set_faults(Faults::NONE);
+        eventually("the removal", || world.directories().is_empty()).await;
+    }
 }
 
 #[tokio::test]

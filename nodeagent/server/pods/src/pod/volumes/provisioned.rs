@@ -22,6 +22,7 @@ use inventory::Inventory;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
+use kube::core::response::reason::{FORBIDDEN, NOT_FOUND};
 use nodeagent_core::folder_volumes::USED;
 use nodeagent_core::provisioned::{Entry, Kept, is_to_be_deleted};
 use nodeagent_core::{PodModel, used_volumes};
@@ -207,7 +208,10 @@ async fn verdict(context: &Context, name: &str) -> Verdict {
         Ok(Ok(volume)) if is_to_be_deleted(&volume, &context.config.node_name) => Verdict::ToBeDeleted,
         Ok(Ok(_)) => Verdict::Wanted,
         // The node authorizer refuses a name that isn't one of this node's volumes.
-        Ok(Err(kube::Error::Api(status))) if matches!(status.code, 403 | 404) => Verdict::Absent,
+        // The code alone could be that of a proxy's error page.
+        Ok(Err(kube::Error::Api(status))) if matches!(&*status.reason, FORBIDDEN | NOT_FOUND) => {
+            Verdict::Absent
+        }
         Ok(Err(_)) | Err(_) => Verdict::Unknown,
     }
 }
