@@ -327,7 +327,7 @@ impl Rotation {
         let name = late.first().and_then(|node| node.metadata.name.as_deref());
         ensure!(
             late.is_empty(),
-            "{} of {} nodes haven't confirmed the current CAs yet, such as {}; `kubectl delete node` removes a lost node",
+            "{} of {} nodes haven't confirmed the current CAs yet, such as {}; `trireme remove` removes a lost node",
             late.len(),
             nodes.len(),
             name.unwrap_or_default()
