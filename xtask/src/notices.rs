@@ -26,11 +26,11 @@ const OTHER_PARTS: [(&str, &str); 4] = [
 ];
 /// The notices of statically linked C and C++ code, by crate. The crate's own notice doesn't replace them.
 const BUNDLED: [(&str, &str); 6] = [
+    ("aws-lc-sys", "aws-lc/LICENSE"),
+    ("aws-lc-sys", "aws-lc/third_party/fiat/LICENSE"),
     ("librocksdb-sys", "rocksdb/LICENSE.Apache"),
     ("librocksdb-sys", "rocksdb/LICENSE.leveldb"),
     ("lz4-sys", "liblz4/lib/LICENSE"),
-    ("ring", "LICENSE-BoringSSL"),
-    ("ring", "third_party/fiat/LICENSE"),
     ("tikv-jemalloc-sys", "jemalloc/COPYING"),
 ];
 /// The ends of paths in a crate whose licences don't apply to the binary.

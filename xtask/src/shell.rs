@@ -85,7 +85,7 @@ pub fn cargo(root: &Path) -> Command {
 }
 
 /// Returns a command that runs a build tool in `root`, without the variables that cargo sets for xtask's own
-/// package. Build scripts that read them (ring's does) would see a change between two builds, and half of the
+/// package. Build scripts that read them (such as those that compile C) would see a change between two builds, and half of the
 /// workspace would be rebuilt.
 pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
     let mut command = Command::new(program);

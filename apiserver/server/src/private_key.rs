@@ -1,7 +1,6 @@
-//! Reads private keys in the PEM formats of kubeadm and OpenSSL, and converts them to PKCS#8,
-//! which ring requires.
+//! Reads private keys in the PEM formats of kubeadm and OpenSSL, and converts them to PKCS#8.
 
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256};
 use trireme_tls::{KeyKind, to_pkcs8};
 
 /// Why a key can't be used. It never quotes the key.
@@ -12,7 +11,7 @@ pub enum KeyError {
     #[error("the key is encrypted with a password")]
     Encrypted,
     #[error(
-        "the key is damaged or isn't supported; RSA with 2048 to 4096 bits, P-256 and P-384 are, but P-521 isn't"
+        "the key is damaged or isn't supported; RSA with 2048 to 8192 bits, P-256 and P-384 are, but P-521 isn't"
     )]
     Unsupported,
 }
@@ -43,5 +42,16 @@ pub(crate) fn from_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> 
             .or_else(|_| KeyPair::try_from(to_pkcs8(KeyKind::P384, der))),
         _ => return None,
     };
-    Some(key.map_err(|_| KeyError::Unsupported))
+    Some(key.ok().filter(is_supported).ok_or(KeyError::Unsupported))
+}
+
+/// rcgen also reads P-521 and ML-DSA, with which tokens can't be signed.
+fn is_supported(key: &KeyPair) -> bool {
+    let supported = [
+        &PKCS_RSA_SHA256,
+        &PKCS_ECDSA_P256_SHA256,
+        &PKCS_ECDSA_P384_SHA384,
+        &PKCS_ED25519,
+    ];
+    supported.contains(&key.algorithm())
 }

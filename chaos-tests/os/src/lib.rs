@@ -7,7 +7,7 @@
 //!
 //! A program that links this crate calls the `clock_gettime` and `getrandom` below instead of the C
 //! library's. Outside of [`isolated`], they pass every call on. System calls that bypass the C library aren't
-//! replaced; ring makes those for keys and signatures.
+//! replaced; AWS-LC makes those for keys and signatures.
 //!
 //! Only simulations link this crate. `cargo xtask verify` fails if the product does.
 

@@ -1,8 +1,4 @@
-//! Signs and verifies JSON Web Tokens: `jsonwebtoken`, with ring as its crypto provider.
-//!
-//! That crate panics until a provider is installed, so only this one depends on it.
-
-mod provider;
+//! Signs and verifies JSON Web Tokens with `jsonwebtoken`, but without reading the system's clock.
 
 pub use jsonwebtoken::errors::Error;
 pub use jsonwebtoken::jwk::JwkSet;
@@ -15,7 +11,6 @@ use serde::de::DeserializeOwned;
 /// # Errors
 /// When the key is malformed, or doesn't fit the header's algorithm.
 pub fn sign(header: &Header, claims: &impl Serialize, key: &EncodingKey) -> Result<String, Error> {
-    provider::install();
     jsonwebtoken::encode(header, claims, key)
 }
 
@@ -27,7 +22,6 @@ pub fn sign(header: &Header, claims: &impl Serialize, key: &EncodingKey) -> Resu
 /// # Errors
 /// When the token is malformed, or has another algorithm or a wrong signature.
 pub fn verify<T: DeserializeOwned>(token: &str, key: &DecodingKey, algorithm: Algorithm) -> Result<T, Error> {
-    provider::install();
     let mut validation = jsonwebtoken::Validation::new(algorithm);
     validation.validate_exp = false;
     validation.validate_nbf = false;

@@ -14,7 +14,7 @@ use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
 
-/// Returns a new ECDSA P-256 key. rcgen's default is P-384, with which ring is several times slower.
+/// Returns a new ECDSA P-256 key. rcgen's default is P-384, which is several times slower.
 ///
 /// # Errors
 /// When the operating system gives no random bytes.

@@ -62,7 +62,7 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let subject = Subject::read(certificate.subject())?;
     let not_after = certificate.validity().not_after.timestamp();
-    let hash = ring::digest::digest(&ring::digest::SHA256, der);
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, der);
     let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     Some(PeerIdentity {
         uids: super::subject::uids(certificate.subject()),

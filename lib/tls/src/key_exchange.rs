@@ -1,10 +1,10 @@
-//! Keeps handshakes on X25519, which costs far less CPU time than P-384.
+//! Chooses the key exchange: the post-quantum X25519MLKEM768 if the peer has it, and otherwise X25519.
 //!
-//! A server of rustls chooses P-384 whenever a client lists it, as most do. That also takes another round trip,
-//! because they send only a key share of X25519. So P-384 is enabled only for a client that lists nothing else.
+//! A server of rustls prefers P-384 to X25519, and most clients list both. P-384 costs far more CPU time, and another
+//! round trip, because they send no key share for it. So it is enabled only for a client that lists no other curve.
 
 use super::TlsError;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::server::Acceptor;
 use rustls::{NamedGroup, ServerConfig};
@@ -14,8 +14,8 @@ use support::BoxedIo;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// A client sends a key share for the first of these.
-pub(super) static GROUPS: [&dyn SupportedKxGroup; 3] = [X25519, SECP256R1, SECP384R1];
+/// A client sends key shares for the first two of these.
+pub(super) static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519MLKEM768, X25519, SECP256R1, SECP384R1];
 
 /// A server's configuration, without and with P-384.
 pub(super) struct ServerConfigs {
@@ -41,8 +41,7 @@ impl ServerConfigs {
     pub async fn accept(&self, stream: BoxedIo) -> io::Result<TlsStream<BoxedIo>> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let listed = start.client_hello().named_groups().unwrap_or_default();
-        let mut usual = self.usual.crypto_provider().kx_groups.iter();
-        let config = if usual.any(|group| listed.contains(&group.name())) {
+        let config = if listed.contains(&NamedGroup::X25519) || listed.contains(&NamedGroup::secp256r1) {
             &self.usual
         } else {
             &self.with_p384
@@ -53,7 +52,7 @@ impl ServerConfigs {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, CryptoProvider, SECP256R1, SECP384R1, X25519};
+    use super::{Arc, CryptoProvider, SECP256R1, SECP384R1, X25519, X25519MLKEM768};
     use crate::tests::{issue, new_ca};
     use crate::{ServerTls, crypto_provider};
     use rustls::{ClientConfig, HandshakeKind, RootCertStore, version};
@@ -61,19 +60,21 @@ mod tests {
     use rustls_pki_types::pem::PemObject as _;
 
     #[tokio::test]
-    async fn p_384_is_used_only_if_the_client_has_nothing_else() {
+    async fn the_key_exchange_is_post_quantum_if_it_can_be_and_p_384_only_if_it_must_be() {
         let ca = new_ca();
         let server = ServerTls::new(&issue(&ca, "server", "a"), None, false).unwrap();
         let mut roots = RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_slice(ca.cert_pem().as_bytes()).unwrap())
             .unwrap();
-        for (kx_groups, expected) in [
-            (crypto_provider().kx_groups, X25519),
-            (vec![SECP256R1, SECP384R1], SECP256R1),
-            (vec![SECP384R1], SECP384R1),
+        for (kx_groups, in_1_2, in_1_3) in [
+            (crypto_provider().kx_groups, X25519, X25519MLKEM768),
+            (vec![X25519MLKEM768, SECP384R1], SECP384R1, X25519MLKEM768),
+            (vec![X25519, SECP256R1, SECP384R1], X25519, X25519),
+            (vec![SECP256R1, SECP384R1], SECP256R1, SECP256R1),
+            (vec![SECP384R1], SECP384R1, SECP384R1),
         ] {
-            for version in [&version::TLS12, &version::TLS13] {
+            for (version, expected) in [(&version::TLS12, in_1_2), (&version::TLS13, in_1_3)] {
                 let provider = CryptoProvider {
                     kx_groups: kx_groups.clone(),
                     ..crypto_provider()

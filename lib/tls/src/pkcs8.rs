@@ -1,4 +1,4 @@
-//! Converts private keys to PKCS#8, which ring requires.
+//! Converts private keys to PKCS#8, the one format that all our libraries read.
 
 use yasna::models::ObjectIdentifier;
 

@@ -72,14 +72,10 @@ impl TlsPolicy {
 }
 
 /// Returns the algorithms of every TLS connection.
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but it is the one crypto stack; see the root manifest"
-)]
 pub fn crypto_provider() -> CryptoProvider {
     CryptoProvider {
         kx_groups: super::key_exchange::GROUPS.to_vec(),
-        ..rustls::crypto::ring::default_provider()
+        ..rustls::crypto::aws_lc_rs::default_provider()
     }
 }
 

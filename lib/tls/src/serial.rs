@@ -13,7 +13,7 @@ const BYTES: usize = 20;
 /// Returns the time in nanoseconds, followed by a part of the public key's hash.
 pub(super) fn new(public_key: &[u8], now: Timestamp) -> Vec<u8> {
     let time = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX).max(0);
-    let hash = ring::digest::digest(&ring::digest::SHA256, public_key);
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, public_key);
     let bytes = time
         .to_be_bytes()
         .into_iter()

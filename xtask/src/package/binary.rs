@@ -39,6 +39,8 @@ pub fn build_program(
     // C libraries may embed their build time. Use a constant instead of the commit time, because cargo
     // doesn't rebuild them for each commit.
     build.env("SOURCE_DATE_EPOCH", "0");
+    // Otherwise the crate links an AWS-LC that it finds on the machine.
+    build.env("AWS_LC_SYS_USE_SYSTEM", "0");
     // jemalloc would take these from the machine that builds it, and doesn't start with larger pages.
     for (name, bits) in [
         ("PAGE", platform.max_page_bytes.ilog2()),

@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey as Parsed;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// The sizes of RSA keys that ring verifies with, in bytes.
+/// The sizes of RSA keys that AWS-LC verifies with, in bytes.
 const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 
 pub(super) struct PublicKey {

@@ -3,12 +3,11 @@
 //! `openssl ecparam -genkey` (SEC 1).
 
 use super::token_options::{AuthError, JwtOptions};
-use jwt::{Algorithm, DecodingKey, EncodingKey};
-use ring::rand::SystemRandom;
-use ring::signature::{
+use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
     KeyPair as _, RsaKeyPair,
 };
+use jwt::{Algorithm, DecodingKey, EncodingKey};
 use std::path::Path;
 use trireme_tls::{KeyKind, to_pkcs8};
 
@@ -22,7 +21,7 @@ pub enum KeyError {
     #[error(transparent)]
     Pem(#[from] pem::PemError),
     #[error(transparent)]
-    Rejected(#[from] ring::error::KeyRejected),
+    Rejected(#[from] aws_lc_rs::error::KeyRejected),
     #[error(transparent)]
     Jwt(#[from] jwt::Error),
 }
@@ -42,7 +41,7 @@ impl JwtKey {
     /// The caller has to check that the two keys belong together.
     pub fn load(options: &JwtOptions) -> Result<Self, AuthError> {
         let method = &options.sign_method;
-        // ES512 isn't supported, because the cryptography library can't sign with P-521.
+        // ES512 isn't supported, because `jsonwebtoken` lacks it.
         let algorithm: Algorithm = method.parse().map_err(|_| AuthError::Method(method.clone()))?;
         let read = |path: &Path| {
             std::fs::read(path).map_err(|source| AuthError::File {
@@ -116,7 +115,7 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
             } else {
                 der.to_vec()
             };
-            let pair = EcdsaKeyPair::from_pkcs8(signing, &der, &SystemRandom::new())?;
+            let pair = EcdsaKeyPair::from_pkcs8(signing, &der)?;
             let public = DecodingKey::from_ec_der(pair.public_key().as_ref());
             Ok((EncodingKey::from_ec_der(&der), public))
         }
@@ -132,7 +131,7 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
                 RsaKeyPair::from_pkcs8(der)
             }?;
             let signing = EncodingKey::from_rsa_pem(pem)?;
-            Ok((signing, DecodingKey::from_rsa_der(pair.public().as_ref())))
+            Ok((signing, DecodingKey::from_rsa_der(pair.public_key().as_ref())))
         }
     }
 }

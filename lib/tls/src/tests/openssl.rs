@@ -153,7 +153,7 @@ async fn a_version_1_certificate_is_useless_without_its_key() {
     let eve = directory.version_1("eve", "ca", "");
     for (holder, accepted) in [(&ann, true), (&eve, false)] {
         let (_, key) = crate::pem_text::parse(holder).expect("PEM");
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a key");
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).expect("a key");
         let presented = CertifiedKey::new(vec![der(&ann).into()], key);
         let mut config = Arc::unwrap_or_clone(client(holder).config());
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(presented));

@@ -84,7 +84,7 @@ pub(super) fn request(object: &Value) -> ErrorList {
 }
 
 /// Parses a PKCS #10 request, and checks its signature.
-/// The signer decides about the keys that `ring` can't verify.
+/// The signer decides about the keys that `x509_parser` can't verify.
 fn request_problem(base64: &str) -> Option<&'static str> {
     let text = STANDARD.decode(base64).unwrap_or_default();
     let block = parse_x509_pem(&text).ok().map(|(_, block)| block);
