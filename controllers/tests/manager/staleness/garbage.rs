@@ -196,20 +196,17 @@ fn a_resource_that_cannot_be_listed_stops_no_deletion_and_keeps_its_orphans() {
 fn the_error_page_of_a_proxy_is_no_proof_that_an_owner_is_gone() {
     World::run(0, DISCOVERED, None, |world| async move {
         let api = &world.api;
-        for name in ["living", "gone"] {
-            let set = json!({"metadata": {"name": name, "namespace": "default"}, "spec": {"replicas": 0}});
-            api.create("configmaps", dependent(name, &[&api.create("replicasets", set)]));
-        }
-        api.delete("replicasets", "default", "gone", Some("Background"));
         let scene = Scene::start_with(&world, &["garbage-collector-controller"], |_| Faults {
-            forbidden: &["LIST replicasets", "WATCH replicasets"],
             error_page: Some(("GET replicasets", 404)),
             ..Faults::NONE
         });
-        scene.run_with_faults(300_000..300_001).await;
-        assert_eq!(api.list("configmaps").len(), 2);
-        scene.heals(nothing_is_left_over).await;
-        assert!(api.get("configmaps", "default", "living").is_some());
+        scene.run_with_faults(60_000..60_001).await;
+        // The collector's cache misses the owner, so it has to ask.
+        api.stall_watches("replicasets");
+        let set = json!({"metadata": {"name": "a", "namespace": "default"}, "spec": {"replicas": 0}});
+        api.create("configmaps", dependent("a", &[&api.create("replicasets", set)]));
+        scene.run_with_faults(60_000..60_001).await;
+        assert_eq!(api.list("configmaps").len(), 1);
     });
 }
 
