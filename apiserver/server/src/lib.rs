@@ -106,7 +106,7 @@ pub use diagnosis::{CertificateExpiries, store_problems};
 pub use history::HistorySettings;
 pub use metrics::MoreMetrics;
 pub use migration::{Migration, Translation, Untranslatable};
-pub use private_key::{KeyError, private_key};
+pub use private_key::{KeyError, private_key, token_key};
 pub use reachability::REACHABILITY_PATH;
 pub use revocation::{Revocation, RevocationList, Revoked};
 pub use server::{ApiServer, BoundApiServer};

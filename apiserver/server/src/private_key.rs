@@ -1,6 +1,9 @@
 //! Reads private keys in the PEM formats of kubeadm and OpenSSL, and converts them to PKCS#8.
 
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256};
+use rcgen::{
+    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519,
+    PKCS_RSA_SHA256,
+};
 use trireme_tls::{KeyKind, to_pkcs8};
 
 /// Why a key can't be used. It never quotes the key.
@@ -11,7 +14,7 @@ pub enum KeyError {
     #[error("the key is encrypted with a password")]
     Encrypted,
     #[error(
-        "the key is damaged or isn't supported; RSA with 2048 to 8192 bits, P-256 and P-384 are, but P-521 isn't"
+        "the key is damaged or isn't supported; RSA with 2048 to 8192 bits, P-256 and P-384 are, and for CAs also P-521"
     )]
     Unsupported,
 }
@@ -28,6 +31,14 @@ pub fn private_key(text: &str) -> Result<KeyPair, KeyError> {
         .unwrap_or(Err(KeyError::Missing))
 }
 
+/// Like [`private_key`], for the key that signs service account tokens. jsonwebtoken lacks P-521.
+pub fn token_key(text: &str) -> Result<KeyPair, KeyError> {
+    let key = private_key(text)?;
+    (key.algorithm() != &PKCS_ECDSA_P521_SHA512)
+        .then_some(key)
+        .ok_or(KeyError::Unsupported)
+}
+
 /// Returns `None` if the block holds something other than a private key.
 pub(crate) fn from_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> {
     if block.tag() == "ENCRYPTED PRIVATE KEY" || block.headers().get("DEK-Info").is_some() {
@@ -39,18 +50,20 @@ pub(crate) fn from_block(block: &pem::Pem) -> Option<Result<KeyPair, KeyError>> 
         "RSA PRIVATE KEY" => KeyPair::try_from(to_pkcs8(KeyKind::Rsa, der)),
         // A key is valid for only one curve.
         "EC PRIVATE KEY" => KeyPair::try_from(to_pkcs8(KeyKind::P256, der))
-            .or_else(|_| KeyPair::try_from(to_pkcs8(KeyKind::P384, der))),
+            .or_else(|_| KeyPair::try_from(to_pkcs8(KeyKind::P384, der)))
+            .or_else(|_| KeyPair::try_from(to_pkcs8(KeyKind::P521, der))),
         _ => return None,
     };
     Some(key.ok().filter(is_supported).ok_or(KeyError::Unsupported))
 }
 
-/// rcgen also reads P-521 and ML-DSA, with which tokens can't be signed.
+/// rcgen also reads ML-DSA, which clients can't verify.
 fn is_supported(key: &KeyPair) -> bool {
     let supported = [
         &PKCS_RSA_SHA256,
         &PKCS_ECDSA_P256_SHA256,
         &PKCS_ECDSA_P384_SHA384,
+        &PKCS_ECDSA_P521_SHA512,
         &PKCS_ED25519,
     ];
     supported.contains(&key.algorithm())

@@ -6,12 +6,14 @@ const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
 const EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
 const P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
 const P384: &[u64] = &[1, 3, 132, 0, 34];
+const P521: &[u64] = &[1, 3, 132, 0, 35];
 
 #[derive(Debug, Clone, Copy)]
 pub enum KeyKind {
     Rsa,
     P256,
     P384,
+    P521,
 }
 
 /// Wraps a PKCS#1 or SEC1 key in a `PrivateKeyInfo` (RFC 5208, section 5).
@@ -20,6 +22,7 @@ pub fn to_pkcs8(kind: KeyKind, key: &[u8]) -> Vec<u8> {
         KeyKind::Rsa => (RSA, None),
         KeyKind::P256 => (EC, Some(P256)),
         KeyKind::P384 => (EC, Some(P384)),
+        KeyKind::P521 => (EC, Some(P521)),
     };
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {

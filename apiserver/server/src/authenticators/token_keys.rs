@@ -3,7 +3,7 @@
 use super::public_key::PublicKey;
 use super::token_cache::{Lookup, TokenCache, TokenDigest};
 use crate::config::{ServiceAccountConfig, TokenSettings};
-use crate::private_key::{KeyError, private_key};
+use crate::private_key::{KeyError, token_key};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::{Value, json};
@@ -102,7 +102,7 @@ pub(crate) struct TokenKeys {
 
 impl TokenKeys {
     pub(crate) fn new(config: &ServiceAccountConfig) -> Result<Self, KeyError> {
-        let pair = private_key(&config.signing_key_pem)?;
+        let pair = token_key(&config.signing_key_pem)?;
         let public = PublicKey::from_der(&pair.subject_public_key_info())?;
         let signing = match public.algorithm {
             Algorithm::RS256 => EncodingKey::from_rsa_pem(pair.serialize_pem().as_bytes()),
@@ -287,7 +287,7 @@ fn payload<T: DeserializeOwned>(token: &str) -> Option<T> {
 /// # Errors
 /// Fails if a key is malformed or of an unsupported type.
 pub fn is_verified_by(signing_pem: &str, public_pem: &str) -> Result<bool, KeyError> {
-    let own = PublicKey::from_der(&private_key(signing_pem)?.subject_public_key_info())?;
+    let own = PublicKey::from_der(&token_key(signing_pem)?.subject_public_key_info())?;
     Ok(PublicKey::read_all(public_pem)?
         .iter()
         .any(|key| key.id == own.id))

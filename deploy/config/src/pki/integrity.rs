@@ -2,7 +2,7 @@
 
 use super::{ENCRYPTION_KEY, Holder, MEMBERS, Pki, SHARED, parse_encryption_keys};
 use anyhow::{Context as _, anyhow, ensure};
-use apiserver_server::private_key;
+use apiserver_server::{private_key, token_key};
 use pem::Pem;
 use std::path::{Path, PathBuf};
 use trireme_host::files;
@@ -38,7 +38,7 @@ impl Pki {
         if !holders.contains(&Holder::ApiServer) {
             return Ok(keyless);
         }
-        self.inspect("sa.key", COPY, |text| Ok(private_key(text)?))?;
+        self.inspect("sa.key", COPY, |text| Ok(token_key(text)?))?;
         if self.path("sa.pub").exists() {
             self.inspect("sa.pub", COPY, check_public_keys)?;
         }

@@ -66,7 +66,7 @@ pub fn is_intact(keys: &Keys) -> bool {
     let fits = |key, certificate| is_key_of(text(key), text(certificate)).unwrap_or(false);
     fits("ca.key", "ca.crt")
         && fits("store-ca.key", "store-ca.crt")
-        && apiserver_server::private_key(text("sa.key")).is_ok()
+        && apiserver_server::token_key(text("sa.key")).is_ok()
         && pem::parse(text("sa.pub")).is_ok()
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Claims, PrivateClaims, TokenKeys};
 use crate::config::{ServiceAccountConfig, TokenSettings};
-use crate::private_key::{KeyError, private_key};
+use crate::private_key::{KeyError, private_key, token_key};
 use jsontree::json;
 use jwt::decode_header;
 use std::sync::Arc;
@@ -86,7 +86,8 @@ fn one_file_holds_several_keys_that_verify() {
 
 #[test]
 fn keys_that_cannot_be_used_are_refused() {
-    assert_eq!(private_key(P521).err(), Some(KeyError::Unsupported));
+    assert_eq!(token_key(P521).err(), Some(KeyError::Unsupported));
+    assert!(private_key(P521).is_ok(), "a CA may have it");
     assert_eq!(private_key("no key").err(), Some(KeyError::Missing));
     let encrypted = P521.replace("EC PRIVATE", "ENCRYPTED PRIVATE");
     assert_eq!(private_key(&encrypted).err(), Some(KeyError::Encrypted));
