@@ -91,7 +91,10 @@ fn left_behind(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let (cause, remedy) = match condition(node, "Ready").message() {
         NODE_OF_ORIGINAL => (
             "It belongs to the cluster of which this one is a copy, and never reports here.",
-            "Leave its machine alone. To run pods in the copy, join other machines.".to_owned(),
+            format!(
+                "Leave its machine alone. `kubectl delete node {name}` removes it from the copy, whose pods need nodes of \
+                 their own."
+            ),
         ),
         // The restored server has its former Node too, until its agent reports.
         SILENT_SINCE_RESTORE if is_server(node) && serves_api(context, node)? => return None,

@@ -305,7 +305,13 @@ impl Target {
             };
             if let Some(value) = source.and_then(|source| source.get(key)) {
                 let value = match setting.twin {
-                    Twin::Replaced(local) if self.is_local => local.into(),
+                    Twin::Replaced(local) if self.is_local && *value != *local => {
+                        remarks.push(format!(
+                            "changed {key} from {} to {local}, because local clusters share this machine's files",
+                            shown(value)
+                        ));
+                        local.into()
+                    }
                     _ => value.clone(),
                 };
                 merged.insert(key.to_owned(), value);
