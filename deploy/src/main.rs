@@ -90,7 +90,7 @@ fn run(
             bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())
                 .map(|()| ExitCode::SUCCESS)
         }
-        Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
+        Command::Operations(command) => operations::run(command),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
         Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
         Command::Role(flags::Command::Server(ServerRole::Manage(ServerAction::List { directories }))) => {

@@ -1,5 +1,6 @@
 //! Commands that maintain a cluster.
 
+use std::process::ExitCode;
 use trireme_config::machine::Directories;
 use trireme_host::runtime::{self, single_threaded};
 use trireme_kubeadm::export::export;
@@ -12,15 +13,22 @@ use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::{commands, keys, server_data, servers};
 
 /// Runs a maintenance command: `keys`, `backup`, `restore`, `import`, `export` or `upgrade`.
-pub fn run(mut command: Command) -> anyhow::Result<()> {
+pub fn run(mut command: Command) -> anyhow::Result<ExitCode> {
     match &mut command {
         Command::Restore(options) => server_data::resolve_flag(&mut options.machine)?,
         Command::Import(options) => server_data::resolve(&mut options.directories)?,
         _ => {}
     }
-    match command {
+    let done = match command {
         Command::Apply(options) => single_threaded()?.block_on(apply::run(&options)),
-        Command::Keys(options) => keys::run(&options, |name| Ok(Cluster::open(name)?.profile.pki())),
+        // Without a subcommand, no cluster is chosen.
+        Command::Keys(options)
+            if options.command.is_some()
+                && let Which::Local(name) = chosen::get() =>
+        {
+            return trireme_local::keys::run(name, &options);
+        }
+        Command::Keys(options) => keys::run(&options, None),
         Command::Remove(options) => single_threaded()?.block_on(servers::remove_machine(&options)),
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
@@ -39,7 +47,8 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Import(options) => runtime::multi_threaded()?.block_on(import(&options)),
         Command::Export(options) => runtime::multi_threaded()?.block_on(export(&options, access::open)),
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 /// Runs `trireme server list`.

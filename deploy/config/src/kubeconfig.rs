@@ -168,20 +168,28 @@ pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
 pub fn add_all(path: &Path, entries: &[Entry<'_>]) -> anyhow::Result<()> {
     yaml_edit::change(path, &is_typed, |config| {
         for entry in entries {
-            // The fabric8 client takes every key in PKCS#8 for RSA.
-            let key = &entry.identity.key_pem;
-            let entry = kubeconfig_edit::Entry {
-                name: entry.name.to_owned(),
-                url: format!("https://{}", entry.server),
-                ca_pem: entry.ca_pem.to_owned(),
-                cert_pem: entry.identity.cert_pem.clone(),
-                key_pem: trireme_tls::to_sec1(key).unwrap_or_else(|| key.clone()),
-            };
-            entry.write(config)?;
-            kubeconfig_edit::select(config, &entry.name);
+            stored(entry).write(config)?;
+            kubeconfig_edit::select(config, entry.name);
         }
         Ok(())
     })
+}
+
+/// Like [`add`], but the current context stays.
+pub fn replace(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
+    yaml_edit::change(path, &is_typed, |config| stored(entry).write(config))
+}
+
+fn stored(entry: &Entry<'_>) -> kubeconfig_edit::Entry {
+    // The fabric8 client takes every key in PKCS#8 for RSA.
+    let key = &entry.identity.key_pem;
+    kubeconfig_edit::Entry {
+        name: entry.name.to_owned(),
+        url: format!("https://{}", entry.server),
+        ca_pem: entry.ca_pem.to_owned(),
+        cert_pem: entry.identity.cert_pem.clone(),
+        key_pem: trireme_tls::to_sec1(key).unwrap_or_else(|| key.clone()),
+    }
 }
 
 /// Removes the entry. If it was the current context, `current-context` is cleared, as minikube and kind do.

@@ -55,17 +55,21 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     })
 }
 
-/// Refuses `-p NAME` before a command that would act on this machine instead.
-pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow::Result<()> {
+/// Handles `-p NAME` before a command that would ignore `TRIREME_PROFILE` on a server. Returns the flag to append
+/// to the command, or refuses one that can only act on this machine.
+pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow::Result<Option<String>> {
     let words = Vec::from_iter(command.iter().map(|word| word.to_string_lossy().into_owned()));
-    anyhow::ensure!(
-        usage::listed(&words) != Some(Usage::Machine),
-        Refusal::Local(name.to_owned()).of_command(&words)
-    );
-    Ok(())
+    match usage::listed(&words) {
+        Some(Usage::Machine) => Err(Refusal::Local(name.to_owned()).of_command(&words).into()),
+        Some(Usage::KeyChanges) => Ok(Some(format!("--profile={name}"))),
+        _ => Ok(None),
+    }
 }
 
 fn flags(invocation: &Invocation) -> Flags {
+    if std::env::var_os(crate::keys::ON_SERVER).is_some() {
+        return Flags::default();
+    }
     Flags {
         source: invocation.source.clone(),
         pki: invocation.pki.clone(),

@@ -169,8 +169,8 @@ pub struct Up {
     /// Give each node of a new cluster a disk for its persistent volumes, for disk faults; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub volume_disk: Option<u32>,
-    /// Create the cluster from a backup made by `trireme backup save`; needs --topology and --key-file
-    #[arg(long, value_name = "FILE", requires = "key_file", requires = "topology")]
+    /// Create the cluster from a backup made by `trireme backup save`; needs --key-file, and has the topology all-in-one by default
+    #[arg(long, value_name = "FILE", requires = "key_file")]
     pub restore: Option<PathBuf>,
     /// File that contains the backup's passphrase
     #[arg(long, value_name = "FILE", requires = "restore")]

@@ -38,7 +38,7 @@ use crate::cluster::outage::Outage;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{context, machine, network, preflight, simulated};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::ValueEnum as _;
 use kuberules::built_in::Disabled;
 use std::net::Ipv4Addr;
@@ -48,6 +48,7 @@ use support::Env;
 use trireme_config::flags::{Cni, runtime_handlers};
 use trireme_config::pki::Pki;
 use trireme_config::{api, kubeconfig};
+use trireme_host::output::explain;
 use trireme_host::process::{Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
@@ -282,6 +283,13 @@ impl Cluster {
         context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
+    /// Gives the cluster's context the current CA and certificate. Returns whether the user has that context.
+    pub(crate) fn renew_kubeconfig(&self) -> anyhow::Result<bool> {
+        let profile = &self.profile;
+        let address = crate::sandbox::api_address(profile);
+        context::renew(&profile.name, &address, &Pki::new(&profile.pki()))
+    }
+
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready.
     /// A node without a pod network can't become ready, so it only has to register.
     async fn wait_for_nodes(
@@ -361,23 +369,30 @@ impl Cluster {
             Ok(state)
         })
         .await
-        .with_context(|| {
-            format!(
-                "failed to wait for node {}{}",
-                node.name,
-                self.processes.log_tail(&node.name)
-            )
-        })?;
+        .map_err(|error| self.failed_wait(&format!("node {}", node.name), &error, &[node]))?;
         let ca_file = self.profile.pki().join("ca.crt");
         wait_for_serving_certificate(&self.profile.agent_data(node), &ca_file).await;
         Ok(())
     }
 
     fn must_run(&self, name: &str) -> anyhow::Result<()> {
-        if self.processes.find(name).is_none() {
-            bail!("the process {name} has ended{}", self.processes.log_tail(name));
-        }
+        ensure!(
+            self.processes.find(name).is_some(),
+            "the process {name} has ended"
+        );
         Ok(())
+    }
+
+    /// Returns the error of a wait for `what`, followed by the last log lines of `machines`.
+    fn failed_wait(&self, what: &str, error: &anyhow::Error, machines: &[&Machine]) -> anyhow::Error {
+        let logs = machines
+            .iter()
+            .map(|machine| self.processes.log_tail(&machine.name));
+        anyhow!(
+            "failed to wait for {what}: {}{}",
+            explain(error),
+            String::from_iter(logs)
+        )
     }
 
     fn forget_machine(&self, machine: &Machine) -> anyhow::Result<()> {
@@ -423,7 +438,11 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
     let is_new = known.is_none();
     let profile = match known {
         Some(profile) => profile,
-        None => Profile::create(name, options.topology)?,
+        None => {
+            // Only the machines of a topology can be restored.
+            let of_copy = options.restore.is_some().then_some(Topology::AllInOne);
+            Profile::create(name, options.topology.or(of_copy))?
+        }
     };
     let planned = plan(profile.clone(), options);
     if is_new && planned.is_err() {
@@ -475,6 +494,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
         profile.runtime_handlers.clone_from(&options.runtime_handlers);
     }
     let source = source(options, &profile)?;
+    profile.is_copy |= source.is_some();
     profile.save()?;
     Ok(Cluster {
         source,
@@ -567,8 +587,7 @@ fn source(options: &Up, profile: &Profile) -> anyhow::Result<Option<Source>> {
     let (Some(backup), Some(key_file)) = (&options.restore, &options.key_file) else {
         return Ok(None);
     };
-    ensure!(profile.topology.is_some(), "--restore needs a --topology");
-    if profile.pki().join("admin.key").exists() {
+    if profile.topology.is_none() || profile.pki().join("admin.key").exists() {
         bail!("cluster `{}` exists; {}", profile.name, profile.ways_out());
     }
     Ok(Some(Source {

@@ -33,6 +33,24 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Replaces the CA and the certificate of the cluster's context, without selecting it. Returns whether there is one.
+pub fn renew(name: &str, server: &str, pki: &Pki) -> anyhow::Result<bool> {
+    let entry = kubeconfig::Entry {
+        name: &profile::context(name),
+        server,
+        ca_pem: &pki.ca()?,
+        identity: &pki.identity(Holder::Admin)?,
+    };
+    let mut is_renewed = false;
+    for path in kubeconfig::paths()? {
+        if kubeconfig::read_context(&path, entry.name).is_ok_and(|found| found.server == server) {
+            kubeconfig::replace(&path, &entry)?;
+            is_renewed = true;
+        }
+    }
+    Ok(is_renewed)
+}
+
 /// Fails if the context of the cluster with these keys would go into a server's own kubeconfig.
 pub fn refuse_server_file(pki: &Pki) -> anyhow::Result<()> {
     // A new cluster has no CA yet.

@@ -12,6 +12,7 @@ mod context;
 mod driver;
 mod health;
 mod image;
+pub mod keys;
 mod listings;
 mod load;
 mod logs;

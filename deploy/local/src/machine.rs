@@ -4,6 +4,7 @@
 //! - Each node has a mount and a UTS namespace in addition to its network namespace.
 //!   Bind-mounted files keep them alive, so that a restarted agent finds the mounts that its containers use.
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
+//! - The nodes of a copy see empty directories in place of other clusters' persistent volumes.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 //! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
@@ -78,6 +79,10 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         .map(|target| (own(&directory, target), target.into()))
         .collect();
     binds.push((profile.run_directory_of(node), RUN.into()));
+    if profile.is_copy {
+        let hidden = profile.volumes_of_others()?.into_iter();
+        binds.extend(hidden.map(|target| (own(&directory, &target.to_string_lossy()), target)));
+    }
     for (source, target) in &binds {
         for directory in [source, target] {
             std::fs::create_dir_all(directory)

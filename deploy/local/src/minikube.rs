@@ -144,10 +144,10 @@ pub fn accept_leading_profile() -> anyhow::Result<()> {
     let Some((name, rest)) = leading_profile(&arguments) else {
         return Ok(());
     };
-    crate::choice::check_leading_profile(&name, rest)?;
+    let flag = crate::choice::check_leading_profile(&name, rest)?;
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     let mut again = std::process::Command::new(program);
-    again.args(rest).env("TRIREME_PROFILE", name);
+    again.args(rest).args(flag).env("TRIREME_PROFILE", name);
     Err(anyhow::anyhow!(again.exec()).context("failed to re-execute trireme with the selected profile"))
 }
 

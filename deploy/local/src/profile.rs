@@ -109,6 +109,9 @@ pub struct Profile {
     pub upstream_timings: bool,
     #[serde(default, skip_serializing_if = "Size::is_unlimited")]
     pub node_size: Size,
+    /// The cluster was restored from a backup, whose PVs may name the directories of another local cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
 }
 
 /// How API servers and store members are distributed over machines.
@@ -213,6 +216,7 @@ impl Profile {
             large_pod_range: false,
             api_faults: false,
             upstream_timings: false,
+            is_copy: false,
             node_size: Size::default(),
         };
         files::private_directory(&profile.directory())?;
@@ -345,6 +349,7 @@ mod tests {
             large_pod_range: false,
             api_faults: false,
             upstream_timings: false,
+            is_copy: false,
             node_size: Size::default(),
         }
     }

@@ -1,18 +1,17 @@
 //! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that
 //! are configured by hand.
 
-use crate::chosen::{self, Cluster};
 use crate::cli::Output;
 use crate::cli::operations::{KeyCommand, Keys, MakeKeys};
 use crate::setup::write_kubeconfig;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use support::Env;
 use trireme_config::kubeconfig;
 use trireme_config::pki::{Holder, Pki};
-use trireme_config::saved::{read_server, server_of};
+use trireme_config::saved::server_of;
 use trireme_host::files;
 use trireme_host::output::print_json;
 
@@ -22,44 +21,23 @@ const SOON_DAYS: i64 = 30;
 /// Where a machine keeps its keys by default.
 pub const DIRECTORY: &str = "/etc/trireme";
 
-/// Returns the directory with the keys of the local cluster with this name.
-pub type LocalKeys = fn(&str) -> anyhow::Result<PathBuf>;
-
-/// Runs the subcommand.
-pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
+/// Runs the subcommand. `local` is the directory with the keys of a local cluster, which replaces `--pki`.
+pub fn run(keys: &Keys, local: Option<&Path>) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
         (Some(KeyCommand::List { pki, output }), _) => {
-            let directory = match chosen::get() {
-                Cluster::Local(name) => local(name)?,
-                Cluster::Any(_) => pki.clone().unwrap_or_else(|| DIRECTORY.into()),
-            };
-            list(&directory, *output)
+            list(local.or(pki.as_deref()).unwrap_or(DIRECTORY.as_ref()), *output)
         }
-        (Some(KeyCommand::Renew { pki }), _) => renew(pki),
+        (Some(KeyCommand::Renew { pki }), _) => renew(local.unwrap_or(pki)),
         (Some(KeyCommand::Rotate(options)), _) => crate::rotation::command::rotate(options),
         (Some(KeyCommand::Revocation(command)), _) => {
-            let directory = match chosen::get() {
-                Cluster::Local(name) => usable_from_here(name, local(name)?)?,
-                Cluster::Any(_) => command.pki().to_owned(),
-            };
-            trireme_host::runtime::single_threaded()?.block_on(crate::revocation::run(command, &directory))
+            let directory = local.unwrap_or(command.pki());
+            trireme_host::runtime::single_threaded()?.block_on(crate::revocation::run(command, directory))
         }
         (None, Some(options)) => make(options),
         (None, None) => {
             bail!("give --pki and --address, or one of the commands `list`, `renew` and `rotate`")
         }
     }
-}
-
-/// Returns the `directory` of a local cluster's keys, unless its server has a file system of its own. The paths in
-/// that server's configuration would lead to this machine's cluster.
-fn usable_from_here(cluster: &str, directory: PathBuf) -> anyhow::Result<PathBuf> {
-    ensure!(
-        read_server(&directory)?.keys.pki.canonicalize().ok() == Some(directory.canonicalize()?),
-        "run this command on a server of the cluster: put `trireme node ssh -p {cluster} server-1 --` before it, \
-         and leave out its -p"
-    );
-    Ok(directory)
 }
 
 fn list(directory: &Path, output: Output) -> anyhow::Result<()> {

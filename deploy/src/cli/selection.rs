@@ -6,8 +6,8 @@ use trireme_machines::cli::Target;
 
 #[rustfmt::skip]
 const COMMANDS: &[&str] = &[
-    "remove", "backup schedule", "backup key", "keys list", "keys rotate", "keys revoke", "keys revoked",
-    "keys unrevoke", "server list", "server remove",
+    "remove", "backup schedule", "backup key", "keys list", "keys renew", "keys rotate", "keys revoke",
+    "keys revoked", "keys unrevoke", "server list", "server remove",
     "why", "history", "undo", "dashboard", "addons list", "addons enable", "addons disable", "debug bundle",
 ];
 

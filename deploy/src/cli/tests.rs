@@ -174,7 +174,6 @@ fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
         "backup restore",
         "kubeadm import",
         "keys",
-        "keys renew",
         "server rejoin",
         "server reset-quorum",
     ];

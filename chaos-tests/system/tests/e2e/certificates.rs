@@ -217,18 +217,12 @@ impl<'a> Scene<'a> {
     }
 
     fn revocations_are_listed_on_the_server(&self) {
-        let refusal = self.world.trireme_refused(&["keys", "revoked"]);
-        let advice = format!("`trireme node ssh -p {} server-1 --`", self.world.profile);
-        assert!(refusal.contains(&advice), "{refusal}");
-        self.world.trireme(&[
-            "node",
-            "ssh",
-            "server-1",
-            "--",
-            test_harness::paths::trireme(),
-            "keys",
-            "revoked",
-        ]);
+        self.world.trireme(&["keys", "revoke", "--user", "bob"]);
+        let trireme = test_harness::paths::trireme();
+        let on_server = ["node", "ssh", "server-1", "--", trireme, "keys", "revoked"];
+        assert!(self.world.trireme(&on_server).contains("bob"));
+        assert!(self.world.trireme(&["keys", "revoked"]).contains("bob"));
+        self.world.trireme(&["keys", "unrevoke", "--user", "bob"]);
     }
 
     /// Follows "Joining" in docs/security.md.

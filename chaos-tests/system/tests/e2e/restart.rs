@@ -1,5 +1,6 @@
 //! A cluster outlives its processes.
 
+mod copy;
 mod simulated_driver;
 mod worker;
 

@@ -37,7 +37,7 @@ pub enum Usage {
     /// The keys of this machine or of a local cluster. `--pki` comes before `-p`.
     Keys,
     /// Like `Keys`, but a machine that has keys ignores `TRIREME_PROFILE`, as in 0.3.0.
-    Revocations,
+    KeyChanges,
     /// The programs of this machine or of a local cluster.
     Programs,
     /// The files of this machine.
@@ -128,6 +128,10 @@ pub enum Refusal {
          of your choice to a file, and run `trireme backup save BACKUP -p {0} --key-file FILE`"
     )]
     LocalBackup(String),
+    #[error(
+        "--pki acts on the keys in a directory, and not on the local cluster `{0}`; leave out one of the flags"
+    )]
+    TwoClusters(String),
 }
 
 impl Refusal {
@@ -147,7 +151,7 @@ impl Refusal {
 pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
     let is_named = flags.source.is_given() || flags.is_profile_binding;
     let usage = match usage {
-        Usage::Revocations if !is_named && facts.machine != Machine::Nothing => Usage::Machine,
+        Usage::KeyChanges if !is_named && facts.machine != Machine::Nothing => Usage::Machine,
         other => other,
     };
     let of_flag = if flags.source.is_given() {
@@ -208,14 +212,14 @@ fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place
     Ok(match (usage, &context.leads_to) {
         (Usage::User, _) => Place::Elsewhere,
         (Usage::Machine, Place::Local(name)) => return Err(Refusal::Local(name.clone())),
-        (Usage::Keys | Usage::Revocations | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
+        (Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
             return Err(context
                 .name
                 .clone()
                 .map_or(Refusal::Unreadable, Refusal::Elsewhere));
         }
         (Usage::Store, Place::Machine) if facts.machine != Machine::Server => Place::Elsewhere,
-        (Usage::Store | Usage::Keys | Usage::Revocations | Usage::Programs | Usage::Machine, place) => {
+        (Usage::Store | Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine, place) => {
             place.clone()
         }
         // Any other context or file may have a user with fewer rights.
@@ -227,9 +231,12 @@ fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place
 fn choose_by_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
     Ok(match (&flags.profile, usage) {
         (Some(name), Usage::Machine) if flags.is_profile_binding => return Err(Refusal::Local(name.clone())),
+        (Some(name), Usage::KeyChanges) if flags.is_profile_binding && flags.pki.is_some() => {
+            return Err(Refusal::TwoClusters(name.clone()));
+        }
         _ if flags.pki.is_some()
             && (flags.profile.is_none()
-                || matches!(usage, Usage::Keys | Usage::Revocations | Usage::Machine)) =>
+                || matches!(usage, Usage::Keys | Usage::KeyChanges | Usage::Machine)) =>
         {
             Some(Place::Machine)
         }
@@ -260,8 +267,8 @@ fn default(usage: Usage, facts: &Facts) -> Place {
         Usage::Images if facts.default == DefaultCluster::OfRoot => local(),
         Usage::Services if facts.default != DefaultCluster::Absent => local(),
         Usage::User | Usage::Services if facts.context.is_some() => Place::Elsewhere,
-        Usage::Keys | Usage::Revocations if facts.default == DefaultCluster::Absent => Place::Machine,
-        Usage::Keys | Usage::Revocations => machine_from(Machine::HasKeys),
+        Usage::Keys | Usage::KeyChanges if facts.default == DefaultCluster::Absent => Place::Machine,
+        Usage::Keys | Usage::KeyChanges => machine_from(Machine::HasKeys),
         Usage::Programs => machine_from(Machine::Member),
         Usage::User | Usage::Administrator | Usage::Images | Usage::Services | Usage::Store => {
             machine_from(Machine::Unreadable)

@@ -113,12 +113,13 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::User, "-p=a --context=prod", "prod>far", "--context prod, ignoring"),
     (Usage::Store, "-p=a --pki=k", "", "-p a, ignoring"),
     (Usage::Store, "$a --pki=k", "", "-p a, ignoring"),
-    (Usage::Revocations, "", "local", "-p trireme"),
-    (Usage::Revocations, "", "server local", "machine"),
-    (Usage::Revocations, "-p=a", "server", "-p a"),
-    (Usage::Revocations, "$a", "server", "machine, ignoring"),
-    (Usage::Revocations, "$a", "local", "-p a"),
-    (Usage::Revocations, "--context=prod", "server prod>far", "refused"),
+    (Usage::KeyChanges, "", "local", "-p trireme"),
+    (Usage::KeyChanges, "", "server local", "machine"),
+    (Usage::KeyChanges, "-p=a", "server", "-p a"),
+    (Usage::KeyChanges, "-p=a --pki=k", "server", "refused"),
+    (Usage::KeyChanges, "$a", "server", "machine, ignoring"),
+    (Usage::KeyChanges, "$a", "local", "-p a"),
+    (Usage::KeyChanges, "--context=prod", "server prod>far", "refused"),
     (Usage::Keys, "-p=a --pki=k", "", "--kubeconfig k/admin.conf, ignoring"),
 ];
 
@@ -161,7 +162,7 @@ fn advice_names_its_cluster_unless_there_is_only_one() {
 
 #[test]
 fn a_refused_backup_command_names_the_one_for_a_local_cluster() {
-    for (command, has_remedy) in [(["backup", "key"], true), (["keys", "rotate"], false)] {
+    for (command, has_remedy) in [(["backup", "key"], true), (["server", "remove"], false)] {
         let error = super::check_leading_profile("a", &command.map(Into::into)).unwrap_err();
         let remedy = "`trireme backup save BACKUP -p a --key-file FILE`";
         assert_eq!(error.to_string().contains(remedy), has_remedy, "{error}");

@@ -10,7 +10,7 @@ const COMMANDS: &[(Usage, &[&str])] = &[
     (Usage::Images, &["image list", "image rm"]),
     (Usage::Services, &["service"]),
     (Usage::Keys, &["keys list", "server list"]),
-    (Usage::Revocations, &["keys revoke", "keys revoked", "keys unrevoke"]),
+    (Usage::KeyChanges, &["keys revoke", "keys revoked", "keys unrevoke", "keys renew", "keys rotate"]),
     (Usage::Programs, &["upgrade"]),
     (Usage::Machine, &[
         "keys", "server", "remove", "backup schedule", "backup key", "init", "join", "leave", "restore", "import",

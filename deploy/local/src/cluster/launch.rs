@@ -75,7 +75,7 @@ impl Cluster {
                 // Print the notices from the restore's log: skipped settings, warnings, and where scheduled
                 // backups will go.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
-                let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
+                let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups", "  changed"];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
                 said.lines().filter(is_remark).for_each(|line| println!("{line}"));
                 if self.profile.api_faults {
@@ -314,21 +314,15 @@ impl Cluster {
             ensure!(servers.iter().any(is_running), "no server is running");
             Ok(api::ready(client).await.map_err(|error| explain(&error)))
         };
-        api::wait_for(START_TIMEOUT, ready).await.with_context(|| {
-            let log = servers
-                .first()
-                .map(|server| self.processes.log_tail(&server.name));
-            format!("failed to wait for the control plane{}", log.unwrap_or_default())
-        })
+        let first = servers.get(..1).unwrap_or_default();
+        let waited = api::wait_for(START_TIMEOUT, ready).await;
+        waited.map_err(|error| self.failed_wait("the control plane", &error, first))
     }
 
     /// Waits until a server is part of the cluster, and its own API server is ready.
     pub(super) async fn wait_for_server(&self, server: &Machine) -> anyhow::Result<()> {
         api::wait_for(START_TIMEOUT, || async {
-            ensure!(
-                self.processes.find(&server.name).is_some(),
-                "its process has ended"
-            );
+            self.must_run(&server.name)?;
             if !self.is_made(server) {
                 return Ok(Err("it is still being set up".to_owned()));
             }
@@ -336,7 +330,7 @@ impl Cluster {
             Ok(api::ready(&client).await.map_err(|error| explain(&error)))
         })
         .await
-        .with_context(|| format!("{}{}", server.name, self.processes.log_tail(&server.name)))
+        .map_err(|error| self.failed_wait(&format!("server {}", server.name), &error, &[server]))
     }
 
     /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses
@@ -357,12 +351,7 @@ impl Cluster {
             Ok(uses_others.then_some(()).ok_or(NotMoved::Server))
         })
         .await
-        .with_context(|| {
-            let last = machines
-                .iter()
-                .map(|machine| self.processes.log_tail(&machine.name));
-            last.collect::<String>()
-        })
+        .map_err(|error| self.failed_wait("the store", &error, machines))
     }
 
     /// Whether the machine has been set up, so that it starts without a new token.

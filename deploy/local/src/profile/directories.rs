@@ -2,6 +2,7 @@
 
 use super::{Machine, Profile};
 use std::path::{Path, PathBuf};
+use trireme_host::files;
 
 pub(super) const STATE_ROOT: &str = "/var/lib/trireme";
 pub(super) const RUN_ROOT: &str = "/run/trireme";
@@ -56,6 +57,22 @@ impl Profile {
             None => directory,
             Some(_) => directory.join("root/var/lib/trireme-agent"),
         }
+    }
+
+    /// Returns the directories in which other clusters without a topology keep their persistent volumes. Their
+    /// PVs name these paths. No profile is read, so a damaged one counts too.
+    pub fn volumes_of_others(&self) -> anyhow::Result<Vec<PathBuf>> {
+        let mut found = Vec::new();
+        for cluster in files::entries(Path::new(STATE_ROOT))? {
+            let nodes = cluster.join("nodes");
+            if cluster != self.directory() && nodes.is_dir() {
+                let volumes = files::entries(&nodes)?
+                    .into_iter()
+                    .map(|node| node.join("volumes"));
+                found.extend(volumes.filter(|directory| directory.is_dir()));
+            }
+        }
+        Ok(found)
     }
 }
 
