@@ -283,13 +283,6 @@ impl Cluster {
         context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
-    /// Gives the cluster's context the current CA and certificate. Returns whether the user has that context.
-    pub(crate) fn renew_kubeconfig(&self) -> anyhow::Result<bool> {
-        let profile = &self.profile;
-        let address = crate::sandbox::api_address(profile);
-        context::renew(&profile.name, &address, &Pki::new(&profile.pki()))
-    }
-
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready.
     /// A node without a pod network can't become ready, so it only has to register.
     async fn wait_for_nodes(

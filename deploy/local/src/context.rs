@@ -33,7 +33,7 @@ pub fn write(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Replaces the CA and the certificate of the cluster's context, without selecting it. Returns whether there is one.
+/// Replaces the CA and the certificate of the cluster's context, without selecting it. Returns whether it has changed.
 pub fn renew(name: &str, server: &str, pki: &Pki) -> anyhow::Result<bool> {
     let entry = kubeconfig::Entry {
         name: &profile::context(name),
@@ -44,8 +44,9 @@ pub fn renew(name: &str, server: &str, pki: &Pki) -> anyhow::Result<bool> {
     let mut is_renewed = false;
     for path in kubeconfig::paths()? {
         if kubeconfig::read_context(&path, entry.name).is_ok_and(|found| found.server == server) {
+            let before = std::fs::read(&path)?;
             kubeconfig::replace(&path, &entry)?;
-            is_renewed = true;
+            is_renewed |= std::fs::read(&path)? != before;
         }
     }
     Ok(is_renewed)

@@ -77,7 +77,10 @@ fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
 /// Renews all certificates of this machine's server. Its components reload them while they run.
 fn renew(directory: &Path) -> anyhow::Result<()> {
     let file = directory.join("server.yaml");
-    let server = server_of(&files::read(&file)?).with_context(|| {
+    let text = files::read(&file).context(
+        "run this command on a server; to renew keys that `trireme keys --address` has created, repeat that command",
+    )?;
+    let server = server_of(&text).with_context(|| {
         format!(
             "invalid server configuration in {}; nodes renew their certificates by themselves",
             file.display()
@@ -99,6 +102,7 @@ fn renew(directory: &Path) -> anyhow::Result<()> {
 fn make(options: &MakeKeys) -> anyhow::Result<()> {
     let env = Env::production();
     let pki = Pki::new(&options.pki);
+    pki.verify_provided()?;
     pki.ensure(&options.addresses, &env.random, env.clock.now())?;
     let first = options.addresses.first().context("an address is required")?;
     let path = options.pki.join("admin.conf");

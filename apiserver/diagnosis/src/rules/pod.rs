@@ -133,6 +133,11 @@ fn without_node(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     }
     let node = node_of(pod);
     let finding = match context.source.get(&node) {
+        Lookup::Absent if holds(pod, "PodScheduled") => Finding::failing(
+            "reference",
+            &format!("Its node {} has been deleted.", node.name),
+            "Wait. The pod is deleted after about a minute, and its controller then replaces it.",
+        ),
         Lookup::Absent if context.age(pod) >= APPLY_WINDOW => Finding::failing(
             "reference",
             &format!("It is bound to the node {}, which doesn't exist.", node.name),

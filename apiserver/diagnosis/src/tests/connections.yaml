@@ -46,6 +46,9 @@ own endpoints with another port name:
   Service web: {spec: {selector: null}}
   EndpointSlice web: {ports: [{name: http, port: 80}]}
   problems: ['Failing port Service web | EndpointSlices have: "http"']
+a pod's node has been deleted:
+  Pod web-2: {spec: {nodeName: b}, status: {conditions: [{type: PodScheduled, status: "True"}]}}
+  problems: ["Failing reference Deployment web | Its node b has been deleted"]
 a client names a wrong namespace:
   Deployment web: {spec: {template: {spec: {containers: [{env: [{value: "pg://me:word@web.prod.svc.cluster.local:80/x"}]}]}}}}
   problems: ["Warning service-name Deployment web | Service prod/web, which doesn't exist | has web.prod.svc.cluster.local:80 "]

@@ -26,6 +26,11 @@ fn no_command_silently_acts_on_another_cluster() {
         };
         says("keys --pki own --address 127.0.0.2", 0, "");
         says("keys --pki far --address 127.0.0.2", 0, "");
+        std::fs::create_dir(file("mixed")).expect("a directory");
+        for (from, to) in [("own/ca.crt", "mixed/ca.crt"), ("far/ca.key", "mixed/ca.key")] {
+            std::fs::copy(file(from), file(to)).expect("a copy");
+        }
+        says("keys --pki mixed --address 127.0.0.2", 1, "doesn't belong to");
         let own = std::fs::read_to_string(file("own/admin.conf")).expect("a kubeconfig");
         for (name, content) in [
             ("own/server.yaml", "pki: own\naddress: 127.0.0.2\n"),

@@ -139,7 +139,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "they compile everything again",
     ),
     ("docs/local-clusters.md", "Snapshots", "restart/worker.rs"),
-    ("docs/local-clusters.md", "Backups", "topologies.rs"),
+    ("docs/local-clusters.md", "Backups", "restart/copy.rs"),
     (
         "docs/local-clusters.md",
         "Simulated clusters",

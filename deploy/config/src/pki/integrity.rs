@@ -53,6 +53,31 @@ impl Pki {
         Ok(keyless)
     }
 
+    /// Checks the keys that a user has put into a new directory, before anything is issued with them.
+    pub fn verify_provided(&self) -> anyhow::Result<()> {
+        if self.is_in_use() {
+            return Ok(());
+        }
+        let remedy = "replace it, or remove it to get a new one";
+        for ca in ["ca", "store-ca"] {
+            let [cert, key] = ["crt", "key"].map(|extension| format!("{ca}.{extension}"));
+            if self.path(&cert).exists() && self.path(&key).exists() {
+                let trusted = self.inspect(&cert, remedy, certificates)?;
+                let public = self.inspect(&key, remedy, public_key)?;
+                ensure!(
+                    trusted.iter().any(|block| certifies(block, &public)),
+                    "{} doesn't belong to {}",
+                    self.path(&key).display(),
+                    self.path(&cert).display()
+                );
+            }
+        }
+        if self.path("sa.key").exists() {
+            self.inspect("sa.key", remedy, |text| Ok(token_key(text)?))?;
+        }
+        Ok(())
+    }
+
     /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by
     /// their form and age.
     pub fn foreign_files(&self) -> Vec<PathBuf> {

@@ -37,6 +37,9 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::steps::{Steps, until};
 use trireme_host::{files, sudo};
 
+/// How long a rotation waits for nodes that have just been started, before it refuses to begin.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long to wait for a slow or unreachable machine. After that, the command fails; running it again
 /// resumes the rotation. Every request is retried, because servers restart during the rotation.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -98,7 +101,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
         rotation.run(&steps, options.token_grace).await?;
         steps.finish("all certificates come from the new authorities, and the old ones are refused");
         println!(
-            "\nReplace copies of the administrator's kubeconfig: the new one is {}\n\
+            "\nReplace copies of the administrator's kubeconfig: the new one is {} on a server\n\
              Join tokens were revoked: `trireme token create` makes new ones\n\
              Older backups contain the old keys: save a new one",
             admin_conf(&options.pki).display()
@@ -114,6 +117,7 @@ async fn begin(env: &Env, state: &StateStore, pki: &std::path::Path) -> anyhow::
         !nodes.iter().any(|node| is_simulated(&node.metadata)),
         "simulated nodes can't follow a change of the CA; remove them first"
     );
+    until(RETURN_TIMEOUT, async || refuse_silent(&all_nodes(pki).await?)).await?;
     let front_proxy = front_proxy::read(env, state.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
@@ -123,6 +127,20 @@ async fn begin(env: &Env, state: &StateStore, pki: &std::path::Path) -> anyhow::
         step: Step::Trust,
         target: None,
     })
+}
+
+/// Fails if a node sends no heartbeats. The rotation would stop at it, with the join tokens revoked.
+fn refuse_silent(nodes: &[Node]) -> anyhow::Result<()> {
+    let is_silent = |node: &&Node| {
+        let mut conditions = node.status.iter().flat_map(|status| &status.conditions).flatten();
+        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+    };
+    match nodes.iter().find(is_silent).map(Node::name_any) {
+        Some(name) => anyhow::bail!(
+            "node {name} is unreachable, so nothing was changed; start it, or remove it if it is lost"
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a node has no agent of ours. A kubelet doesn't follow a change of the CA, so the
@@ -416,6 +434,15 @@ async fn all_nodes(pki: &std::path::Path) -> anyhow::Result<Vec<Node>> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn only_a_node_without_heartbeats_keeps_a_rotation_from_beginning() {
+        for (status, is_refused) in [("True", false), ("False", false), ("Unknown", true)] {
+            let node = serde_json::json!({"status": {"conditions": [{"type": "Ready", "status": status}]}});
+            let nodes = [serde_json::from_value(node).expect("a node")];
+            assert_eq!(super::refuse_silent(&nodes).is_err(), is_refused, "{status}");
+        }
+    }
+
     #[test]
     fn a_rotation_is_refused_while_a_kubelet_is_a_member() {
         let node = |name: &str, annotation: &str| -> super::Node {

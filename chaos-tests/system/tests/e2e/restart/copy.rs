@@ -14,6 +14,8 @@ fn a_copy_leaves_the_volumes_of_the_original_alone_and_gets_its_own_cas() {
     });
     original.file("key", "the passphrase of this test\n");
     original.trireme(&["backup", "save", &backup, "--key-file", &key]);
+    let said = original.trireme(&["keys", "revoke", "--user", "kubernetes-admin"]);
+    assert!(said.contains("has the new certificate"), "{said}");
     let refusal = original.trireme_refused(&["keys", "rotate"]);
     assert!(refusal.contains("without --topology"), "{refusal}");
 
