@@ -389,11 +389,20 @@ impl Record {
         self.annotations.clone()
     }
 
-    /// Records the request body if the audit level requires it.
+    /// Records the name of a new object, which only the body has, and the body if the audit level requires it.
     pub(crate) fn sent(&mut self, body: &Bytes) {
-        if self.wanted.level >= Level::Request
-            && let Some(object) = self.object(body)
-        {
+        let reference = self.event.get("objectRef");
+        let lacks_name = self.event["verb"] == "create"
+            && reference.is_some_and(|reference| reference.get("name").is_none());
+        let keeps_body = self.wanted.level >= Level::Request;
+        let Some(object) = (lacks_name || keeps_body).then(|| self.object(body)).flatten() else {
+            return;
+        };
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        if lacks_name && !name.is_empty() {
+            self.event["objectRef"]["name"] = json!(name);
+        }
+        if keeps_body {
             self.event["requestObject"] = object;
         }
     }

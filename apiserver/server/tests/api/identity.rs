@@ -359,7 +359,9 @@ async fn the_audit_log_contains_users_requests_and_results() {
     assert_eq!(map["requestObject"]["data"]["k"], "dg==");
     assert_eq!(map["responseObject"]["metadata"]["name"], "m");
     assert_eq!(map["responseStatus"]["code"], 201);
+    assert_eq!(map["objectRef"]["name"], "m");
     assert!(of("create", "secrets").get("requestObject").is_none());
+    assert_eq!(of("create", "secrets")["objectRef"]["name"], "s");
     let rejected = of("get", "secrets");
     assert_eq!(rejected["user"]["username"], "system:anonymous");
     assert_eq!(rejected["annotations"]["authorization.k8s.io/decision"], "forbid");
