@@ -144,8 +144,9 @@ fn pinned_volume(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let stranded = Vec::from_iter(pinned.iter().filter(|((nodes, _), _)| nodes.is_empty()));
     if let Some(((_, selector), first)) = stranded.first() {
         let remedy = format!(
-            "Let that node join again with its disk. If the data is lost for good, delete the PersistentVolumeClaim {} \
-             and then the pod {}; a StatefulSet creates both again, with an empty volume.",
+            "Let that node join again with its disk, unless this cluster is a copy and the node is the original's. To start \
+             with an empty volume instead, delete the PersistentVolumeClaim {} and then the pod {}. Only a StatefulSet \
+             creates the claim again by itself.",
             list(stranded.iter().map(|(_, claim)| &claim.name)),
             metadata(pod).name()
         );

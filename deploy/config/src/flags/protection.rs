@@ -4,6 +4,8 @@
 mod audit;
 mod tls;
 
+pub use audit::LOCAL_AUDIT_DIRECTORY;
+
 use super::reviewers::Reviewers;
 use anyhow::Context as _;
 use apiserver_server::{ApiServer, EncryptionProviders, OidcConfig};

@@ -18,6 +18,7 @@ use kube::ResourceExt as _;
 use std::process::Command;
 use std::time::Duration;
 use trireme_config::api;
+use trireme_config::flags::LOCAL_AUDIT_DIRECTORY;
 use trireme_config::members::{KnownMember, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::read_server;
@@ -244,6 +245,8 @@ impl Cluster {
         environment.push((trireme_roles::clock::SHIFT_FILE, clock.display().to_string()));
         let data = profile.agent_data(machine);
         environment.push((nodeagent_server::DATA_ON_HOST, data.display().to_string()));
+        let audit = profile.logs().join(format!("{}-audit", machine.name));
+        environment.push((LOCAL_AUDIT_DIRECTORY, audit.display().to_string()));
         // A token is never an argument, because any user can read those.
         match token {
             Some(token) if profile.is_supervised(machine) => {

@@ -1,12 +1,18 @@
 //! A copy of a local cluster that has a volume, as in "Backups" of `docs/local-clusters.md`.
 
 use super::worker;
-use crate::world::World;
+use crate::world::{World, wait};
 
 #[test]
 fn a_copy_leaves_the_volumes_of_the_original_alone_and_gets_its_own_cas() {
     let original = World::up("original", 1);
     worker::start(&original);
+    let file = original.trireme(&["apply", "--export"]);
+    let file = original.file(
+        "cluster.yaml",
+        &file.replace("servers: {}", "servers: {hardened: true}"),
+    );
+    original.trireme(&["apply", "-f", &file.to_string_lossy()]);
     let volume = original.kubectl(&["get", "pv", "-o=jsonpath={..spec.local.path}"]);
     let [backup, key] = ["backup", "key"].map(|name| {
         let file = original.kubeconfig().with_file_name(name);
@@ -28,6 +34,16 @@ fn a_copy_leaves_the_volumes_of_the_original_alone_and_gets_its_own_cas() {
         |world: &World| world.trireme(&["node", "ssh", "--", "ls", &volume[..volume.rfind('/').unwrap()]]);
     assert_eq!(files(&copy), "");
     assert!(files(&original).contains("pvc-"));
+
+    let has_audited = |world: &World, server: &str| {
+        let log = world.state().join(format!("logs/{server}-audit/audit.log"));
+        std::fs::read_to_string(log)
+            .expect("an audit log")
+            .contains("only-in-the-copy")
+    };
+    copy.kubectl(&["create", "secret", "generic", "only-in-the-copy"]);
+    assert!(wait(|| has_audited(&copy, &format!("{}-server-1", copy.profile))));
+    assert!(!has_audited(&original, "control-plane"));
 
     copy.kubectl(&["delete", "node", &format!("{}-1", original.profile)]);
     copy.kubectl(&["config", "set-context", "other"]);

@@ -5,11 +5,13 @@ use anyhow::Context as _;
 use apiserver_server::{AuditLog, AuditRotation};
 use clap::Args;
 use serde::Serialize;
-use std::path::Path;
+use std::path::PathBuf;
 use trireme_host::files;
 
 const HARDENED_POLICY: &str = include_str!("audit-policy.yaml");
 const HARDENED_DIRECTORY: &str = "/var/log/trireme-audit";
+/// Replaces that directory for the server of a local cluster, which shares the host's `/var/log` with all others.
+pub const LOCAL_AUDIT_DIRECTORY: &str = "TRIREME_LOCAL_AUDIT_DIRECTORY";
 
 #[derive(Debug, Clone, Copy, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -38,8 +40,10 @@ pub(super) fn open(flags: &Protection) -> anyhow::Result<Option<AuditLog>> {
     let log = match &flags.audit_log_path {
         Some(path) => path.clone(),
         None if flags.hardened => {
-            files::private_directory(Path::new(HARDENED_DIRECTORY))?;
-            Path::new(HARDENED_DIRECTORY).join("audit.log")
+            let directory = std::env::var_os(LOCAL_AUDIT_DIRECTORY);
+            let directory = directory.map_or_else(|| HARDENED_DIRECTORY.into(), PathBuf::from);
+            files::private_directory(&directory)?;
+            directory.join("audit.log")
         }
         None => return Ok(None),
     };
