@@ -13,6 +13,7 @@ use crate::http::{Response, full};
 use crate::user::UserInfo;
 use anyhow::Context as _;
 use apiserver_core::audit::{Level, Policy, RequestAuditConfig};
+use apiserver_core::field_validation::{BodyFormat, parse_json, parse_yaml};
 use apiserver_core::{ApiError, RequestInfo, tree};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -438,7 +439,14 @@ impl Record {
             .await
             .map(|body| body.to_bytes())
             .unwrap_or_default();
-        if let Some(object) = self.object(&body) {
+        // Plain text may look like YAML.
+        let content_type = parts.headers.get(http::header::CONTENT_TYPE);
+        let format = BodyFormat::from_content_type(
+            content_type
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default(),
+        );
+        if let Some(object) = format.and_then(|_| self.object(&body)) {
             self.event["responseObject"] = object;
         }
         self.write("ResponseComplete");
@@ -446,12 +454,15 @@ impl Record {
         Ok(http::Response::from_parts(parts, full(body)))
     }
 
-    /// Decodes a JSON or protobuf body for the event. Returns `None` for other formats.
+    /// Decodes a body for the event. It uses the parsers of the verbs, so that a client can't keep an object
+    /// out of the log by its encoding.
     fn object(&self, body: &Bytes) -> Option<Value> {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
+        } else if let Ok(parsed) = parse_json(body, None) {
+            parsed.value
         } else {
-            jsontree::parse(body).ok()?
+            Some(parse_yaml(body, None).ok()?.value).filter(Value::is_object)?
         };
         if self.wanted.omit_managed_fields {
             Object::edit(&mut object)

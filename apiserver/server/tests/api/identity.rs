@@ -340,6 +340,21 @@ async fn the_audit_log_contains_users_requests_and_results() {
     admin
         .create("/api/v1/namespaces/default/secrets", object("s"))
         .await;
+    let yaml = "application/yaml";
+    let encodings = [
+        ("in-yaml", yaml, "metadata:\n  name: in-yaml\ndata:\n  k: v\n"),
+        (
+            "lone-surrogate",
+            "application/json",
+            r#"{"metadata": {"name": "lone-surrogate"}, "data": {"k": "v", "odd": "\ud800"}}"#,
+        ),
+    ];
+    for (_, content_type, body) in encodings {
+        let headers = [("content-type", content_type), ("accept", yaml)];
+        let maps = "/api/v1/namespaces/default/configmaps";
+        let (status, _, response) = admin.send(http::Method::POST, maps, &headers, body.into()).await;
+        assert_eq!(status, 201, "{response:?}");
+    }
     let stranger = cluster.client_to(0, None);
     let secret = "/api/v1/namespaces/default/secrets/s";
     assert_eq!(stranger.get(secret).await.0, 403);
@@ -360,6 +375,12 @@ async fn the_audit_log_contains_users_requests_and_results() {
     assert_eq!(map["responseObject"]["metadata"]["name"], "m");
     assert_eq!(map["responseStatus"]["code"], 201);
     assert_eq!(map["objectRef"]["name"], "m");
+    for (name, ..) in encodings {
+        let event = events.iter().find(|event| event["objectRef"]["name"] == name);
+        let event = event.unwrap_or_else(|| panic!("{name} isn't in {text}"));
+        assert_eq!(event["requestObject"]["data"]["k"], "v", "{name}");
+        assert_eq!(event["responseObject"]["data"]["k"], "v", "{name}");
+    }
     assert!(of("create", "secrets").get("requestObject").is_none());
     assert_eq!(of("create", "secrets")["objectRef"]["name"], "s");
     let rejected = of("get", "secrets");
