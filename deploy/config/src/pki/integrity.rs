@@ -27,7 +27,7 @@ impl Pki {
         for ca in ["ca", "store-ca"] {
             let signed = Vec::from_iter(holders.iter().filter(|holder| holder.ca() == ca));
             if !signed.is_empty() {
-                let trusted = self.verify_authority(ca)?;
+                let trusted = self.verify_authority(ca, COPY)?;
                 for holder in signed {
                     if !self.verify_identity(*holder, &trusted)? {
                         keyless.push(*holder);
@@ -60,16 +60,9 @@ impl Pki {
         }
         let remedy = "replace it, or remove it to get a new one";
         for ca in ["ca", "store-ca"] {
-            let [cert, key] = ["crt", "key"].map(|extension| format!("{ca}.{extension}"));
-            if self.path(&cert).exists() && self.path(&key).exists() {
-                let trusted = self.inspect(&cert, remedy, certificates)?;
-                let public = self.inspect(&key, remedy, public_key)?;
-                ensure!(
-                    trusted.iter().any(|block| certifies(block, &public)),
-                    "{} doesn't belong to {}",
-                    self.path(&key).display(),
-                    self.path(&cert).display()
-                );
+            let pair = self.pair(ca);
+            if pair.cert.exists() && pair.key.exists() {
+                self.verify_authority(ca, remedy)?;
             }
         }
         if self.path("sa.key").exists() {
@@ -124,16 +117,16 @@ impl Pki {
     }
 
     /// Returns the trusted certificates. There are two during a rotation.
-    fn verify_authority(&self, ca: &str) -> anyhow::Result<Vec<Pem>> {
+    fn verify_authority(&self, ca: &str, remedy: &str) -> anyhow::Result<Vec<Pem>> {
         let cert = format!("{ca}.crt");
         let key = format!("{ca}.key");
-        let trusted = self.inspect(&cert, COPY, certificates)?;
+        let trusted = self.inspect(&cert, remedy, certificates)?;
         // An administrator may keep the key of the store's CA elsewhere. The controllers need the other one.
         if ca == "ca" || self.path(&key).exists() {
-            let public = self.inspect(&key, COPY, public_key)?;
+            let public = self.inspect(&key, remedy, public_key)?;
             ensure!(
                 trusted.iter().any(|block| certifies(block, &public)),
-                "{} doesn't belong to {}; one of them is damaged or outdated: {COPY}",
+                "{} doesn't belong to {}; one of them is damaged or outdated: {remedy}",
                 self.path(&key).display(),
                 self.path(&cert).display()
             );
