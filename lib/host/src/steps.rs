@@ -12,6 +12,9 @@ const PROGRESS_DELAY: Duration = Duration::from_secs(10);
 /// Pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// Whether a step has begun its line, and will end it.
+static IS_LINE_OPEN: AtomicBool = AtomicBool::new(false);
+
 /// Prints a command's progress. Steps must not overlap, because each keeps its output line open.
 pub struct Steps {
     start: Instant,
@@ -53,7 +56,9 @@ impl Steps {
         }
         self.has_told.store(false, Ordering::Relaxed);
         let start = Instant::now();
+        let was_open = IS_LINE_OPEN.fetch_or(!self.is_quiet, Ordering::Relaxed);
         let result = body.await;
+        IS_LINE_OPEN.store(was_open, Ordering::Relaxed);
         if !self.is_quiet {
             let verdict = if result.is_ok() { "" } else { "FAILED after " };
             println!("{verdict}{:.1} s", start.elapsed().as_secs_f64());
@@ -75,6 +80,10 @@ impl Steps {
 }
 
 fn print_waiting(reason: &str) {
+    if !IS_LINE_OPEN.load(Ordering::Relaxed) {
+        println!("  waiting: {reason}");
+        return;
+    }
     print!("\n    waiting: {reason} ... ");
     let _closed_output = std::io::stdout().flush();
 }

@@ -81,12 +81,9 @@ pub(super) async fn wait(
             Ok((rollout, absent, has_ended, present)) => match pending(&rollout, &absent) {
                 Some(machine) => format!("{} {}", machine.title(), machine.state()),
                 None if has_ended => {
-                    if present.undone.is_some() && present.revision > state.revision {
-                        // This also ends the line of progress.
-                        println!();
-                        if present.servers == state.servers && state.enforced == state.revision {
-                            println!("only the nodes have gone back; the servers keep the file's settings");
-                        }
+                    let is_undone = present.undone.is_some() && present.revision > state.revision;
+                    if is_undone && present.servers == state.servers && state.enforced == state.revision {
+                        println!("only the nodes have gone back; the servers keep the file's settings");
                     }
                     return verdict(&rollout, state.revision);
                 }
