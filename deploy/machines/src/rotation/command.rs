@@ -102,7 +102,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
         steps.finish("all certificates come from the new authorities, and the old ones are refused");
         println!(
             "\nReplace copies of the administrator's kubeconfig: the new one is {} on a server\n\
-             Join tokens were revoked: `trireme token create` makes new ones\n\
+             Join tokens were revoked: `trireme token create` on a server makes new ones\n\
              Older backups contain the old keys: save a new one",
             admin_conf(&options.pki).display()
         );
