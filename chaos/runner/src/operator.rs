@@ -228,7 +228,10 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
     if writes == 0 {
         bail!("the operator has written nothing in any step; a slow operator needs a longer --settle");
     }
-    let watched = Vec::from_iter(trace.watched.iter().map(String::as_str)).join(", ");
+    let watched = match trace.watched.is_empty() {
+        true => "nothing".to_owned(),
+        false => Vec::from_iter(trace.watched.iter().map(String::as_str)).join(", "),
+    };
     say(&format!(
         "{}  without faults, the operator watches: {watched}; its writes: {writes}",
         clock(bench.now())

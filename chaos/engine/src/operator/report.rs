@@ -32,7 +32,8 @@ pub struct Failure {
     /// What has failed, unless only the state differs.
     pub error: Option<String>,
     pub differences: Vec<Difference>,
-    /// The writes and the faulty requests, from the step of the first fault on.
+    /// The writes and the faulty requests, from the step of the first fault on. A read that is repeated
+    /// stands once.
     pub requests: Vec<String>,
 }
 
@@ -52,10 +53,12 @@ impl Failure {
                     || entry.remark.is_some()
                     || entry.is_of_operator && entry.request.verb != "get")
         };
+        let shown = Vec::from_iter(trace.entries.iter().filter(is_shown));
+        let runs = shown.chunk_by(|one, next| is_repetition(one, next));
         Self {
             step: trace.steps,
             cause,
-            requests: trace.entries.iter().filter(is_shown).map(describe).collect(),
+            requests: runs.map(|run| describe(run[0], run.len())).collect(),
             faults,
             error,
             differences,
@@ -107,7 +110,14 @@ impl Failure {
     }
 }
 
-fn describe(entry: &Entry) -> String {
+/// Whether both are the same undisturbed read, as from an operator that polls.
+fn is_repetition(one: &Entry, next: &Entry) -> bool {
+    !one.request.is_write()
+        && one.remark.or(next.remark).is_none()
+        && (one.step, &one.request, one.status) == (next.step, &next.request, next.status)
+}
+
+fn describe(entry: &Entry, times: usize) -> String {
     let request = &entry.request;
     let who = if entry.is_of_operator { "operator" } else { "step" };
     let name = entry
@@ -125,6 +135,7 @@ fn describe(entry: &Entry) -> String {
         line.extend((!part.is_empty()).then(|| format!("{separator}{part}")));
     }
     line.extend(entry.status.map(|status| format!(" {status}")));
+    line.extend((times > 1).then(|| format!(", {times} times")));
     line.extend(entry.remark.map(|remark| format!("  <- {remark}")));
     line
 }
@@ -250,5 +261,42 @@ impl fmt::Display for OperatorReport {
                 .try_for_each(|spot| writeln!(f, "  {spot}"))?;
         }
         write!(f, "\n{} after {}", self.verdict().word(), shown(self.duration))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cause, Entry, Failure, Trace};
+    use api_faults::Request;
+
+    #[test]
+    fn polling_takes_one_line_and_hides_no_write() {
+        let entry = |verb: &str| Entry {
+            is_of_operator: true,
+            request: Request {
+                verb: verb.to_owned(),
+                resource: "configmaps".to_owned(),
+                ..Request::default()
+            },
+            status: Some(200),
+            ..Entry::default()
+        };
+        let trace = Trace {
+            entries: ["list", "list", "list", "patch", "patch", "list"]
+                .map(entry)
+                .into(),
+            ..Trace::default()
+        };
+        let lines = Failure::new(&[], &trace, Cause::State, None, Vec::new()).requests;
+        let requests = Vec::from_iter(lines.iter().filter_map(|line| line.split("operator ").nth(1)));
+        assert_eq!(
+            requests,
+            [
+                "list configmaps 200, 3 times",
+                "patch configmaps 200",
+                "patch configmaps 200",
+                "list configmaps 200"
+            ]
+        );
     }
 }
