@@ -15,15 +15,21 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 use trireme_config::api::{bounded, is_status, with_retries};
 use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
 use trireme_config::flags::node_taints;
 use trireme_config::settings::{Setting, Twin};
+use trireme_host::steps::until;
 use trireme_machines::cli::DEFAULT_PKI;
 use trireme_machines::convergence::apply::Options;
 use trireme_machines::convergence::review;
 use trireme_machines::convergence::target_cluster::ClusterKind;
+use trireme_machines::desired::state::report_of;
+
+/// How long a new node may take to report its settings.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Fills in the flags of `up` that the file implies and the command line lacks.
 pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
@@ -93,6 +99,11 @@ pub async fn up(options: &Up, file: &ClusterFile) -> anyhow::Result<()> {
     };
     let cluster = Cluster::open(name)?;
     let access = cluster.access()?;
+    if is_new {
+        for machine in cluster.profile.with_runtime() {
+            await_report(&access.client, &machine.name).await?;
+        }
+    }
     let twin = adapt(file, &cluster.profile);
     if !trireme_machines::commands::follow(&access, &twin, &how).await? {
         println!("nothing to change");
@@ -104,6 +115,17 @@ pub async fn up(options: &Up, file: &ClusterFile) -> anyhow::Result<()> {
         register(&access.client, &machine.name, &flags).await?;
     }
     Ok(())
+}
+
+/// Waits for a node's first report. Until then it passes for a kubelet, for which a roll-out doesn't wait.
+async fn await_report(client: &kube::Client, name: &str) -> anyhow::Result<()> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    until(REPORT_TIMEOUT, async || {
+        let report = report_of(&bounded(nodes.get(name)).await?);
+        ensure!(report.is_some(), "node {name} hasn't reported its settings yet");
+        Ok(())
+    })
+    .await
 }
 
 /// Gives a Node what a real machine sets when it registers.
@@ -151,6 +173,11 @@ pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
         println!(
             "a local cluster leaves out: {}",
             Vec::from_iter(left_out).join(", ")
+        );
+    }
+    if values(&file.servers, "cni").any(|cni| cni == "wireguard") {
+        eprintln!(
+            "WARNING: a local cluster has no WireGuard, so the traffic between its nodes isn't encrypted"
         );
     }
     twin

@@ -18,6 +18,7 @@ fn a_twin_has_the_settings_of_the_file_and_none_of_its_addresses() {
     let file = world.file("cluster.yaml", FILE).to_string_lossy().into_owned();
     let said = world.trireme(&["up", "--config", &file]);
     assert!(said.contains("leaves out: release, virtual-ip"), "{said}");
+    assert!(!said.contains("doesn't report its settings"), "{said}");
     world.kubectl_until(&["get", "nodes", "-o", "jsonpath={..capacity.pods}"], |pods| {
         pods == "40"
     });

@@ -153,6 +153,10 @@ pub enum CniError {
          for a plugin such as Calico, download its manifest and give the path"
     )]
     Unknown,
+    #[error(
+        "a local cluster has no WireGuard; `trireme init --cni wireguard` encrypts the traffic between real machines"
+    )]
+    WireGuard,
 }
 
 /// Parses `--cni`. Accepts minikube's values, except for plugin names such as `calico`.
@@ -163,6 +167,7 @@ pub fn cni(text: &str) -> Result<Network, CniError> {
         _ if Path::new(text).is_file() => std::path::absolute(text)
             .map(Network::Plugin)
             .map_err(CniError::Path),
+        "wireguard" => Err(CniError::WireGuard),
         _ => Err(CniError::Unknown),
     }
 }
@@ -267,5 +272,7 @@ mod tests {
             Some(Network::Plugin(PathBuf::from("/proc/version")))
         );
         assert!(cni("calico").is_err());
+        let refusal = cni("wireguard").expect_err("no WireGuard").to_string();
+        assert!(refusal.contains("trireme init --cni wireguard"), "{refusal}");
     }
 }
