@@ -80,6 +80,15 @@ impl Names {
 
     fn in_command(&self, line: &str) -> String {
         let has = |flag| line.split([' ', '=']).any(|word| word == flag);
+        // A local cluster has one command for both kinds of machine.
+        if self.is_local
+            && let Some(name) = ["trireme remove --server ", "trireme remove "]
+                .iter()
+                .find_map(|start| line.strip_prefix(start))
+            && !name.starts_with('-')
+        {
+            return self.in_command(&format!("trireme node delete {name}"));
+        }
         match line.split_once(' ') {
             _ if has("--context") || has("--kubeconfig") => line.to_owned(),
             Some(("kubectl", rest)) => format!("kubectl {} {rest}", quoted(&self.kubectl)),
@@ -108,6 +117,10 @@ mod tests {
             is_local,
         };
         let local = names(["-p", "a"], ["--context", "trireme-a"], true);
+        assert_eq!(
+            local.in_text("Run `trireme remove --server NAME`."),
+            "Run `trireme node delete NAME -p a`."
+        );
         let file = ["--kubeconfig", "my file"];
         let remote = names(file, file, false);
         for (names, text, expected) in [

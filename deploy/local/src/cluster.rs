@@ -41,6 +41,7 @@ use crate::{context, machine, network, preflight, simulated};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::ValueEnum as _;
 use kuberules::built_in::Disabled;
+use launch::Selection;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -219,31 +220,35 @@ impl Cluster {
         let nodes = self.profile.with_runtime();
         trireme_machines::doctor::warn_of_low_space(nodes.map(|node| self.profile.directory_of(node)));
         let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
-        self.launch_in(&steps).await?;
+        self.launch_in(&steps, Selection::Select).await?;
         trireme_machines::proxy::advise(&crate::sandbox::api_address(&self.profile));
         Ok(())
     }
 
     /// Like [`Self::launch`], for a cluster that is started.
-    /// Its steps aren't printed, because most have nothing to do.
+    /// Its steps aren't printed, because most have nothing to do. kubectl keeps its current context.
     async fn recover(&self) -> anyhow::Result<()> {
         let title = format!("waiting for cluster `{}` to be ready", self.profile.name);
-        self.launch_in(&Steps::begin_quietly(&title)).await
+        self.launch_in(&Steps::begin_quietly(&title), Selection::Keep)
+            .await
     }
 
-    async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
+    async fn launch_in(&self, steps: &Steps, selection: Selection) -> anyhow::Result<()> {
         pause::resume(self);
         let outage = Outage::observe(self);
-        self.launch_machines(steps, &outage).await?;
+        self.launch_machines(steps, &outage, selection).await?;
         trireme_client::leaders::wait(&self.client()?, START_TIMEOUT).await?;
         self.launch_simulators(steps).await?;
         outage.wait_for_pods(steps, &self.client()?).await;
-        steps.finish(&format!(
-            "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
-            self.profile.name,
-            self.profile.context(),
-            kubeconfig::paths()?[0].display()
-        ));
+        let ready = format!("cluster `{}` is ready", self.profile.name);
+        steps.finish(&match selection {
+            Selection::Select => format!(
+                "{ready}; kubectl uses it as context `{}` of {}",
+                self.profile.context(),
+                kubeconfig::paths()?[0].display()
+            ),
+            Selection::Keep => ready,
+        });
         if self.profile.with_runtime().any(|node| !self.has_network(node)) {
             println!(
                 "its nodes run pods once a network plugin is installed: `kubectl apply -f MANIFEST`, or `trireme up --cni MANIFEST`"

@@ -27,6 +27,8 @@ pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
 
 /// An environment variable that the machines of local clusters have. They get no backups by default.
 pub const LOCAL_CLUSTER: &str = "TRIREME_LOCAL_CLUSTER";
+/// An environment variable that the commands of `trireme node ssh` have.
+pub const LOCAL_SHELL: &str = "TRIREME_LOCAL_SHELL";
 
 /// The part of the command line that works on machines.
 #[derive(Debug, Parser)]

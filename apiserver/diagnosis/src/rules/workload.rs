@@ -119,7 +119,11 @@ fn held_rollout(workload: &Value, wanted: i64) -> Option<Finding> {
         Finding::warning(
             "rollout",
             "Its rollout is paused.",
-            "Continue it with `kubectl rollout resume`.",
+            &format!(
+                "Continue it with `kubectl rollout resume deployment/{} -n {}`.",
+                metadata(workload).name(),
+                metadata(workload).namespace()
+            ),
         )
     } else if updated >= present.min(wanted) {
         return None;

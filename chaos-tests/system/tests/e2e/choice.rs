@@ -49,6 +49,7 @@ fn no_command_silently_acts_on_another_cluster() {
         );
         says("status -p trireme", 5, "");
         says("apply --schema", 0, "");
+        says("remove -p a --server m2", 1, "`trireme node delete -p a NAME`");
         says("keys list --pki own --kubeconfig same", 0, "");
         for command in [
             "keys list",

@@ -19,6 +19,14 @@ fn a_twin_has_the_settings_of_the_file_and_none_of_its_addresses() {
     let said = world.trireme(&["up", "--config", &file]);
     assert!(said.contains("leaves out: release, virtual-ip"), "{said}");
     assert!(!said.contains("doesn't report its settings"), "{said}");
+    assert!(!said.contains("doesn't change a region or zone"), "{said}");
+    let mut schedule = world.trireme_command(&["node", "ssh", "--"]);
+    schedule.arg(crate::loopback::trireme().get_program());
+    schedule.args(["backup", "schedule", "--s3", "s3://backups/twin"]);
+    schedule.args(["--s3-endpoint", "http://127.0.0.1:1"]);
+    let refusal = schedule.output().expect("a shell").stderr;
+    let refusal = String::from_utf8_lossy(&refusal);
+    assert!(refusal.contains("doesn't back up to a bucket"), "{refusal}");
     world.kubectl_until(&["get", "nodes", "-o", "jsonpath={..capacity.pods}"], |pods| {
         pods == "40"
     });

@@ -129,6 +129,11 @@ pub enum Refusal {
     )]
     LocalBackup(String),
     #[error(
+        "this command acts on the machine that it runs on, and not on the local cluster `{0}`; \
+         `trireme node delete -p {0} NAME` removes one of its nodes or servers"
+    )]
+    LocalRemoval(String),
+    #[error(
         "--pki acts on the keys in a directory, and not on the local cluster `{0}`; leave out one of the flags"
     )]
     TwoClusters(String),
@@ -142,6 +147,9 @@ impl Refusal {
                 if group == "backup" && matches!(command.as_str(), "key" | "schedule") =>
             {
                 Self::LocalBackup(name)
+            }
+            (Self::Local(name), _) if words.iter().take(2).any(|word| word == "remove") => {
+                Self::LocalRemoval(name)
             }
             (other, _) => other,
         }

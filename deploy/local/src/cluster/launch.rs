@@ -10,8 +10,8 @@
 use super::command_line::{self, Start};
 use super::outage::Outage;
 use super::{Cluster, START_TIMEOUT};
-use crate::machine;
 use crate::profile::{Machine, Role};
+use crate::{context, machine, sandbox};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -36,8 +36,20 @@ pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
 pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Whether a launch makes the cluster kubectl's current context.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Selection {
+    Select,
+    Keep,
+}
+
 impl Cluster {
-    pub(super) async fn launch_machines(&self, steps: &Steps, outage: &Outage) -> anyhow::Result<()> {
+    pub(super) async fn launch_machines(
+        &self,
+        steps: &Steps,
+        outage: &Outage,
+        selection: Selection,
+    ) -> anyhow::Result<()> {
         let first = self.first_server()?;
         if !self.profile.is_supervised(first) {
             let title = if integrity::holds_store(&self.profile.store()) {
@@ -92,9 +104,19 @@ impl Cluster {
         if self.profile.has_balancer() {
             self.start_balancer()?;
         }
-        steps
-            .step("writing the kubeconfig", async { self.write_kubeconfig() })
-            .await?;
+        let writing = async {
+            let profile = &self.profile;
+            match selection {
+                Selection::Select => self.write_kubeconfig(),
+                Selection::Keep => context::renew(
+                    &profile.name,
+                    &sandbox::api_address(profile),
+                    &Pki::new(&profile.pki()),
+                )
+                .map(drop),
+            }
+        };
+        steps.step("writing the kubeconfig", writing).await?;
         let client = self.client()?;
         steps
             .step(

@@ -6,6 +6,7 @@ use crate::machine;
 use anyhow::{Context as _, anyhow};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use trireme_machines::cli::LOCAL_SHELL;
 
 /// Replaces this process with the shell or command; returns only if that fails.
 ///
@@ -28,7 +29,7 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
         command.args(&options.command);
     }
     // On a machine, `trireme` must work on the cluster of that machine, not look for a local one.
-    command.env_remove("TRIREME_PROFILE");
+    command.env_remove("TRIREME_PROFILE").env(LOCAL_SHELL, "true");
     // These variables point `ctr` at the node's containers.
     command.env("CONTAINERD_ADDRESS", cluster.runtime_socket(machine));
     command.env("CONTAINERD_NAMESPACE", "k8s.io");

@@ -4,6 +4,7 @@ use super::request::{Request, WAITING};
 use super::schedule::{adopted, settle};
 use super::stored::{MixedReleases, Stored};
 use crate::access::Access;
+use crate::cli::LOCAL_SHELL;
 use crate::cli::operations::{Key, Schedule};
 use anyhow::{Context as _, ensure};
 use std::io::{IsTerminal as _, Write as _};
@@ -68,6 +69,11 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     }
     ensure!(is_server(pki), NO_SERVER);
     let policy = policy_of(options)?;
+    // The server would turn this schedule off, because the bucket may be that of a copy's original.
+    ensure!(
+        policy.s3.is_none() || std::env::var_os(LOCAL_SHELL).is_none(),
+        "a local cluster doesn't back up to a bucket, so its schedule stays as it is; use --folder"
+    );
     let request = Request::new(&policy)?;
     check_bucket(&request, pki).await?;
     policy.folder.as_deref().map(folder::create).transpose()?;

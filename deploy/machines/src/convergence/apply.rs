@@ -144,11 +144,11 @@ impl Cluster {
         {
             lines.push("note: register-with-taints only concerns nodes that join later; use `kubectl taint` for the others".to_owned());
         }
-        lines.extend(locations::notes(
-            file,
-            &records::current(&record.store).await?,
-            &nodes,
-        ));
+        // `up --config` labels a twin's nodes itself.
+        if options.cluster_kind != ClusterKind::Twin {
+            let records = records::current(&record.store).await?;
+            lines.extend(locations::notes(file, &records, &nodes));
+        }
         let name = naming.as_ref().and_then(|naming| naming.name.as_ref());
         lines.extend(name.map(|name| format!("note: the file names this cluster {name}")));
         lines.extend(locations::ignored(file, &machines));

@@ -95,7 +95,11 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
     world.trireme(&["fault", "kill", "sim-2"]);
     let unhealthy = world.trireme_command(&["status"]).output().expect("a status");
     assert_eq!(unhealthy.status.code(), Some(4));
+    let own = world.kubectl(&["config", "current-context"]);
+    world.kubectl(&["config", "set", "current-context", "another"]);
     let healed = world.trireme(&["fault", "heal"]);
+    assert_eq!(world.kubectl(&["config", "current-context"]).trim(), "another");
+    world.kubectl(&["config", "use-context", own.trim()]);
     assert!(
         healed.contains("is ready") && !healed.contains("creating"),
         "{healed}"
