@@ -66,6 +66,12 @@ pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow:
     }
 }
 
+/// Whether the command that has this path refuses every local cluster.
+pub fn acts_on_this_machine(path: &str) -> bool {
+    let words = Vec::from_iter(path.split(' ').map(str::to_owned));
+    matches!(usage::listed(&words), Some(Usage::Machine))
+}
+
 fn flags(invocation: &Invocation) -> Flags {
     if std::env::var_os(crate::keys::ON_SERVER).is_some() {
         return Flags::default();

@@ -2,6 +2,7 @@
 //! the cluster. Those that read a machine's files aren't run for a cluster whose files they can't use.
 
 use clap::{Args as _, Command};
+use trireme_local::choice;
 use trireme_machines::cli::Target;
 
 #[rustfmt::skip]
@@ -23,5 +24,10 @@ fn below(command: Command, prefix: &str) -> Command {
     let target = Target::augment_args(Command::new("target"));
     let mut missing = Vec::from_iter(target.get_arguments().cloned());
     missing.retain(|flag| command.get_arguments().all(|own| own.get_id() != flag.get_id()));
-    command.args(missing)
+    let command = command.args(missing);
+    // Such a command takes `-p` only to say what to do instead.
+    match choice::acts_on_this_machine(&path) {
+        true => command.mut_arg("profile", |flag| flag.hide(true)),
+        false => command,
+    }
 }
