@@ -6,7 +6,7 @@
 use crate::cluster::{self, Cluster};
 use crate::profile::Machine;
 use crate::{context, machine, sandbox};
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use std::process::{Command, ExitCode};
 use trireme_config::machine::admin_conf;
 use trireme_config::pki::Pki;
@@ -32,10 +32,13 @@ pub fn run(name: &str, options: &Keys) -> anyhow::Result<ExitCode> {
             keys::run(options, Some(&pki))?;
             ExitCode::SUCCESS
         }
-        (_, Some(_)) => {
-            let server = running_server(&cluster)?;
-            pki = cluster.profile.config_directory(server);
-            repeat_on(&cluster, server)?
+        (command, Some(_)) => {
+            let servers = running_servers(&cluster)?;
+            pki = cluster.profile.config_directory(servers[0]);
+            match command {
+                Some(KeyCommand::Renew { .. }) => renew_on(&cluster, &servers)?,
+                _ => repeat_on(&cluster, servers[0])?,
+            }
         }
     };
     // Also after a failure: an interrupted rotation may have replaced the certificate.
@@ -52,13 +55,30 @@ pub fn run(name: &str, options: &Keys) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-fn running_server(cluster: &Cluster) -> anyhow::Result<&Machine> {
+/// Returns at least one server.
+fn running_servers(cluster: &Cluster) -> anyhow::Result<Vec<&Machine>> {
     let profile = &cluster.profile;
     cluster::require_root(&profile.name)?;
     cluster.ensure_serving()?;
-    let mut servers = profile.servers.iter();
-    let server = servers.find(|server| cluster.processes.find(&server.name).is_some());
-    server.with_context(|| format!("no server runs; run `trireme start -p {}`", profile.name))
+    let servers = profile.servers.iter();
+    let running = Vec::from_iter(servers.filter(|server| cluster.processes.find(&server.name).is_some()));
+    ensure!(
+        !running.is_empty(),
+        "no server runs; run `trireme start -p {}`",
+        profile.name
+    );
+    Ok(running)
+}
+
+/// Each server has its own certificates. Stops at the first that fails.
+fn renew_on(cluster: &Cluster, servers: &[&Machine]) -> anyhow::Result<ExitCode> {
+    for server in servers {
+        println!("{}:", server.name);
+        if repeat_on(cluster, server)? != ExitCode::SUCCESS {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn repeat_on(cluster: &Cluster, server: &Machine) -> anyhow::Result<ExitCode> {
