@@ -11,7 +11,8 @@ pub use engine::{build as build_image, saved as saved_image};
 
 use crate::cli::{Format, Selected, Shown};
 use crate::cluster::{Cluster, pause};
-use crate::{driver, profile};
+use crate::driver;
+use crate::profile::{self, Machine, Profile};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
@@ -47,8 +48,8 @@ pub enum Command {
     /// Manage the defaults for the flags of `trireme up`; they apply to new clusters
     #[command(subcommand)]
     Config(Config),
-    /// Print the address of a local cluster's first node
-    Ip(Shown),
+    /// Print the address of a local cluster's node
+    Ip(Ip),
     /// Run kubectl on a local cluster, whatever the current context is
     Kubectl(Kubectl),
     /// Not needed: images are built with `trireme image build`
@@ -68,9 +69,21 @@ pub struct Ssh {
     pub selected: Selected,
     /// Name of a node or a store machine; the cluster name prefix is optional [default: the first node]
     pub machine: Option<String>,
+    /// The machine, as minikube names it; an argument is then a command line for the shell
+    #[arg(short, long, value_name = "MACHINE")]
+    pub node: Option<String>,
     /// Command to run instead of a shell
     #[arg(last = true)]
     pub command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Ip {
+    #[command(flatten)]
+    pub shown: Shown,
+    /// Name of the node [default: the first node]
+    #[arg(short, long)]
+    pub node: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -180,9 +193,10 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Config(command) => defaults::run(&command),
-        Command::Ip(Shown { selected, format }) => {
+        Command::Ip(Ip { shown, node }) => {
+            let Shown { selected, format } = shown;
             let profile = Cluster::open(&selected.profile)?.profile;
-            let node = profile.with_runtime().next().context("the cluster has no node")?;
+            let node = named_or_first(&profile, node.as_deref())?;
             match format.output {
                 Output::Text => println!("{}", profile.address_of(node)),
                 Output::Json => {
@@ -199,6 +213,13 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             );
             Ok(())
         }
+    }
+}
+
+fn named_or_first<'a>(profile: &'a Profile, name: Option<&str>) -> anyhow::Result<&'a Machine> {
+    match name {
+        Some(name) => profile.known_machine(name),
+        None => profile.with_runtime().next().context("the cluster has no node"),
     }
 }
 

@@ -17,6 +17,8 @@ fn a_cluster_is_looked_into_suspended_and_reported() {
     let node = format!("{}-1", world.profile);
     let inside = world.trireme(&["ssh", "1", "--", "hostname"]);
     assert_eq!(inside.trim(), node);
+    assert_eq!(world.trireme(&["ssh", "-n", "m01", "cd / && hostname"]), inside);
+    assert_eq!(world.trireme(&["ip", "-n", "m01"]), world.trireme(&["ip"]));
     let images = world.trireme(&["ssh", "--", "ctr", "images", "list", "--quiet"]);
     assert!(images.contains("trireme/hello:1"), "{images}");
 
