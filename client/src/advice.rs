@@ -22,7 +22,7 @@ const FOR_LOCAL_CLUSTERS: &[&str] = &[
 
 static NAMES: OnceLock<Names> = OnceLock::new();
 
-/// The flags with which each program selects the cluster.
+/// The flags with which each program selects the cluster. They are empty if it needs none.
 pub struct Names {
     pub trireme: Vec<String>,
     pub kubectl: Vec<String>,
@@ -65,32 +65,33 @@ pub fn quoted(words: &[String]) -> String {
 
 impl Names {
     fn in_text(&self, text: &str) -> String {
-        let parts = Vec::from_iter(text.split('`'));
-        let named = parts.iter().enumerate().map(|(index, part)| {
-            // A command to run "on a server" can't use this machine's kubeconfig.
-            let is_for_here = parts.get(index + 1).is_some_and(|next| !next.starts_with(" on "));
-            if index % 2 == 1 && is_for_here {
-                self.in_command(part)
-            } else {
-                (*part).to_owned()
+        let mut parts = Vec::from_iter(text.split('`').map(str::to_owned));
+        for index in (1..parts.len() - 1).step_by(2) {
+            if let Some(deletion) = self.local_deletion(&parts[index]) {
+                parts[index] = deletion;
+                parts[index + 1] = parts[index + 1].trim_start_matches(" on a server").to_owned();
             }
-        });
-        Vec::from_iter(named).join("`")
+            // A command to run "on a server" can't use this machine's kubeconfig.
+            if !parts[index + 1].starts_with(" on ") {
+                parts[index] = self.in_command(&parts[index]);
+            }
+        }
+        parts.join("`")
+    }
+
+    /// Returns what replaces `trireme remove` in a local cluster, whose profile must forget the machine too.
+    fn local_deletion(&self, line: &str) -> Option<String> {
+        let words = Vec::from_iter(line.split(' ').filter(|word| *word != "--server"));
+        match words[..] {
+            ["trireme", "remove", name] if self.is_local => Some(format!("trireme node delete {name}")),
+            _ => None,
+        }
     }
 
     fn in_command(&self, line: &str) -> String {
         let has = |flag| line.split([' ', '=']).any(|word| word == flag);
-        // A local cluster has one command for both kinds of machine.
-        if self.is_local
-            && let Some(name) = ["trireme remove --server ", "trireme remove "]
-                .iter()
-                .find_map(|start| line.strip_prefix(start))
-            && !name.starts_with('-')
-        {
-            return self.in_command(&format!("trireme node delete {name}"));
-        }
         match line.split_once(' ') {
-            _ if has("--context") || has("--kubeconfig") => line.to_owned(),
+            _ if self.trireme.is_empty() || has("--context") || has("--kubeconfig") => line.to_owned(),
             Some(("kubectl", rest)) => format!("kubectl {} {rest}", quoted(&self.kubectl)),
             Some(("trireme", rest)) if !has("-p") && !has("--pki") && self.suit(rest) => {
                 format!("{line} {}", quoted(&self.trireme))
@@ -120,6 +121,15 @@ mod tests {
         assert_eq!(
             local.in_text("Run `trireme remove --server NAME`."),
             "Run `trireme node delete NAME -p a`."
+        );
+        let only = Names {
+            trireme: Vec::new(),
+            kubectl: Vec::new(),
+            is_local: true,
+        };
+        assert_eq!(
+            only.in_text("Run `trireme remove w1` on a server, and `kubectl get nodes`."),
+            "Run `trireme node delete w1`, and `kubectl get nodes`."
         );
         let file = ["--kubeconfig", "my file"];
         let remote = names(file, file, false);

@@ -44,6 +44,12 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     };
     if has_name && !rule::is_obvious(&flags, &facts) {
         advice::set(names(&choice.cluster));
+    } else if let Cluster::Local(_) = choice.cluster {
+        advice::set(advice::Names {
+            trireme: Vec::new(),
+            kubectl: Vec::new(),
+            is_local: true,
+        });
     }
     Ok(match choice.cluster {
         Cluster::Local(name) => Some(name),
