@@ -125,7 +125,7 @@ pub enum KeyCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Renew this server's certificates now; they are also renewed automatically
+    /// Renew the certificates of this server, or of a local cluster's servers; they are also renewed automatically
     Renew {
         /// Directory with the keys
         #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
