@@ -58,6 +58,8 @@ fn the_pods_of_a_lost_node_are_replaced_elsewhere_and_its_return_does_no_harm() 
         "nothing to lose: {before:?}"
     );
     let start = Instant::now();
+    let refusal = world.trireme_refused(&["fault", "cut", "pods:app=web"]);
+    assert!(refusal.contains("a scenario of `trireme chaos run`"), "{refusal}");
     world.trireme(&["fault", "cut", "3"]);
     let status = world.trireme_command(&["status"]).output().expect("trireme");
     assert!(text(&status.stdout).contains("are dropped"));

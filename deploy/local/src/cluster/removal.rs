@@ -92,7 +92,8 @@ impl Cluster {
         let profile = &self.profile;
         ensure!(
             profile.servers.first() != Some(server),
-            "{} is the first server, which has the keys that these commands use; `trireme delete -p {}` removes the cluster",
+            "{0} is the first server, which has the keys that these commands use; `trireme node start -p {1} {0}` starts it, \
+             and `trireme delete -p {1}` removes the whole cluster",
             server.name,
             profile.name
         );

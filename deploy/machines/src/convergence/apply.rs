@@ -226,7 +226,7 @@ impl Cluster {
             removals.add_backups(&before, after);
         }
         match options.refuses.map(|least| findings.refuse(least)) {
-            Some(Err(refused)) => bail!("{refused}\nIf you mean them, use `trireme apply --force`."),
+            Some(Err(refused)) => bail!("{refused}\nIf you mean them, run `apply` with --force."),
             Some(Ok(())) => {}
             None => findings.warn(),
         }

@@ -299,6 +299,10 @@ fn between(cluster: &Cluster, which: &cli::Links) -> anyhow::Result<Vec<Link>> {
 fn resolve(cluster: &Cluster, machines: &[String]) -> anyhow::Result<Vec<String>> {
     let known = names(&cluster.profile);
     let find = |name: &String| {
+        anyhow::ensure!(
+            !name.starts_with("pods:"),
+            "this command needs a machine, not `{name}`; a scenario of `trireme chaos run` can cut off or delay pods"
+        );
         let found = cluster.profile.machine(name).map(|machine| machine.name.clone());
         found
             .or_else(|| known.contains(name).then(|| name.clone()))
