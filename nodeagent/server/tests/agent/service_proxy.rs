@@ -114,7 +114,39 @@ impl World {
             "nsenter --net=/run/netns/{node} sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 \
              net.bridge.bridge-nf-call-iptables={filters} net.bridge.bridge-nf-call-ip6tables={filters}"
         ));
+        for index in 0..world.names.len() {
+            world.wait_for_addresses(index);
+        }
         world
+    }
+
+    /// Runs `ip` in one of the namespaces.
+    pub(crate) fn ip(&self, index: usize, words: &str) {
+        run(&format!("ip -n {} {words}", self.names[index]));
+        self.wait_for_addresses(index);
+    }
+
+    /// Waits until each IPv6 address of a namespace has its local route. The kernel adds that in the background,
+    /// also with `nodad`. Until then, the address can be bound, but packets to it are lost.
+    fn wait_for_addresses(&self, index: usize) {
+        let list = |words: &str| run(&format!("ip -n {} -6 -oneline {words}", self.names[index]));
+        // The kernel's own link-local addresses aren't used.
+        let addresses = list("address show nodad");
+        let wanted = Vec::from_iter(addresses.lines().map(|line| {
+            let words = Vec::from_iter(line.split([' ', '/']).filter(|word| !word.is_empty()));
+            format!("local {} dev {} ", words[3], words[1])
+        }));
+        let deadline = Instant::now() + Duration::from_secs(20);
+        loop {
+            let routes = list("route show table local");
+            if wanted.iter().all(|route| routes.contains(route)) {
+                return;
+            }
+            assert!(
+                Instant::now() < deadline,
+                "not all of {wanted:?} are in\n{routes}"
+            );
+        }
     }
 
     fn serve(&mut self, pod: usize, response: &str) {
@@ -234,7 +266,8 @@ impl Drop for World {
     }
 }
 
-fn run(command: &str) {
+/// Returns the command's output.
+fn run(command: &str) -> String {
     let mut words = command.split(' ');
     let program = words.next().expect("a command");
     let output = Command::new(program)
@@ -246,6 +279,7 @@ fn run(command: &str) {
         "{command}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn service(affinity: &str) -> Arc<Service> {

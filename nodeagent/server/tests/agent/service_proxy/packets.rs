@@ -1,6 +1,6 @@
 //! Real packets through the rules of NetworkPolicies.
 
-use super::{Ports, World, run};
+use super::{Ports, World};
 use nodeagent_core::{Family, LocalPod, PodPort, PolicyInput, exemption_rules, plan_policies};
 use nodeagent_server::{Nft, RulesetSink as _};
 use serde_json::{Value, json};
@@ -95,10 +95,6 @@ impl World {
     #[track_caller]
     pub(crate) fn check(&self, from: End, to: End, arrives: bool) {
         send(&self.socket(from, 0), &self.socket(to, 0), arrives);
-    }
-
-    pub(crate) fn ip(&self, index: usize, words: &str) {
-        run(&format!("ip -n {} {words}", self.names[index]));
     }
 }
 
