@@ -130,7 +130,7 @@ impl World {
     /// also with `nodad`. Until then, the address can be bound, but packets to it are lost.
     fn wait_for_addresses(&self, index: usize) {
         let list = |words: &str| run(&format!("ip -n {} -6 -oneline {words}", self.names[index]));
-        // The kernel's own link-local addresses aren't used.
+        // No test sends to the link-local addresses that the kernel has chosen.
         let addresses = list("address show nodad");
         let wanted = Vec::from_iter(addresses.lines().map(|line| {
             let words = Vec::from_iter(line.split([' ', '/']).filter(|word| !word.is_empty()));
@@ -146,6 +146,7 @@ impl World {
                 Instant::now() < deadline,
                 "not all of {wanted:?} are in\n{routes}"
             );
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
 
