@@ -10,7 +10,10 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-const PAGE: &str = include_str!("../../../../docs/chaos.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/chaos.md"),
+    include_str!("../../../../docs/chaos-faults.md")
+);
 const ROUND_TRIP_MS: u32 = 20;
 /// The last fault outlasts the longest outage that is allowed.
 const SCENARIO: &str = "
@@ -31,7 +34,7 @@ mod long {
 }
 
 fn blocks() -> impl Iterator<Item = &'static str> {
-    let starts = PAGE.split("```yaml\n").skip(1);
+    let starts = PAGES.split("```yaml\n").skip(1);
     starts.filter_map(|rest| rest.split("```").next())
 }
 
