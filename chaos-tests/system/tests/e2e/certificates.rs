@@ -225,7 +225,7 @@ impl<'a> Scene<'a> {
         self.world.trireme(&["keys", "unrevoke", "--user", "bob"]);
     }
 
-    /// Follows "Joining" in docs/security.md.
+    /// Follows "Joining" in docs/certificates.md.
     fn nodes_can_be_approved_by_hand(&self) {
         let subject = "/O=system:nodes/CN=system:node:n1";
         let node = ["--as=system:node:n1", "--as-group=system:nodes"];

@@ -67,6 +67,27 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "Use a registry mirror",
         "they need the reader's registry",
     ),
+    (
+        "docs/backups.md",
+        "Saving the passphrase",
+        "tests/machines/pages.rs",
+    ),
+    (
+        "docs/backups.md",
+        "Taking a backup now",
+        "tests/machines/pages.rs",
+    ),
+    (
+        "docs/backups.md",
+        "Changing the schedule",
+        "tests/machines/pages.rs",
+    ),
+    ("docs/certificates.md", "CA rotation", "tests/machines/keys.rs"),
+    (
+        "docs/certificates.md",
+        "Revoking certificates",
+        "tests/machines/revocation.rs",
+    ),
     ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
     (
         "docs/chaos.md",
@@ -138,13 +159,8 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "From source",
         "they compile everything again",
     ),
-    ("docs/local-clusters.md", "Snapshots", "restart/worker.rs"),
-    ("docs/local-clusters.md", "Backups", "restart/copy.rs"),
-    (
-        "docs/local-clusters.md",
-        "Simulated clusters",
-        "restart/simulated_driver.rs",
-    ),
+    ("docs/local-backups.md", "Snapshots", "restart/worker.rs"),
+    ("docs/local-backups.md", "Backups", "restart/copy.rs"),
     (
         "docs/local-clusters.md",
         "Regions",
@@ -165,22 +181,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "they pull a public image",
     ),
     ("docs/networking.md", "Ingress", "they pull a public image"),
-    (
-        "docs/networking.md",
-        "IPv6 dual-stack",
-        "dual_stack.rs starts such a cluster",
-    ),
-    (
-        "docs/networking.md",
-        "Other CNI plugins",
-        "they need the reader's plugin",
-    ),
     ("docs/networking.md", "Virtual IP", "they need several machines"),
-    (
-        "docs/networking.md",
-        "WireGuard encryption",
-        "they need several machines",
-    ),
     ("docs/nodes.md", "Container runtimes", "they need a fresh machine"),
     (
         "docs/nodes.md",
@@ -198,11 +199,25 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/machines/external_store.rs",
     ),
     (
+        "docs/pod-network.md",
+        "IPv6 dual-stack",
+        "dual_stack.rs starts such a cluster",
+    ),
+    (
+        "docs/pod-network.md",
+        "Other CNI plugins",
+        "they need the reader's plugin",
+    ),
+    (
+        "docs/pod-network.md",
+        "WireGuard encryption",
+        "they need several machines",
+    ),
+    (
         "docs/quick-start.md",
         "Start a cluster",
         "they need sudo and the default profile",
     ),
-    ("docs/recovery.md", "Backups", "tests/machines/pages.rs"),
     (
         "docs/recovery.md",
         "Restoring a backup",
@@ -230,9 +245,9 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "released.rs starts such servers",
     ),
     (
-        "docs/security.md",
-        "Certificates",
-        "tests/machines/keys.rs and revocation.rs",
+        "docs/simulated-clusters.md",
+        "Simulated clusters",
+        "restart/simulated_driver.rs",
     ),
     ("docs/troubleshooting.md", "Asking why", "why.rs"),
     ("docs/upgrades.md", "", "they need a server and another release"),

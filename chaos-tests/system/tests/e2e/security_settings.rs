@@ -1,5 +1,5 @@
-//! The settings of `docs/security.md` for authentication, authorization and the audit log, each in the
-//! `server.yaml` of a running server. Settings that exclude each other have separate clusters.
+//! The settings for authentication, authorization and the audit log, each in the `server.yaml` of a
+//! running server. Settings that exclude each other have separate clusters.
 
 mod history;
 mod provider;

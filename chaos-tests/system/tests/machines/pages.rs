@@ -1,6 +1,6 @@
-//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. Only
-//! placeholders are filled in. These machines have no systemd, so a signal stands for `systemctl stop`, and
-//! the tests are root without `sudo`.
+//! Runs the commands in `docs/operations.md`, `docs/backups.md` and `docs/recovery.md` as they are written
+//! there. Only placeholders are filled in. These machines have no systemd, so a signal stands for
+//! `systemctl stop`, and the tests are root without `sudo`.
 
 use crate::founding::{init, lan};
 use std::collections::BTreeMap;
@@ -75,7 +75,9 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
     a_release_that_does_not_start_is_taken_back_and_stops_the_others(&mut cluster);
     let passphrase = cluster.machine("m1").path("/etc/trireme/passphrase");
     std::fs::write(passphrase, "a passphrase").expect("written");
-    cluster.follow("recovery.md", "Backups");
+    cluster.follow("backups.md", "Saving the passphrase");
+    cluster.follow("backups.md", "Taking a backup now");
+    cluster.follow("backups.md", "Changing the schedule");
     cluster.machine("m1").kubectl("create configmap after-backup");
     let refusal = cluster.machine("m1").refuses("server reset-quorum");
     assert!(refusal.contains("still has a quorum"), "{refusal}");

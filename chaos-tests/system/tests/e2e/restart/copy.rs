@@ -1,4 +1,4 @@
-//! A copy of a local cluster that has a volume, as in "Backups" of `docs/local-clusters.md`.
+//! A copy of a local cluster that has a volume, as in "Backups" of `docs/local-backups.md`.
 
 use super::worker;
 use crate::world::{World, wait};
