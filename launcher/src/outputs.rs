@@ -226,8 +226,8 @@ mod tests {
     /// The reference is generated from the parser, on which this crate can't depend.
     #[test]
     fn each_output_and_switch_of_the_reference_is_known() {
-        let reference = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
-        let reference = std::fs::read_to_string(reference).unwrap();
+        let package = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
+        let reference = std::fs::read_to_string(format!("{package}/../docs/commands.md")).unwrap();
         let mut switches = Vec::new();
         for section in reference.split("# trireme ").skip(1) {
             let command = section.lines().next().unwrap();

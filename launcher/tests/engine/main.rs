@@ -17,9 +17,11 @@ impl Client {
     /// `marks` are the files that change the engine's behaviour.
     fn new(marks: &[&str]) -> Self {
         let client = Self(tempfile::tempdir().expect("a directory"));
+        // Read at run time, because another checkout with the same target directory may have built this test.
+        let package = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
         for (script, path) in [("docker", "bin/docker"), ("trireme", "engine/image/trireme")] {
             // A file that this process has written could still be open in another test's child.
-            let source = format!("{}/tests/engine/{script}.sh", env!("CARGO_MANIFEST_DIR"));
+            let source = format!("{package}/tests/engine/{script}.sh");
             let mut install = Command::new("install");
             install.args(["-D", &source]).arg(client.path(path));
             assert!(install.status().expect("install").success());
