@@ -9,7 +9,6 @@
 
 mod authorizer;
 mod cache;
-mod intervals;
 mod management;
 mod permissions;
 mod record;

@@ -33,6 +33,11 @@ impl<'a> BoundedRead<'a> {
         Self { is_overdue, ..self }
     }
 
+    /// Whether the budget is used up.
+    pub fn is_spent(&self) -> bool {
+        self.budget.get() == 0
+    }
+
     fn spend(&self, bytes: usize) {
         let before = self.budget.get();
         let left = before.saturating_sub(RECORD + bytes);
@@ -41,7 +46,7 @@ impl<'a> BoundedRead<'a> {
     }
 
     fn check(&self) -> Result<(), ReadError> {
-        if self.budget.get() == 0 {
+        if self.is_spent() {
             return Err(ReadError::Interrupted);
         }
         Ok(())

@@ -15,9 +15,12 @@ use crate::revision::Revision;
 use crate::usage;
 use std::collections::HashMap;
 
-/// The most keys that a step takes over from earlier ones, and their longest length.
-const MAX_VISITED_KEYS: usize = 50_000;
-const MAX_VISITED_KEY_BYTES: usize = 512;
+/// The memory for the keys that a step takes over from earlier ones: about 50,000 of Kubernetes.
+const MAX_VISITED_BYTES: usize = 8 << 20;
+/// A step ends, even within a revision, once its events have cost this much: their keys, and [`EVENT_BYTES`]
+/// for each.
+const MAX_STEP_BYTES: usize = 2 << 20;
+const EVENT_BYTES: usize = 128;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
 pub fn compact(state: &mut Overlay<'_>, revision: Revision) -> Result<(), Error> {
@@ -44,17 +47,21 @@ pub struct CompactionStep {
     pub bytes_removed: u64,
 }
 
-/// What one step passes on to the next.
+/// What one step passes on to the next. It belongs to one state, and is void once a snapshot replaces that.
 #[derive(Default)]
 pub struct VisitedPuts {
-    reached: Revision,
-    /// The position and size of each key's last put up to `reached`.
-    /// The next event of that key needs no lookups.
+    /// The revision that the step has reached, and the compacted revision towards which it went.
+    progress: (Revision, Revision),
+    /// The first event that wasn't visited.
+    next: Option<Position>,
+    /// The position and size of each key's last put before `next`. The next event of that key needs no lookups.
     puts: HashMap<Vec<u8>, (Position, u64)>,
+    /// The memory that `puts` has taken, including that of removed keys.
+    puts_bytes: usize,
 }
 
-/// Plans the next step, which visits at most `max_events` events (more if a single revision has more).
-/// Each member removes versions by itself; the deletions aren't replicated.
+/// Plans the next step, which visits about `max_events` events. It visits more to finish a revision, unless
+/// that is a large one. Each member removes versions by itself; the deletions aren't replicated.
 pub fn compaction_step(
     view: &dyn Read,
     max_events: usize,
@@ -63,10 +70,14 @@ pub fn compaction_step(
     let bound = Meta::read(view)?.compacted;
     let done = meta::compaction_done(view)?;
     let bytes_removed = meta::bytes_removed(view)?;
-    let VisitedPuts { reached, mut puts } = std::mem::take(earlier);
-    // The revisions differ if the last step wasn't written, or a snapshot has replaced the state.
-    if reached != done || puts.len() > MAX_VISITED_KEYS {
-        puts.clear();
+    let mut visited = std::mem::take(earlier);
+    // The last step wasn't written, or has kept tombstones that a newer compaction removes.
+    if visited.progress != (done, bound) {
+        visited = VisitedPuts::default();
+    }
+    if visited.puts_bytes > MAX_VISITED_BYTES {
+        visited.puts.clear();
+        visited.puts_bytes = 0;
     }
     if done >= bound {
         return Ok(CompactionStep {
@@ -83,40 +94,49 @@ pub fn compaction_step(
         batch: Batch::default(),
         bytes: bytes_removed,
     };
-    let mut visited = 0;
+    let mut events = 0;
+    let mut cost = 0;
     let mut cursor = view.cursor(Space::History);
-    // Start at `done` itself, because the previous compaction kept the tombstones of that revision.
-    cursor.seek(&encoding::history_key(Position {
+    // The first step starts at `done` itself, because the previous compaction kept the tombstones of that
+    // revision. Visiting an event again is harmless: it finds no older version.
+    let first = visited.next.unwrap_or(Position {
         revision: done,
         sub: 0,
-    }))?;
-    let mut last = done;
+    });
+    cursor.seek(&encoding::history_key(first))?;
+    let mut last = first.revision;
     while let Some((key, value)) = cursor.entry() {
         let position = encoding::parse_history_key(key)?;
         if position.revision > bound {
             break;
         }
-        // Stop only between revisions, so that the recorded progress never includes a partly
-        // processed revision.
-        if visited >= max_events && position.revision > last {
-            *earlier = VisitedPuts { reached: last, puts };
-            return Ok(removal.finish(last, false));
+        if events >= max_events && position.revision > last || cost >= MAX_STEP_BYTES {
+            // The recorded progress never includes a partly visited revision.
+            let reached = done.max(position.revision - 1);
+            *earlier = VisitedPuts {
+                progress: (reached, bound),
+                next: Some(position),
+                ..visited
+            };
+            return Ok(removal.finish(reached, false));
         }
         last = position.revision;
-        // Don't count the events of revision `done`.
-        // Otherwise, a step could revisit only those and make no progress.
-        visited += usize::from(position.revision > done);
+        events += usize::from(position.revision > done);
         let (kind, kv) = encoding::parse_history_head(value)?;
+        cost += EVENT_BYTES + kv.key.len();
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
         let previous = match kind {
-            Kind::Put if kv.key.len() > MAX_VISITED_KEY_BYTES => None,
             Kind::Put => {
                 let bytes = usage::record_bytes(value, &encoding::version_key(&kv.key, position.revision));
-                puts.insert(kv.key.clone(), (position, bytes))
+                let previous = visited.puts.insert(kv.key.clone(), (position, bytes));
+                if previous.is_none() {
+                    visited.puts_bytes += EVENT_BYTES + kv.key.len();
+                }
+                previous
             }
-            Kind::Tombstone => puts.remove(&kv.key[..]),
+            Kind::Tombstone => visited.puts.remove(&kv.key[..]),
         };
         // Skip a put that created its key: the only earlier version can be a tombstone, which
         // this loop removes anyway.

@@ -1,14 +1,15 @@
 //! The conditions of a transaction (etcd `server/etcdserver/txn/txn.go`, `applyCompare`).
 
-use crate::encoding::parse_kv;
+use crate::encoding::{parse_head, parse_kv};
 use crate::key_range::KeyRange;
-use crate::range::range;
+use crate::range::each_live;
 use crate::read::{Read, ReadError, Space};
-use crate::rejection::Error;
+use bytes::Bytes;
+use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::{Compare, RangeRequest};
 use proto::mvccpb::KeyValue;
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 /// Whether all conditions hold. This is true for an empty list.
 pub fn all_hold(view: &dyn Read, compares: &[Compare]) -> Result<bool, ReadError> {
@@ -21,32 +22,30 @@ pub fn all_hold(view: &dyn Read, compares: &[Compare]) -> Result<bool, ReadError
 }
 
 fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
-    let range_of = KeyRange::new(compare.key.clone(), compare.range_end.clone());
-    let found = if range_of.is_empty() {
-        Vec::new()
-    } else if range_of.is_single() {
-        // Unlike a range, this doesn't copy the value.
-        if let Some(record) = view.get(Space::Live, &range_of.start)? {
-            return Ok(holds_for(compare, &parse_kv(Space::Live, record)?));
+    let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
+    let mut holds = None;
+    if range.is_single() {
+        // Unlike the visit of a range, this copies nothing.
+        if let Some(record) = view.get(Space::Live, &range.start)? {
+            holds = Some(holds_for(compare, &parse_kv(Space::Live, record)?));
         }
-        Vec::new()
     } else {
-        let request = RangeRequest {
-            key: compare.key.clone(),
-            range_end: compare.range_end.clone(),
-            ..RangeRequest::default()
-        };
-        match range(view, &request) {
-            Ok(response) => response.kvs,
-            Err(Error::Rejected(_)) => return Ok(false),
-            Err(Error::Read(error)) => return Err(error),
-        }
-    };
-    if found.is_empty() {
-        // A missing key has no value to compare, and its version, revisions and lease count as zero.
-        return Ok(compare.target() != CompareTarget::Value && holds_for(compare, &KeyValue::default()));
+        each_live::<ReadError>(view, &range, |record| {
+            let kv = match compare.target() {
+                CompareTarget::Value => parse_kv(Space::Live, Bytes::copy_from_slice(record))?,
+                _ => parse_head(record)?.into(),
+            };
+            Ok(if *holds.insert(holds_for(compare, &kv)) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            })
+        })?;
     }
-    Ok(found.iter().all(|kv| holds_for(compare, kv)))
+    // A missing key has no value to compare, and its version, revisions and lease count as zero.
+    let holds_for_none =
+        || compare.target() != CompareTarget::Value && holds_for(compare, &KeyValue::default());
+    Ok(holds.unwrap_or_else(holds_for_none))
 }
 
 /// As in etcd, an unknown `target` compares as equal, and a condition with an unknown `result`

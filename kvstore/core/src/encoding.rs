@@ -78,13 +78,37 @@ pub fn parse_history_value(value: &[u8]) -> Result<(Kind, KeyValue), ReadError> 
     Ok((kind, kv))
 }
 
-/// The first fields of an `mvccpb.KeyValue`.
+/// An `mvccpb.KeyValue` without its value. It is encoded as one whose value is empty.
 #[derive(prost::Message)]
 pub struct Head {
     #[prost(bytes = "vec", tag = "1")]
     pub key: Vec<u8>,
     #[prost(int64, tag = "2")]
     pub create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+}
+
+impl From<Head> for KeyValue {
+    fn from(head: Head) -> Self {
+        Self {
+            key: head.key.into(),
+            create_revision: head.create_revision,
+            mod_revision: head.mod_revision,
+            version: head.version,
+            value: Bytes::new(),
+            lease: head.lease,
+        }
+    }
+}
+
+/// Like [`parse_kv`] for a record of `Live`, without copying the value.
+pub fn parse_head(record: &[u8]) -> Result<Head, ReadError> {
+    Head::decode(record).map_err(|error| ReadError::corrupt(Space::Live, error))
 }
 
 /// Like [`parse_history_value`], without copying the value.

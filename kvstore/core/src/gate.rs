@@ -1,9 +1,8 @@
 //! Authorizes commands before they change the state.
 
-use crate::apply::{Applied, apply, check_alarms};
+use crate::apply::{Applied, apply_within, check_alarms};
 use crate::auth::{AuthState, Identity, PermissionCache, auth_state, needs_admin};
 use crate::command::Command;
-use crate::meta::Meta;
 use crate::overlay::Overlay;
 use crate::read::{Read, ReadError};
 use crate::rejection::Error;
@@ -28,24 +27,35 @@ impl Gate {
         self.state
     }
 
-    /// Checks the sender's permissions, and then applies `command` like [`crate::apply`].
+    /// Checks that the sender of `command` may have it applied to `view`.
+    ///
+    /// # Errors
+    /// The rejection that the command would get; or when the store can't be read.
+    pub fn check(&mut self, view: &dyn Read, command: &Command) -> Result<(), Error> {
+        if !self.state.enabled {
+            return Ok(());
+        }
+        let identity = command.header.as_ref().map(Identity::from).unwrap_or_default();
+        let authorizer = self.permissions.authorizer(view, self.state, identity)?;
+        check_alarms(view, command)?;
+        authorizer.command(view, command)
+    }
+
+    /// Checks the sender's permissions, and then applies `command` like [`crate::apply`]. If its reply needs
+    /// more than `reply_bytes` of memory, the reply is [`crate::Rejection::ResponseLost`].
     ///
     /// # Errors
     /// When the store can't be read. The member must stop then.
-    pub fn apply(&mut self, state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
-        if self.state.enabled {
-            let identity = command.header.as_ref().map(Identity::from).unwrap_or_default();
-            let authorizer = self.permissions.authorizer(state, self.state, identity)?;
-            let allowed = check_alarms(state, command).and_then(|()| authorizer.command(state, command));
-            if let Err(rejection) = Error::split(allowed)? {
-                return Ok(Applied {
-                    reply: Err(rejection),
-                    revision: Meta::read(state)?.revision,
-                    events: Vec::new(),
-                });
-            }
+    pub fn apply(
+        &mut self,
+        state: &mut Overlay<'_>,
+        command: &Command,
+        reply_bytes: usize,
+    ) -> Result<Applied, ReadError> {
+        if let Err(rejection) = Error::split(self.check(state, command))? {
+            return Applied::rejected(state, rejection);
         }
-        let applied = apply(state, command)?;
+        let applied = apply_within(state, command, reply_bytes)?;
         if needs_admin(command) {
             self.state = auth_state(state)?;
         }

@@ -31,6 +31,14 @@ impl KeyRange {
         Self { start: key, end }
     }
 
+    /// All keys.
+    pub fn everything() -> Self {
+        Self {
+            start: Bytes::new(),
+            end: End::Open,
+        }
+    }
+
     pub fn is_single(&self) -> bool {
         self.end == End::Single
     }
@@ -53,6 +61,12 @@ impl KeyRange {
         matches!(&self.end, End::Before(end) if *end <= self.start)
     }
 
+    /// Whether a key is in both ranges.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let first = (&self.start).max(&other.start);
+        self.contains(first) && other.contains(first)
+    }
+
     /// The prefix `p` if the range has the form `[p, p + 1)`.
     pub fn prefix(&self) -> Option<Bytes> {
         match &self.end {
@@ -61,6 +75,11 @@ impl KeyRange {
             End::Single => None,
         }
     }
+}
+
+/// The next key after `key`.
+pub fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }
 
 /// The first key after all keys with this prefix.

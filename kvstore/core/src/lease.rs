@@ -46,18 +46,51 @@ pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
 
 /// The keys attached to a lease, sorted.
 pub fn lease_keys(view: &dyn Read, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
+    let mut found = Vec::new();
+    each_key::<ReadError>(view, id, |key| {
+        found.push(key);
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Calls `visit` with each key that is attached to a lease, in order.
+pub fn each_key<E: From<ReadError>>(
+    view: &dyn Read,
+    id: LeaseId,
+    mut visit: impl FnMut(Bytes) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut from = Some(Bytes::new());
+    while let Some(first) = from {
+        let keys;
+        (keys, from) = page_of_keys(view, id, &first)?;
+        keys.into_iter().try_for_each(&mut visit)?;
+    }
+    Ok(())
+}
+
+/// Some of a lease's keys from `from` on, and the key that follows them.
+pub fn page_of_keys(
+    view: &dyn Read,
+    id: LeaseId,
+    from: &[u8],
+) -> Result<(Vec<Bytes>, Option<Bytes>), ReadError> {
+    const PAGE_BYTES: usize = 64 << 10;
     let prefix = id.0.to_be_bytes();
     let mut found = Vec::new();
+    let mut bytes = 0;
     let mut cursor = view.cursor(Space::LeaseKeys);
-    cursor.seek(&prefix)?;
-    while let Some((key, _)) = cursor.entry() {
-        let Some(key) = key.strip_prefix(&prefix) else {
-            break;
-        };
-        found.push(Bytes::copy_from_slice(key));
+    cursor.seek(&attachment(id, from))?;
+    while let Some(key) = cursor.entry().and_then(|(key, _)| key.strip_prefix(&prefix)) {
+        let key = Bytes::copy_from_slice(key);
+        if bytes >= PAGE_BYTES {
+            return Ok((found, Some(key)));
+        }
+        bytes += size_of::<Bytes>() + key.len();
+        found.push(key);
         cursor.advance()?;
     }
-    Ok(found)
+    Ok((found, None))
 }
 
 /// Grants a lease and returns its time to live.

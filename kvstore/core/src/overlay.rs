@@ -1,7 +1,7 @@
 //! Pending writes on top of a view, so that a batch of commands can read its own writes before
 //! they are on disk.
 
-use crate::read::{Batch, Cursor, Read, ReadError, Space, Write};
+use crate::read::{Batch, Cursor, Draft, Read, ReadError, Space, Write};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::btree_map;
@@ -14,42 +14,122 @@ type Pending = BTreeMap<Bytes, Option<Bytes>>;
 /// those of an API server all compare the same few keys too.
 const LOOKUPS: usize = 6;
 
-/// A writable [`Read`]. The writes are returned as a single [`Batch`].
+/// The memory of a pending write besides its key and value: the map's entry, and the headers of two buffers.
+const WRITE_OVERHEAD: usize = 128;
+
+/// A writable [`Read`]. The writes are returned as a single [`Batch`], unless they leave
+/// [in pieces](crate::pieces).
 pub struct Overlay<'a> {
-    base: &'a dyn Read,
+    base: Base<'a>,
     pending: [Pending; Space::ALL.len()],
+    /// The memory of the pending writes. A key that is written twice counts twice.
+    bytes: usize,
     /// What `base` has for the keys that were read last, the newest first.
     lookups: RefCell<VecDeque<(Vec<u8>, Option<Bytes>)>>,
 }
 
+enum Base<'a> {
+    View(&'a dyn Read),
+    Draft {
+        draft: &'a mut dyn Draft,
+        piece_bytes: usize,
+        allows_pieces: bool,
+        has_pieces: bool,
+    },
+}
+
+impl Base<'_> {
+    fn view(&self) -> &dyn Read {
+        match self {
+            Self::View(view) => *view,
+            Self::Draft { draft, .. } => &**draft,
+        }
+    }
+}
+
 impl<'a> Overlay<'a> {
+    /// An overlay that keeps all its writes and events in memory.
     pub fn new(base: &'a dyn Read) -> Self {
+        Self::on(Base::View(base))
+    }
+
+    /// An overlay that can write a large revision to `draft`, in pieces of about `piece_bytes`.
+    pub fn on_draft(draft: &'a mut dyn Draft, piece_bytes: usize) -> Self {
+        Self::on(Base::Draft {
+            draft,
+            piece_bytes,
+            allows_pieces: false,
+            has_pieces: false,
+        })
+    }
+
+    fn on(base: Base<'a>) -> Self {
         Self {
             base,
             pending: Default::default(),
+            bytes: 0,
             lookups: RefCell::default(),
         }
     }
 
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.pending[space.number()].insert(key.into(), Some(value.into()));
+        self.insert(space, key.into(), Some(value.into()));
     }
 
     pub fn delete(&mut self, space: Space, key: impl Into<Bytes>) {
-        self.pending[space.number()].insert(key.into(), None);
+        self.insert(space, key.into(), None);
     }
 
-    /// Returns all writes. Each key occurs once, with its last value.
-    pub fn into_batch(self) -> Batch {
-        let mut writes = Vec::with_capacity(self.pending.iter().map(Pending::len).sum());
-        for (space, pending) in Space::ALL.into_iter().zip(self.pending) {
-            writes.extend(
-                pending
-                    .into_iter()
-                    .map(|(key, value)| Write { space, key, value }),
-            );
+    /// The memory of the pending writes.
+    pub fn pending_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Sets whether the next command may be written in pieces. The first piece takes the pending writes along,
+    /// so these must be a state in which a member can start: they have to include the applied index.
+    pub fn allow_pieces(&mut self, allow: bool) {
+        if let Base::Draft { allows_pieces, .. } = &mut self.base {
+            *allows_pieces = allow;
         }
-        Batch(writes)
+    }
+
+    /// Returns the writes that no piece has taken. Each key occurs once, with its last value.
+    pub fn into_batch(self) -> Batch {
+        batch_of(self.pending)
+    }
+
+    pub(crate) fn piece_bytes(&self) -> usize {
+        match self.base {
+            Base::View(_) => usize::MAX,
+            Base::Draft { piece_bytes, .. } => piece_bytes,
+        }
+    }
+
+    pub(crate) fn is_piece_due(&self) -> bool {
+        matches!(self.base, Base::Draft { allows_pieces: true, piece_bytes, .. } if self.bytes > piece_bytes)
+    }
+
+    pub(crate) fn has_written_pieces(&self) -> bool {
+        matches!(self.base, Base::Draft { has_pieces: true, .. })
+    }
+
+    /// Moves the pending writes to the draft, if there is one.
+    pub(crate) fn write_piece(&mut self) -> Result<(), ReadError> {
+        let Base::Draft {
+            draft, has_pieces, ..
+        } = &mut self.base
+        else {
+            return Ok(());
+        };
+        *has_pieces = true;
+        self.bytes = 0;
+        self.lookups.get_mut().clear();
+        draft.write(&batch_of(std::mem::take(&mut self.pending)))
+    }
+
+    fn insert(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
+        self.bytes += WRITE_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
+        self.pending[space.number()].insert(key, value);
     }
 
     fn live_in_base(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
@@ -57,7 +137,7 @@ impl<'a> Overlay<'a> {
         let known = lookups.iter().position(|(known, _)| known == key);
         let (key, value) = match known.and_then(|at| lookups.remove(at)) {
             Some(lookup) => lookup,
-            None => (key.to_vec(), self.base.get(Space::Live, key)?),
+            None => (key.to_vec(), self.base.view().get(Space::Live, key)?),
         };
         lookups.truncate(LOOKUPS - 1);
         lookups.push_front((key, value.clone()));
@@ -65,18 +145,30 @@ impl<'a> Overlay<'a> {
     }
 }
 
+fn batch_of(pending: [Pending; Space::ALL.len()]) -> Batch {
+    let mut writes = Vec::with_capacity(pending.iter().map(Pending::len).sum());
+    for (space, pending) in Space::ALL.into_iter().zip(pending) {
+        writes.extend(
+            pending
+                .into_iter()
+                .map(|(key, value)| Write { space, key, value }),
+        );
+    }
+    Batch(writes)
+}
+
 impl Read for Overlay<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         match self.pending[space.number()].get(key) {
             Some(written) => Ok(written.clone()),
             None if space == Space::Live => self.live_in_base(key),
-            None => self.base.get(space, key),
+            None => self.base.view().get(space, key),
         }
     }
 
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
         let pending = &self.pending[space.number()];
-        let base = self.base.cursor(space);
+        let base = self.base.view().cursor(space);
         if pending.is_empty() {
             return base;
         }

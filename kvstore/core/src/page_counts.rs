@@ -6,7 +6,7 @@
 //!
 //! The keys at a revision never change, so a remembered count is never out of date.
 
-use crate::key_range::{End, KeyRange};
+use crate::key_range::{End, KeyRange, successor};
 use crate::revision::Revision;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -43,7 +43,7 @@ impl PageCounts {
             End::Open => End::Open,
             End::Before(_) | End::Single => return,
         };
-        let start = [last, &[0]].concat().into();
+        let start = successor(last);
         let mut rests = self.lock();
         if rests.len() == CAPACITY {
             rests.pop_front();

@@ -4,15 +4,17 @@ use crate::count;
 use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::read::{Cursor, Read, ReadError, Space};
+use crate::rejection::Error;
 use crate::revision::Revision;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
-/// The number of keys at an earlier revision is computed from the current number by undoing later changes,
-/// for at most this many revisions. For older revisions, counting the keys one by one is cheaper.
-const MAX_UNDONE_REVISIONS: i64 = 2_000;
+/// A count at an earlier revision may undo this many events, however few keys its range has.
+const MIN_UNDONE_EVENTS: u64 = 2_000;
+/// Reading this many bytes of the history costs about as much as one more step of a cursor.
+const BYTES_PER_STEP: usize = 2 << 10;
 
 /// A seek costs about as much as this many steps of a cursor, because it searches every level of
 /// the database.
@@ -27,24 +29,21 @@ enum Next {
     Seek,
 }
 
-/// Calls `visit` with the encoded `KeyValue`s of the first `take` keys that `range` had at `revision`.
+/// Calls `visit` with the encoded `KeyValue` of each key that `range` had at `revision`, until it says to stop.
 pub fn past(
     view: &dyn Read,
     range: &KeyRange,
     revision: Revision,
-    take: usize,
-    mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
+    mut visit: impl FnMut(&[u8]) -> Result<ControlFlow<()>, Error>,
+) -> Result<(), Error> {
     if range.is_single() {
-        return get_at(view, &range.start, revision)?.map_or(Ok(()), |kv| visit(&kv.encode_to_vec()));
+        let kv = get_at(view, &range.start, revision)?;
+        return kv.map_or(Ok(()), |kv| visit(&kv.encode_to_vec()).map(drop));
     }
-    let mut taken = 0;
     let mut emit = |record: &[u8]| {
-        visit(record)?;
-        taken += 1;
-        Ok(match encoding::parse_version(record)? {
-            _ if taken == take => Next::Stop,
-            ..=STEPS_PER_SEEK => Next::Step,
+        Ok(match visit(record)? {
+            ControlFlow::Break(()) => Next::Stop,
+            _ if encoding::parse_version(record)? <= STEPS_PER_SEEK => Next::Step,
             _ => Next::Seek,
         })
     };
@@ -87,12 +86,12 @@ pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<
 
 /// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key
 /// order, until it says to stop. It also gets the key, if that version is still the newest.
-fn each_past_key(
+fn each_past_key<E: From<ReadError>>(
     view: &dyn Read,
     range: &KeyRange,
     revision: Revision,
-    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<Next, ReadError>,
-) -> Result<(), ReadError> {
+    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<Next, E>,
+) -> Result<(), E> {
     let mut cursor = view.cursor(Space::Keys);
     cursor.seek(&encoding::escape(&range.start))?;
     while let Some((encoded, _)) = cursor.entry() {
@@ -137,47 +136,61 @@ fn skip_to(cursor: &mut dyn Cursor, key: &[u8]) -> Result<(), ReadError> {
     cursor.seek(key)
 }
 
-/// The number of keys in `range` at `revision`. For a recent revision, it starts from the current count and
-/// undoes the later changes.
+/// The number of keys in `range` at `revision`. It starts from the current count and undoes the later
+/// changes, unless there are so many that visiting the range's keys is cheaper.
 pub fn count_past(
     view: &dyn Read,
     range: &KeyRange,
     revision: Revision,
     current: Revision,
 ) -> Result<u64, ReadError> {
-    if current.0 - revision.0 > MAX_UNDONE_REVISIONS {
-        let mut count = 0;
-        each_past_key(view, range, revision, |_, _| {
-            count += 1;
-            Ok(Next::Seek)
-        })?;
-        return Ok(count);
+    if range.is_empty() {
+        return Ok(0);
     }
-    // The first event of a key after `revision` shows whether the key existed: a put contains the create
-    // revision, and a tombstone implies that it existed. The last event shows whether it exists now.
-    let mut touched: BTreeMap<Vec<u8>, (bool, bool)> = BTreeMap::new();
+    let now = count::count(view, range)?;
+    let steps = MIN_UNDONE_EVENTS + now * STEPS_PER_SEEK.unsigned_abs();
+    if current.0.abs_diff(revision.0) <= steps
+        && let Some(growth) = growth_since(view, range, revision, steps)?
+    {
+        return Ok(now.saturating_sub_signed(growth));
+    }
+    let mut count = 0;
+    each_past_key::<ReadError>(view, range, revision, |_, _| {
+        count += 1;
+        Ok(Next::Seek)
+    })?;
+    Ok(count)
+}
+
+/// How many keys of `range` were created after `revision`, less those that were deleted.
+/// `None` if finding out costs more than `steps`.
+fn growth_since(
+    view: &dyn Read,
+    range: &KeyRange,
+    revision: Revision,
+    mut steps: u64,
+) -> Result<Option<i64>, ReadError> {
+    let mut growth = 0;
     let mut cursor = view.cursor(Space::History);
     cursor.seek(&encoding::history_key(Position {
         revision: revision + 1,
         sub: 0,
     }))?;
     while let Some((_, value)) = cursor.entry() {
+        let Some(left) = steps.checked_sub(1 + (value.len() / BYTES_PER_STEP) as u64) else {
+            return Ok(None);
+        };
+        steps = left;
         let (kind, kv) = encoding::parse_history_head(value)?;
         if range.contains(&kv.key) {
-            let existed = kind == Kind::Tombstone || kv.create_revision <= revision.0;
-            let exists = kind == Kind::Put;
-            touched
-                .entry(kv.key)
-                .and_modify(|(_, last)| *last = exists)
-                .or_insert((existed, exists));
+            growth += match kind {
+                Kind::Put => i64::from(kv.version == 1),
+                Kind::Tombstone => -1,
+            };
         }
         cursor.advance()?;
     }
-    let mut count = count::count(view, range)?;
-    for (existed, exists) in touched.into_values() {
-        count = count + u64::from(existed) - u64::from(exists);
-    }
-    Ok(count)
+    Ok(Some(growth))
 }
 
 fn at(view: &dyn Read, position: Position) -> Result<KeyValue, ReadError> {

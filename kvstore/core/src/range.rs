@@ -1,5 +1,10 @@
 //! Reading keys, now or at an earlier revision (etcd `server/etcdserver/txn/range.go`).
 
+mod encoded;
+mod selection;
+
+pub use encoded::{EncodedRange, Remainder, encoded_range};
+
 use crate::count;
 use crate::encoding;
 use crate::key_range::KeyRange;
@@ -8,378 +13,233 @@ use crate::page_counts::PageCounts;
 use crate::past::{count_past, past};
 use crate::read::{Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
+use crate::response_memory::{Reservation, decoded_bytes};
 use crate::revision::Revision;
-use bytes::{BufMut as _, Bytes, BytesMut};
-use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use proto::mvccpb::KeyValue;
-use std::cmp::Ordering;
+use selection::Selection;
+use std::ops::ControlFlow;
 
-/// The tag of field 2, `kvs`, of an `etcdserverpb.RangeResponse`.
-const KVS_TAG: u8 = 2 << 3 | 2;
-/// The maximum size of a field's tag and length prefix.
-const KV_OVERHEAD: usize = 11;
-
-/// The size of a chunk of an encoded response. A larger record gets its own chunk.
-const CHUNK_BYTES: usize = 64 << 10;
-
-/// Executes `request` on `view`. Only the revision in the response's header is set; the server sets the rest.
+/// Executes `request` on `view`, whatever memory that takes. Only the revision in the response's header is
+/// set; the server sets the rest.
 ///
 /// # Errors
 /// [`Rejection::Compacted`] and [`Rejection::FutureRevision`]; or when the store can't be read.
 pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeResponse, Error> {
-    range_page(view, request, &PageCounts::default())
+    range_page(
+        view,
+        request,
+        &PageCounts::default(),
+        &mut Reservation::unlimited(),
+    )
 }
 
-/// Like [`range`], for a request that may be one page of a list.
+/// Like [`range`], for a client's request, which may be one page of a list.
 /// `counts` spares the next page from counting its keys.
 ///
 /// # Errors
-/// The same as for [`range`].
+/// The same as for [`range`], and when `response` can't grow.
 pub fn range_page(
     view: &dyn Read,
     request: &RangeRequest,
     counts: &PageCounts,
+    response: &mut Reservation,
 ) -> Result<RangeResponse, Error> {
     let meta = Meta::read(view)?;
-    decoded_range(view, request, meta, meta.revision, counts)
+    Query::new(view, request, meta, meta.revision)?.decode(counts, response, usize::MAX)
 }
 
-/// The response to a range, with its key-value pairs already encoded as protobuf.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedRange {
-    /// The current revision.
-    pub revision: Revision,
-    /// Consecutive encoded `kvs` fields of an `etcdserverpb.RangeResponse`, in chunks of whole fields.
-    pub kvs: Vec<Bytes>,
-    pub more: bool,
-    pub count: i64,
-}
-
-/// Like [`range_page`], but copies the stored records unchanged, because they are already encoded as the
-/// response needs them. Returns `None` if the records would have to be sorted, filtered or trimmed.
+/// Like [`range_page`], for a request in key order. The page also ends once it has about `bytes`.
 ///
 /// # Errors
 /// The same as for [`range`].
-pub fn encoded_range(
+pub fn range_chunk(
     view: &dyn Read,
     request: &RangeRequest,
     counts: &PageCounts,
-) -> Result<Option<EncodedRange>, Error> {
-    let selection = Selection::new(request);
-    if !selection.is_plain() || selection.order != SortOrder::None || request.keys_only || request.count_only
-    {
-        return Ok(None);
-    }
+    bytes: usize,
+) -> Result<RangeResponse, Error> {
     let meta = Meta::read(view)?;
-    let current = meta.revision;
-    let revision = readable(request, meta, current)?;
-    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let mut response = EncodedRange {
-        revision: current,
-        kvs: Vec::new(),
-        more: false,
-        count: 0,
-    };
-    if range.is_empty() {
-        return Ok(Some(response));
-    }
-    let mut taken = 0;
-    let mut chunks = Chunks::default();
-    let mut last = Bytes::new();
-    let collect = |record: &[u8]| {
-        taken += 1;
-        if taken <= selection.limit {
-            chunks.push(record);
-        }
-        if taken == selection.limit && !range.is_single() {
-            last = encoding::parse_kv(Space::Live, Bytes::copy_from_slice(record))?.key;
-        }
-        Ok(())
-    };
-    let take = selection.limit.saturating_add(1);
-    if revision == current {
-        live(view, &range, take, collect)?;
-    } else {
-        past(view, &range, revision, take, collect)?;
-    }
-    response.kvs = chunks.finish();
-    response.more = taken > selection.limit;
-    let mut count = taken as u64;
-    if response.more {
-        count = count_at(view, &range, revision, current, counts)?;
-        counts.record(
-            &range,
-            revision,
-            &last,
-            count.saturating_sub(selection.limit as u64),
-        );
-    }
-    response.count = i64::try_from(count).unwrap_or(i64::MAX);
-    Ok(Some(response))
+    Query::new(view, request, meta, meta.revision)?.decode(counts, &mut Reservation::unlimited(), bytes)
 }
 
-/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and no buffer
-/// has to be reallocated.
-#[derive(Default)]
-struct Chunks {
-    full: Vec<Bytes>,
-    last: BytesMut,
-}
-
-impl Chunks {
-    fn push(&mut self, record: &[u8]) {
-        let needed = record.len() + KV_OVERHEAD;
-        if !self.last.is_empty() && self.last.len() + needed > CHUNK_BYTES {
-            let next = BytesMut::with_capacity(needed.max(CHUNK_BYTES));
-            self.full.push(std::mem::replace(&mut self.last, next).freeze());
-        }
-        self.last.reserve(needed);
-        self.last.put_u8(KVS_TAG);
-        prost::encoding::encode_varint(record.len() as u64, &mut self.last);
-        self.last.put_slice(record);
-    }
-
-    fn finish(mut self) -> Vec<Bytes> {
-        if !self.last.is_empty() {
-            self.full.push(self.last.freeze());
-        }
-        self.full
-    }
-}
-
-/// The revision that `request` reads, if it is available.
-fn readable(request: &RangeRequest, meta: Meta, current: Revision) -> Result<Revision, Rejection> {
-    let revision = if request.revision <= 0 {
-        current
-    } else {
-        Revision(request.revision)
-    };
-    if revision > current {
-        return Err(Rejection::FutureRevision);
-    }
-    if revision < meta.compacted {
-        return Err(Rejection::Compacted);
-    }
-    Ok(revision)
-}
-
-fn count_at(
-    view: &dyn Read,
-    range: &KeyRange,
-    revision: Revision,
-    current: Revision,
-    counts: &PageCounts,
-) -> Result<u64, ReadError> {
-    match counts.get(range, revision) {
-        Some(count) => Ok(count),
-        None if revision == current => count::count(view, range),
-        None => count_past(view, range, revision, current),
-    }
-}
-
-/// Like [`range`], but runs within a command whose writes have advanced the revision to `current`.
+/// Like [`range_page`], but runs within a command whose writes have advanced the revision to `current`.
 pub fn range_at(
     view: &dyn Read,
     request: &RangeRequest,
     meta: Meta,
     current: Revision,
+    response: &mut Reservation,
 ) -> Result<RangeResponse, Error> {
     // The command may write more at this revision, so its counts must not be remembered.
-    decoded_range(view, request, meta, current, &PageCounts::default())
+    Query::new(view, request, meta, current)?.decode(&PageCounts::default(), response, usize::MAX)
 }
 
-fn decoded_range(
-    view: &dyn Read,
-    request: &RangeRequest,
-    meta: Meta,
+/// A request whose revision is available.
+struct Query<'a> {
+    view: &'a dyn Read,
+    request: &'a RangeRequest,
+    selection: Selection<'a>,
+    range: KeyRange,
+    /// The revision that is read.
+    revision: Revision,
     current: Revision,
-    counts: &PageCounts,
-) -> Result<RangeResponse, Error> {
-    let revision = readable(request, meta, current)?;
-    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let mut response = RangeResponse {
-        header: Some(ResponseHeader {
-            revision: current.0,
-            ..ResponseHeader::default()
-        }),
-        ..RangeResponse::default()
-    };
-    if range.is_empty() {
-        return Ok(response);
+}
+
+impl<'a> Query<'a> {
+    fn new(
+        view: &'a dyn Read,
+        request: &'a RangeRequest,
+        meta: Meta,
+        current: Revision,
+    ) -> Result<Self, Rejection> {
+        let revision = if request.revision <= 0 {
+            current
+        } else {
+            Revision(request.revision)
+        };
+        if revision > current {
+            return Err(Rejection::FutureRevision);
+        }
+        if revision < meta.compacted {
+            return Err(Rejection::Compacted);
+        }
+        Ok(Self {
+            view,
+            request,
+            selection: Selection::new(request),
+            range: KeyRange::new(request.key.clone(), request.range_end.clone()),
+            revision,
+            current,
+        })
     }
-    let selection = Selection::new(request);
-    let mut kvs = Vec::new();
-    if !request.count_only {
-        let take = if selection.is_plain() {
-            selection.limit.saturating_add(1)
-        } else {
-            usize::MAX
+
+    /// Calls `visit` with each encoded `KeyValue` that the filters let through, in key order. Returns the
+    /// number of keys in the range, unless `visit` has stopped before its end.
+    fn each(
+        &self,
+        mut visit: impl FnMut(&[u8]) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<Option<i64>, Error> {
+        let mut visited = Some(0);
+        let pick = |record: &[u8]| {
+            let flow = match self.selection.pick(record)? {
+                Some(record) => visit(&record)?,
+                None => ControlFlow::Continue(()),
+            };
+            visited = visited.filter(|_| flow.is_continue()).map(|count| count + 1);
+            Ok::<_, Error>(flow)
         };
-        let collect = |record: &[u8]| {
-            kvs.push(encoding::parse_kv(Space::Live, Bytes::copy_from_slice(record))?);
-            Ok(())
-        };
-        if revision == current {
-            live(view, &range, take, collect)?;
-        } else {
-            past(view, &range, revision, take, collect)?;
+        if self.revision == self.current {
+            each_live(self.view, &self.range, pick)?;
+        } else if !self.range.is_empty() {
+            past(self.view, &self.range, self.revision, pick)?;
+        }
+        Ok(visited)
+    }
+
+    /// The number of keys in the range.
+    fn count(&self, counts: &PageCounts) -> Result<u64, ReadError> {
+        match counts.get(&self.range, self.revision) {
+            Some(count) => Ok(count),
+            None if self.revision == self.current => count::count(self.view, &self.range),
+            None => count_past(self.view, &self.range, self.revision, self.current),
         }
     }
-    let complete = !request.count_only && (!selection.is_plain() || kvs.len() <= selection.limit);
-    let mut count = kvs.len() as u64;
-    if !complete {
-        count = count_at(view, &range, revision, current, counts)?;
-        if let Some(last) = kvs.get(selection.limit - 1) {
-            counts.record(
-                &range,
-                revision,
-                &last.key,
-                count.saturating_sub(selection.limit as u64),
+
+    /// Like [`Query::count`], for a page of `taken` keys up to `last`. Remembers the count of the next page.
+    fn count_page(&self, counts: &PageCounts, taken: usize, last: &[u8]) -> Result<i64, ReadError> {
+        let count = self.count(counts)?;
+        if !self.selection.has_filters() {
+            let rest = count.saturating_sub(taken as u64);
+            counts.record(&self.range, self.revision, last, rest);
+        }
+        Ok(count.cast_signed())
+    }
+
+    /// Builds the response. A page in key order ends once it has `page_bytes`.
+    fn decode(
+        &self,
+        counts: &PageCounts,
+        memory: &mut Reservation,
+        page_bytes: usize,
+    ) -> Result<RangeResponse, Error> {
+        let mut response = RangeResponse {
+            header: Some(ResponseHeader {
+                revision: self.current.0,
+                ..ResponseHeader::default()
+            }),
+            ..RangeResponse::default()
+        };
+        if self.request.count_only {
+            response.count = self.count(counts)?.cast_signed();
+            return Ok(response);
+        }
+        let limit = self.selection.limit;
+        let takes_first_keys = self.selection.takes_first_keys();
+        // Like etcd, a request that sorts only the first keys sorts one more than it returns.
+        let first_keys = limit.saturating_add(usize::from(!self.selection.is_in_key_order()));
+        let kvs = &mut response.kvs;
+        let mut more = false;
+        let visited = self.each(|record| {
+            if takes_first_keys && (kvs.len() == first_keys || memory.bytes() > page_bytes) {
+                return Ok(ControlFlow::Break(()));
+            }
+            let kv = encoding::parse_kv(Space::Live, Bytes::copy_from_slice(record))?;
+            memory.grow(decoded_bytes(&kv))?;
+            kvs.push(kv);
+            if !takes_first_keys && kvs.len() > limit.saturating_add(limit / 4) {
+                more |= self.keep_best(kvs, memory);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let taken = kvs.len().min(limit);
+        response.count = match visited {
+            Some(count) => count,
+            None => self.count_page(counts, taken, &kvs[taken - 1].key)?,
+        };
+        more |= self.keep_best(kvs, memory);
+        response.more = more || visited.is_none();
+        if self.request.keys_only {
+            for kv in kvs {
+                kv.value = Bytes::new();
+            }
+        }
+        Ok(response)
+    }
+
+    /// Sorts `kvs`, and drops those beyond the limit. Returns whether there were any.
+    fn keep_best(&self, kvs: &mut Vec<KeyValue>, memory: &mut Reservation) -> bool {
+        self.selection.sort(kvs);
+        let has_more = kvs.len() > self.selection.limit;
+        if has_more {
+            memory.shrink(
+                kvs.drain(self.selection.limit..)
+                    .map(|kv| decoded_bytes(&kv))
+                    .sum(),
             );
         }
-    }
-    response.count = i64::try_from(count).unwrap_or(i64::MAX);
-    selection.filter(&mut kvs);
-    selection.sort(&mut kvs);
-    response.more = kvs.len() > selection.limit;
-    kvs.truncate(selection.limit);
-    if request.keys_only {
-        for kv in &mut kvs {
-            kv.value = Bytes::new();
-        }
-    }
-    response.kvs = kvs;
-    Ok(response)
-}
-
-/// Selects and sorts the fetched keys for the response.
-struct Selection<'a> {
-    request: &'a RangeRequest,
-    limit: usize,
-    order: SortOrder,
-}
-
-impl<'a> Selection<'a> {
-    fn new(request: &'a RangeRequest) -> Self {
-        let mut order = request.sort_order();
-        if request.sort_target() != SortTarget::Key && order == SortOrder::None {
-            order = SortOrder::Ascend;
-        }
-        let limit = match usize::try_from(request.limit) {
-            Ok(0) | Err(_) => usize::MAX,
-            Ok(limit) => limit,
-        };
-        Self {
-            request,
-            limit,
-            order,
-        }
-    }
-
-    /// Whether only the first keys of the range are fetched. If a sort target but no order is given, etcd
-    /// fetches the first keys and sorts them afterwards. This store does the same.
-    fn is_plain(&self) -> bool {
-        let r = self.request;
-        let key_order = r.sort_target() == SortTarget::Key && self.order != SortOrder::Descend
-            || r.sort_order() == SortOrder::None;
-        key_order
-            && r.min_mod_revision == 0
-            && r.max_mod_revision == 0
-            && r.min_create_revision == 0
-            && r.max_create_revision == 0
-    }
-
-    fn filter(&self, kvs: &mut Vec<KeyValue>) {
-        let r = self.request;
-        let within =
-            |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
-        kvs.retain(|kv| {
-            within(kv.mod_revision, r.min_mod_revision, r.max_mod_revision)
-                && within(kv.create_revision, r.min_create_revision, r.max_create_revision)
-        });
-    }
-
-    fn sort(&self, kvs: &mut [KeyValue]) {
-        if self.order == SortOrder::None {
-            return;
-        }
-        let descend = self.order == SortOrder::Descend;
-        // Ties stay in key order, even in a descending sort.
-        // etcd does this for small ranges and leaves the order undefined for larger ones.
-        let mut by = |compare: fn(&KeyValue, &KeyValue) -> Ordering| {
-            kvs.sort_by(|a, b| if descend { compare(b, a) } else { compare(a, b) });
-        };
-        match self.request.sort_target() {
-            SortTarget::Key => by(|a, b| a.key.cmp(&b.key)),
-            SortTarget::Version => by(|a, b| a.version.cmp(&b.version)),
-            SortTarget::Create => by(|a, b| a.create_revision.cmp(&b.create_revision)),
-            SortTarget::Mod => by(|a, b| a.mod_revision.cmp(&b.mod_revision)),
-            SortTarget::Value => by(|a, b| a.value.cmp(&b.value)),
-        }
+        has_more
     }
 }
 
-/// Calls `visit` with the encoded `KeyValue`s of the first `take` live keys of `range`.
-fn live(
+/// Calls `visit` with the encoded `KeyValue` of each live key of `range`, until it says to stop.
+pub fn each_live<E: From<ReadError>>(
     view: &dyn Read,
     range: &KeyRange,
-    take: usize,
-    mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
+    mut visit: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
+) -> Result<(), E> {
     if range.is_single() {
-        return match view.get(Space::Live, &range.start)? {
-            Some(record) => visit(&record),
-            None => Ok(()),
-        };
+        let record = view.get(Space::Live, &range.start)?;
+        return record.map_or(Ok(()), |record| visit(&record).map(drop));
     }
     let mut cursor = view.cursor(Space::Live);
     cursor.seek(&range.start)?;
-    let mut taken = 0;
     while let Some((key, record)) = cursor.entry() {
-        if taken == take || range.is_past(key) {
+        if range.is_past(key) || visit(record)?.is_break() {
             break;
         }
-        visit(record)?;
-        taken += 1;
         cursor.advance()?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{CHUNK_BYTES, Chunks};
-    use prost::Message as _;
-    use proto::etcdserverpb::RangeResponse;
-    use proto::mvccpb::KeyValue;
-
-    #[test]
-    fn pieces_hold_whole_records_and_only_a_large_one_outgrows_them() {
-        let records: Vec<KeyValue> = [10, 40_000, 25_000, 300_000, 1, 65_536, 64_000, 1_500, 0]
-            .into_iter()
-            .map(|length| KeyValue {
-                key: "k".into(),
-                value: vec![b'v'; length].into(),
-                ..KeyValue::default()
-            })
-            .collect();
-        let mut chunks = Chunks::default();
-        for record in &records {
-            chunks.push(&record.encode_to_vec());
-        }
-        let chunks = chunks.finish();
-        let mut found = Vec::new();
-        for piece in chunks {
-            let kvs = RangeResponse::decode(piece.clone()).expect("whole fields").kvs;
-            assert!(
-                piece.len() <= CHUNK_BYTES || kvs.len() == 1,
-                "{} bytes",
-                piece.len()
-            );
-            found.extend(kvs);
-        }
-        assert_eq!(found, records);
-        assert!(Chunks::default().finish().is_empty());
-    }
 }

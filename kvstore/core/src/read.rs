@@ -140,6 +140,13 @@ pub trait Read {
     }
 }
 
+/// A state that shows what is written to it, while the store's readers don't see that yet.
+pub trait Draft: Read {
+    /// # Errors
+    /// When the disk fails; the member must stop then.
+    fn write(&mut self, batch: &Batch) -> Result<(), ReadError>;
+}
+
 /// A position in one space.
 pub trait Cursor {
     /// Moves to the first entry whose key is at or after `key`.

@@ -90,6 +90,19 @@ rejections! {
     InvalidAuthToken Unauthenticated "etcdserver: invalid auth token",
     NoPasswordUser Unknown "auth: authentication failed, password was given for no password user",
     UnsupportedCommand Unimplemented "etcdserver: unsupported command",
+    TooManyRequests ResourceExhausted "etcdserver: too many requests",
+    // etcd has none of the following.
+    MalformedCommand InvalidArgument "etcdserver: the request can't be decoded from the log",
+    NestedTooDeep InvalidArgument "etcdserver: txn request is nested more than 48 levels deep",
+    TooManyReads ResourceExhausted
+        "etcdserver: txn request reads the store's keys too many times; split it into smaller ones",
+    MessageTooLarge ResourceExhausted
+        "etcdserver: response is larger than 2 GiB; read the range in pages, with a limit",
+    ResponseTooLarge ResourceExhausted
+        "etcdserver: response is too large for the member's memory; ask for fewer keys or no previous values",
+    // Its code tells clients that the request may have had its effect.
+    ResponseLost Unavailable
+        "etcdserver: the request was applied, but its response is too large for the member's memory",
 }
 
 /// Either the request was rejected, or the store couldn't be read.

@@ -1,11 +1,16 @@
 //! Checks that don't need the state (etcd `server/etcdserver/api/v3rpc/key.go`).
 
+use crate::intervals::Intervals;
 use crate::key_range::KeyRange;
 use crate::rejection::Rejection;
 use bytes::Bytes;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use std::collections::BTreeSet;
+
+/// How deep transactions may be nested. The protobuf decoder allows 100 levels of messages. Each transaction
+/// takes two, and the log's command and the response add some of their own.
+pub const MAX_NESTING: usize = 48;
 
 /// # Errors
 /// [`Rejection::EmptyKey`], [`Rejection::InvalidSortOption`].
@@ -47,15 +52,16 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Rejection> {
 /// branch may not write a key twice.
 ///
 /// # Errors
-/// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or the error of an invalid operation.
+/// [`Rejection::TooManyOps`], [`Rejection::NestedTooDeep`], [`Rejection::DuplicateKey`], or the error of an
+/// invalid operation.
 pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
-    check_ops(request, max_ops)?;
+    check_ops(request, max_ops, MAX_NESTING)?;
     writes(&request.success)?;
     writes(&request.failure)?;
     Ok(())
 }
 
-fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
+fn check_ops(request: &TxnRequest, max_ops: usize, levels: usize) -> Result<(), Rejection> {
     let longest = request
         .compare
         .len()
@@ -70,7 +76,9 @@ fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
             Some(request_op::Request::RequestRange(range)) => check_range(range)?,
             Some(request_op::Request::RequestPut(put)) => check_put(put)?,
             Some(request_op::Request::RequestDeleteRange(delete)) => check_delete(delete)?,
-            Some(request_op::Request::RequestTxn(txn)) => check_ops(txn, left)?,
+            Some(request_op::Request::RequestTxn(txn)) => {
+                check_ops(txn, left, levels.checked_sub(1).ok_or(Rejection::NestedTooDeep)?)?;
+            }
             None => return Err(Rejection::KeyNotFound),
         }
     }
@@ -81,12 +89,14 @@ fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
 #[derive(Default)]
 struct Writes {
     puts: BTreeSet<Bytes>,
-    deletes: Vec<KeyRange>,
+    /// A set for each operation that deletes, because a request may have tens of thousands of ranges.
+    deletes: Vec<Intervals>,
 }
 
 impl Writes {
-    fn deletes(&self, key: &[u8]) -> bool {
-        self.deletes.iter().any(|range| range.contains(key))
+    fn deletes(&self, key: &Bytes) -> bool {
+        let key = KeyRange::new(key.clone(), Bytes::new());
+        self.deletes.iter().any(|ranges| ranges.covers(&key))
     }
 }
 
@@ -99,8 +109,8 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
     let mut all = Writes::default();
     for op in ops {
         if let Some(request_op::Request::RequestDeleteRange(delete)) = &op.request {
-            all.deletes
-                .push(KeyRange::new(delete.key.clone(), delete.range_end.clone()));
+            let range = KeyRange::new(delete.key.clone(), delete.range_end.clone());
+            all.deletes.push(Intervals::new([range]));
         }
     }
     for op in ops {
@@ -116,8 +126,9 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
         }
         all.puts.extend(then.puts);
         all.puts.extend(otherwise.puts);
-        all.deletes.extend(then.deletes);
-        all.deletes.extend(otherwise.deletes);
+        all.deletes.push(Intervals::union(
+            then.deletes.into_iter().chain(otherwise.deletes),
+        ));
     }
     for op in ops {
         if let Some(request_op::Request::RequestPut(put)) = &op.request
@@ -131,9 +142,11 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
 
 #[cfg(test)]
 mod tests {
-    use super::check_txn;
+    use super::{MAX_NESTING, check_txn};
+    use crate::command::{Command, decode_command};
     use crate::rejection::Rejection;
     use bytes::Bytes;
+    use prost::Message as _;
     use proto::etcdserverpb::request_op::Request;
     use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
@@ -189,6 +202,29 @@ mod tests {
         ];
         for ops in allowed {
             assert_eq!(check_txn(&txn(ops, vec![]), 128), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_deepest_transaction_that_passes_can_be_decoded_from_the_log() {
+        let nest = |depth| {
+            (0..depth).fold(txn(vec![put("a")], vec![]), |inner, _| {
+                txn(vec![op(Request::RequestTxn(inner))], vec![])
+            })
+        };
+        for (depth, verdict) in [
+            (MAX_NESTING, Ok(())),
+            (MAX_NESTING + 1, Err(Rejection::NestedTooDeep)),
+        ] {
+            assert_eq!(check_txn(&nest(depth), 128), verdict);
+            let command = Command {
+                txn: Some(nest(depth)),
+                ..Command::default()
+            };
+            assert_eq!(
+                decode_command(command.encode_to_vec().into()).is_ok(),
+                verdict.is_ok()
+            );
         }
     }
 

@@ -6,62 +6,62 @@ use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use crate::lease;
 use crate::meta::Meta;
-use crate::mutation::Mutation;
+use crate::mutation::{Effect, Mutation};
 use crate::overlay::Overlay;
-use crate::range::{range, range_at};
+use crate::page_counts::PageCounts;
+use crate::range::{range_at, range_page};
 use crate::read::{Read, Space};
+use crate::rehearsal::within_work_limit;
 use crate::rejection::{Error, Rejection};
+use crate::response_memory::Reservation;
 use crate::revision::Revision;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp,
+    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse, request_op, response_op,
 };
-use proto::mvccpb::Event;
 
 /// Applies a transaction as one revision.
-pub fn txn(state: &mut Overlay<'_>, request: &TxnRequest) -> Result<(TxnResponse, Vec<Event>), Error> {
+pub fn txn(
+    state: &mut Overlay<'_>,
+    request: &TxnRequest,
+    memory: &mut Reservation,
+) -> Result<(TxnResponse, Effect), Error> {
     let chosen = Branch::choose(state, request)?;
     let meta = Meta::read(state)?;
-    chosen.check_puts(state)?;
-    chosen.check_ranges(meta)?;
-    let mut mutation = Mutation::begin(state)?;
+    chosen.check(state, meta)?;
+    let mut mutation = Mutation::begin(state, memory)?;
     let mut response = run(&mut mutation, meta, &chosen)?;
-    let (revision, events) = mutation.finish();
-    response.header = Some(header(revision));
-    Ok((response, events))
+    response.header = Some(header(mutation.revision()));
+    Ok((response, mutation.finish()))
 }
 
-/// Executes a read-only transaction.
+/// Executes a transaction that [only reads](crate::is_read_only).
 ///
 /// # Errors
-/// The same as for [`range`].
-pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnResponse, Error> {
-    let succeeded = compare::all_hold(view, &request.compare)?;
-    let branch = if succeeded {
-        &request.success
-    } else {
-        &request.failure
-    };
-    let mut responses = Vec::with_capacity(branch.len());
-    for op in branch {
-        let response = match &op.request {
-            Some(request_op::Request::RequestRange(range_request)) => {
-                response_op::Response::ResponseRange(range(view, range_request)?)
-            }
-            Some(request_op::Request::RequestTxn(nested)) => {
-                response_op::Response::ResponseTxn(read_only_txn(view, nested)?)
-            }
-            // The caller has checked that there are no writes.
-            _ => return Err(Rejection::KeyNotFound.into()),
-        };
-        responses.push(ResponseOp {
-            response: Some(response),
-        });
-    }
-    Ok(TxnResponse {
-        header: Some(header(Meta::read(view)?.revision)),
-        succeeded,
-        responses,
+/// The same as for [`range_page`], and [`Rejection::TooManyReads`].
+pub fn read_only_txn(
+    view: &dyn Read,
+    request: &TxnRequest,
+    memory: &mut Reservation,
+) -> Result<TxnResponse, Error> {
+    within_work_limit(view, request, |view| {
+        let branch = Branch::choose(view, request)?;
+        let mut responses = Vec::with_capacity(branch.ops.len());
+        for op in branch.ops {
+            // The caller has checked that there is nothing else.
+            let Some(request_op::Request::RequestRange(range)) = &op.request else {
+                return Err(Rejection::KeyNotFound.into());
+            };
+            let range = range_page(view, range, &PageCounts::default(), memory)?;
+            responses.push(ResponseOp {
+                response: Some(response_op::Response::ResponseRange(range)),
+            });
+        }
+        Ok(TxnResponse {
+            header: Some(header(Meta::read(view)?.revision)),
+            succeeded: branch.succeeded,
+            responses,
+        })
     })
 }
 
@@ -99,7 +99,7 @@ pub fn put(mutation: &mut Mutation<'_, '_>, request: &PutRequest) -> Result<PutR
     let previous = mutation.put(request.key.clone(), value, lease)?;
     Ok(PutResponse {
         header: Some(header(mutation.revision())),
-        prev_kv: previous.filter(|_| request.prev_kv),
+        prev_kv: previous.filter(|kv| request.prev_kv && mutation.can_return(kv)),
     })
 }
 
@@ -107,11 +107,12 @@ pub fn delete_range(
     mutation: &mut Mutation<'_, '_>,
     request: &DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Error> {
-    let deleted = mutation.delete(&KeyRange::new(request.key.clone(), request.range_end.clone()))?;
+    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let deleted = mutation.delete(&range, request.prev_kv)?;
     Ok(DeleteRangeResponse {
         header: Some(header(mutation.revision())),
-        deleted: i64::try_from(deleted.len()).unwrap_or(i64::MAX),
-        prev_kvs: if request.prev_kv { deleted } else { Vec::new() },
+        deleted: deleted.count,
+        prev_kvs: deleted.previous,
     })
 }
 
@@ -124,14 +125,14 @@ pub fn header(revision: Revision) -> ResponseHeader {
 
 /// The branch that a transaction's conditions selected, and the selected branches of its nested
 /// transactions in order.
-struct Branch<'a> {
+pub struct Branch<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],
     nested: Vec<Branch<'a>>,
 }
 
 impl<'a> Branch<'a> {
-    fn choose(view: &dyn Read, request: &'a TxnRequest) -> Result<Self, Error> {
+    pub fn choose(view: &dyn Read, request: &'a TxnRequest) -> Result<Self, Error> {
         let succeeded = compare::all_hold(view, &request.compare)?;
         let ops = if succeeded {
             &request.success
@@ -151,42 +152,56 @@ impl<'a> Branch<'a> {
         })
     }
 
-    /// Checks all puts in the order of the request, including nested transactions, so that the
-    /// first error is reported.
-    fn check_puts(&self, view: &dyn Read) -> Result<(), Error> {
+    /// The operations that will run, in their order. Those of a nested transaction stand in its place.
+    pub fn operations(&self) -> Vec<&'a request_op::Request> {
         let mut nested = self.nested.iter();
-        for op in self.ops {
-            match &op.request {
-                Some(request_op::Request::RequestPut(put)) => check_put_state(view, put)?,
-                Some(request_op::Request::RequestTxn(_)) => {
-                    nested.next().map_or(Ok(()), |branch| branch.check_puts(view))?;
+        let mut operations = Vec::with_capacity(self.ops.len());
+        for op in self.ops.iter().filter_map(|op| op.request.as_ref()) {
+            match op {
+                request_op::Request::RequestTxn(_) => {
+                    operations.extend(nested.next().into_iter().flat_map(Self::operations));
                 }
-                _ => {}
+                _ => operations.push(op),
+            }
+        }
+        operations
+    }
+
+    /// Checks all puts, and then that the revisions of all ranges are available. That is etcd's order.
+    fn check(&self, view: &dyn Read, meta: Meta) -> Result<(), Error> {
+        let operations = self.operations();
+        for op in &operations {
+            if let request_op::Request::RequestPut(put) = op {
+                check_put_state(view, put)?;
+            }
+        }
+        for op in operations {
+            if let request_op::Request::RequestRange(RangeRequest { revision, .. }) = op {
+                if *revision > meta.revision.0 {
+                    return Err(Rejection::FutureRevision.into());
+                }
+                if *revision != 0 && *revision < meta.compacted.0 {
+                    return Err(Rejection::Compacted.into());
+                }
             }
         }
         Ok(())
     }
+}
 
-    /// Checks that the revisions of all ranges are available, in the same order as [`Self::check_puts`].
-    fn check_ranges(&self, meta: Meta) -> Result<(), Error> {
-        let mut nested = self.nested.iter();
-        for op in self.ops {
-            match &op.request {
-                Some(request_op::Request::RequestRange(RangeRequest { revision, .. })) => {
-                    if *revision > meta.revision.0 {
-                        return Err(Rejection::FutureRevision.into());
-                    }
-                    if *revision != 0 && *revision < meta.compacted.0 {
-                        return Err(Rejection::Compacted.into());
-                    }
-                }
-                Some(request_op::Request::RequestTxn(_)) => {
-                    nested.next().map_or(Ok(()), |branch| branch.check_ranges(meta))?;
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+/// Executes a range between the writes of a transaction. The writes go on if the response has no room for it.
+fn range(
+    mutation: &mut Mutation<'_, '_>,
+    meta: Meta,
+    request: &RangeRequest,
+) -> Result<RangeResponse, Error> {
+    if mutation.response.was_refused() {
+        return Ok(RangeResponse::default());
+    }
+    let current = mutation.revision();
+    match range_at(mutation.state, request, meta, current, mutation.response) {
+        Err(Error::Rejected(_)) if mutation.response.was_refused() => Ok(RangeResponse::default()),
+        result => result,
     }
 }
 
@@ -196,8 +211,7 @@ fn run(mutation: &mut Mutation<'_, '_>, meta: Meta, branch: &Branch<'_>) -> Resu
     for op in branch.ops {
         let response = match &op.request {
             Some(request_op::Request::RequestRange(request)) => {
-                let current = mutation.revision();
-                response_op::Response::ResponseRange(range_at(mutation.state, request, meta, current)?)
+                response_op::Response::ResponseRange(range(mutation, meta, request)?)
             }
             Some(request_op::Request::RequestPut(request)) => {
                 response_op::Response::ResponsePut(put(mutation, request)?)

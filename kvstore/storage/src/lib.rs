@@ -39,7 +39,7 @@ pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};
 pub use raft_log::{Inspected, LogBug, RaftLog, decode_entry, encode_entry};
 pub use room::DiskSpace;
 pub use state_stream::{Packing, StagedState, StateDigest, check_state_format, each_state_chunk};
-pub use state_view::{StateCache, StateView};
+pub use state_view::{StateCache, StateDraft, StateView};
 
 /// The parts of a data directory, from which a [`Backend`] builds its engine.
 pub mod layout {

@@ -7,11 +7,12 @@
 //! Invariants:
 //! - A view shows a single state, between two batches. This includes the spaces in memory.
 //! - All writes to the state's spaces go through [`StateCache`], one at a time.
+//! - A revision that is written in pieces appears in a view only when it is whole.
 
 use crate::engine::{Engine, SharedRead};
 use crate::error::StorageError;
 use bytes::Bytes;
-use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
+use kvstore_core::{Batch, Cursor, Draft, Overlay, Read, ReadError, Space, undo_unfinished};
 use parking_lot::{Mutex, MutexGuard};
 use rpds::RedBlackTreeMapSync;
 use std::ops::Bound;
@@ -21,6 +22,9 @@ type Map = RedBlackTreeMapSync<Bytes, Bytes>;
 
 /// The spaces that are kept in memory.
 const PINNED: [Space; 2] = [Space::Meta, Space::Counts];
+
+/// The size of the writes that undo an unfinished revision.
+const UNDO_PIECE_BYTES: usize = 4 << 20;
 
 /// A view of one state. It can be held indefinitely, even across an await.
 pub struct StateView {
@@ -82,19 +86,40 @@ pub struct StateCache {
     current: Mutex<Arc<StateView>>,
     /// Replaced views that may still be in use.
     former: Mutex<Vec<Weak<StateView>>>,
-    /// Held while writing, so that views appear in the order of the writes.
-    writing: Mutex<()>,
+    /// Held while writing, so that views appear in the order of the writes. It is `true` while the engine has
+    /// pieces of a revision, which no view may show.
+    writing: Mutex<bool>,
+}
+
+/// The next state, which readers see once it is committed. From its first piece on, all other writes wait.
+pub struct StateDraft<'a> {
+    cache: &'a StateCache,
+    view: Arc<StateView>,
+    writing: Option<MutexGuard<'a, bool>>,
 }
 
 impl StateCache {
+    /// Loads the state. If a crash has left pieces of a revision, they are undone first.
     pub fn open(engine: Arc<dyn Engine>) -> Result<Self, StorageError> {
         let view = StateView::load(&engine)?;
-        Ok(Self {
+        let cache = Self {
             engine,
             current: Mutex::new(Arc::new(view)),
             former: Mutex::default(),
-            writing: Mutex::new(()),
-        })
+            writing: Mutex::new(false),
+        };
+        let mut draft = cache.draft();
+        let mut state = Overlay::on_draft(&mut draft, UNDO_PIECE_BYTES);
+        let events = undo_unfinished(&mut state)?;
+        let batch = state.into_batch();
+        draft.commit(&batch)?;
+        if events > 0 {
+            tracing::info!(
+                events,
+                "undid a partly written revision, which the log will apply again"
+            );
+        }
+        Ok(cache)
     }
 
     pub fn engine(&self) -> &Arc<dyn Engine> {
@@ -119,28 +144,16 @@ impl StateCache {
     /// # Errors
     /// When the disk fails. Nothing has changed then.
     pub fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        if batch.is_empty() {
-            return Ok(());
+        self.draft().commit(batch)
+    }
+
+    /// Begins a write that may be too large for one batch.
+    pub fn draft(&self) -> StateDraft<'_> {
+        StateDraft {
+            cache: self,
+            view: self.view(),
+            writing: None,
         }
-        let _one_at_a_time = self.writing.lock();
-        self.engine.write(batch)?;
-        let mut pinned = self.view().pinned.clone();
-        for write in &batch.0 {
-            let Some(at) = PINNED.iter().position(|pinned| *pinned == write.space) else {
-                continue;
-            };
-            match &write.value {
-                Some(value) => pinned[at].insert_mut(write.key.clone(), value.clone()),
-                None => {
-                    pinned[at].remove_mut(&write.key);
-                }
-            }
-        }
-        self.show(StateView {
-            base: Arc::clone(&self.engine).shared_view(),
-            pinned,
-        });
-        Ok(())
     }
 
     /// Calls `replace` to install another state, and then reloads the view.
@@ -153,12 +166,12 @@ impl StateCache {
     ) -> Result<(), StorageError> {
         let _one_at_a_time = self.writing.lock();
         replace(&*self.engine)?;
-        self.show(StateView::load(&self.engine)?);
+        self.show(Arc::new(StateView::load(&self.engine)?));
         Ok(())
     }
 
-    fn show(&self, view: StateView) {
-        let before = std::mem::replace(&mut *self.current(), Arc::new(view));
+    fn show(&self, view: Arc<StateView>) {
+        let before = std::mem::replace(&mut *self.current(), view);
         let mut former = self.former.lock();
         former.retain(|view| view.strong_count() > 0);
         if Arc::strong_count(&before) > 1 {
@@ -171,6 +184,72 @@ impl StateCache {
 
     fn current(&self) -> MutexGuard<'_, Arc<StateView>> {
         self.current.lock()
+    }
+}
+
+impl StateDraft<'_> {
+    /// Writes the last `batch`, and publishes the new state to readers.
+    ///
+    /// # Errors
+    /// When the disk fails. Readers see no change then.
+    pub fn commit(mut self, batch: &Batch) -> Result<(), StorageError> {
+        if !batch.is_empty() {
+            self.write_hidden(batch)?;
+        }
+        if let Some(mut has_pieces) = self.writing {
+            self.cache.show(self.view);
+            *has_pieces = false;
+        }
+        Ok(())
+    }
+
+    fn write_hidden(&mut self, batch: &Batch) -> Result<(), StorageError> {
+        if self.writing.is_none() {
+            let mut has_pieces = self.cache.writing.lock();
+            if std::mem::replace(&mut *has_pieces, true) {
+                let failure = self.cache.engine.failure();
+                return Err(failure
+                    .unwrap_or_else(|| StorageError::Poisoned("an earlier write is unfinished".to_owned())));
+            }
+            self.writing = Some(has_pieces);
+            // A step of a compaction may have been written since the draft began.
+            self.view = self.cache.view();
+        }
+        self.cache.engine.write(batch)?;
+        let mut pinned = self.view.pinned.clone();
+        for write in &batch.0 {
+            let Some(at) = PINNED.iter().position(|pinned| *pinned == write.space) else {
+                continue;
+            };
+            match &write.value {
+                Some(value) => pinned[at].insert_mut(write.key.clone(), value.clone()),
+                None => {
+                    pinned[at].remove_mut(&write.key);
+                }
+            }
+        }
+        self.view = Arc::new(StateView {
+            base: Arc::clone(&self.cache.engine).shared_view(),
+            pinned,
+        });
+        Ok(())
+    }
+}
+
+impl Read for StateDraft<'_> {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        self.view.get(space, key)
+    }
+
+    fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
+        self.view.cursor(space)
+    }
+}
+
+impl Draft for StateDraft<'_> {
+    fn write(&mut self, batch: &Batch) -> Result<(), ReadError> {
+        self.write_hidden(batch)
+            .map_err(|error| ReadError::Io(error.to_string()))
     }
 }
 

@@ -254,6 +254,7 @@ fn a_bump_raises_the_revision_and_compacts_everything_before() {
     let limits = PageLimits {
         revisions: 10,
         bytes: 1_000,
+        read_bytes: usize::MAX,
     };
     let all = KeyRange::new(Bytes::from_static(&[0]), Bytes::from_static(&[0]));
     let page = history_page(

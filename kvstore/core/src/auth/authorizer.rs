@@ -195,10 +195,7 @@ impl Authorizer {
         if id == LeaseId::NONE || self.admin().is_ok() {
             return Ok(());
         }
-        for key in lease::lease_keys(view, id)? {
-            check(self, &key, &Bytes::new())?;
-        }
-        Ok(())
+        lease::each_key(view, id, |key| Ok(check(self, &key, &Bytes::new())?))
     }
 
     /// Checks that `command` may be applied.

@@ -1,8 +1,8 @@
 //! The permissions of a user, combined from all roles (etcd `server/auth/range_perm_cache.go`).
 
-use super::intervals::Intervals;
 use super::management::ROOT;
 use super::record;
+use crate::intervals::Intervals;
 use crate::key_range::KeyRange;
 use crate::read::{Read, ReadError};
 use proto::authpb::{Permission, permission::Type};

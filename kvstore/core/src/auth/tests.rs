@@ -279,7 +279,7 @@ fn tell(story: &str) {
                     }),
                     ..command(&words)
                 };
-                let applied = gate.apply(&mut state, &command).unwrap();
+                let applied = gate.apply(&mut state, &command, usize::MAX).unwrap();
                 if applied.reply.is_err() {
                     assert_eq!(applied.events, [], "{line}");
                 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    BoundedRead, Command, Overlay, PageCounts, Space, apply, encoded_range, range, range_page,
+    BoundedRead, Command, Overlay, PageCounts, Reservation, Space, apply, encoded_range, range, range_page,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
@@ -83,7 +83,13 @@ fn a_page_at_an_old_revision_does_not_visit_the_keys_after_it() {
         ..RangeRequest::default()
     };
     (0..3000).for_each(|number| put(&engine, number));
-    let first = range_page(&*engine.view(), &page_from("\0", 0), &counts).expect("a page");
+    let first = range_page(
+        &*engine.view(),
+        &page_from("\0", 0),
+        &counts,
+        &mut Reservation::unlimited(),
+    )
+    .expect("a page");
     let revision = first.header.expect("a header").revision;
     (3000..5500).for_each(|number| put(&engine, number));
 
@@ -91,8 +97,32 @@ fn a_page_at_an_old_revision_does_not_visit_the_keys_after_it() {
     let bounded = || BoundedRead::new(&*view, 100_000);
     let second = page_from("key/00009\0", revision);
     assert!(range(&bounded(), &second).is_err(), "counting exceeds the budget");
-    let page = encoded_range(&bounded(), &second, &counts).expect("within the budget");
+    let page = encoded_range(&bounded(), &second, &counts, &mut Reservation::unlimited())
+        .expect("within the budget");
     assert_eq!(page.expect("a plain range").count, 2990);
-    let third = range_page(&bounded(), &page_from("key/00019\0", revision), &counts);
+    let third = range_page(
+        &bounded(),
+        &page_from("key/00019\0", revision),
+        &counts,
+        &mut Reservation::unlimited(),
+    );
     assert_eq!(third.expect("within the budget").count, 2980);
+}
+
+#[test]
+fn a_count_at_an_old_revision_reads_the_later_changes_and_not_all_keys() {
+    let engine = MemoryDisk::new().open(Duration::ZERO);
+    (0..20_000).for_each(|number| put(&engine, number));
+    let revision = 20_001;
+    (19_000..21_500).for_each(|number| put(&engine, number));
+    let request = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        limit: 10,
+        revision,
+        ..RangeRequest::default()
+    };
+    let view = engine.view();
+    let page = range(&BoundedRead::new(&*view, 4 << 20), &request);
+    assert_eq!(page.expect("within the budget").count, 20_000);
 }

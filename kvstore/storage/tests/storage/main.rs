@@ -4,6 +4,7 @@ mod bounded_read;
 mod counts;
 mod decoders;
 mod model;
+mod pieces;
 mod raft_log;
 mod scripts;
 mod simulated_disk;

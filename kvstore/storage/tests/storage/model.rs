@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection, Response,
-    Revision, Space, StoredBytes, VisitedPuts, apply, check_txn, compaction_step, encoded_range, event_bytes,
-    hash_kv, history_page, lease_keys, leases, range, range_page, state_hash, write_added,
+    Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection, Remainder,
+    Reservation, Response, Revision, Space, StoredBytes, VisitedPuts, apply, check_txn, compaction_step,
+    encoded_range, event_bytes, hash_kv, history_page, lease_keys, leases, range, range_page, state_hash,
+    write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk, Packing};
 use proptest::prelude::*;
@@ -266,6 +267,7 @@ impl World {
             let applied = apply(&mut state, command).expect("the store is readable");
             let stored = StoredBytes::read(&*view).expect("readable").unwrap_or_default();
             let added: u64 = applied.events.iter().map(event_bytes).sum();
+            assert_eq!(applied.changes.stored_bytes, added);
             write_added(&mut state, stored.added + added);
             let batch = state.into_batch();
             engine.write(&batch).expect("the disk works");
@@ -537,7 +539,7 @@ impl World {
             if revision < self.compacted {
                 assert_eq!(answer, Err(Rejection::Compacted.into()));
                 assert_eq!(
-                    encoded_range(&*view, &request, &self.counts),
+                    encoded_range(&*view, &request, &self.counts, &mut Reservation::unlimited()),
                     Err(Rejection::Compacted.into())
                 );
                 continue;
@@ -562,12 +564,20 @@ impl World {
             assert_eq!(answer.kvs.iter().collect::<Vec<_>>(), found[..shown]);
             let EncodedRange {
                 revision: at,
-                kvs,
+                mut kvs,
+                mut remainder,
                 more,
                 count,
-            } = encoded_range(&*view, &request, &self.counts)
+            } = encoded_range(&*view, &request, &self.counts, &mut Reservation::up_to(40))
                 .expect("not compacted")
                 .expect("a plain range");
+            let length = kvs.concat().len() + remainder.as_ref().map_or(0, Remainder::bytes);
+            while let Some(rest) = remainder {
+                let part;
+                (part, remainder) = Remainder::read(&*view, &rest).expect("readable");
+                kvs.extend(part);
+            }
+            assert_eq!(kvs.concat().len(), length);
             let decoded = RangeResponse::decode(kvs.concat().as_slice()).expect("fields of an answer");
             assert_eq!(
                 (at, &decoded.kvs, more, count),
@@ -598,11 +608,11 @@ impl World {
                 ..RangeRequest::default()
             };
             let count = if number % 2 == 0 {
-                range_page(&*view, &request, &self.counts)
+                range_page(&*view, &request, &self.counts, &mut Reservation::unlimited())
                     .expect("not compacted")
                     .count
             } else {
-                let page = encoded_range(&*view, &request, &self.counts);
+                let page = encoded_range(&*view, &request, &self.counts, &mut Reservation::unlimited());
                 page.expect("not compacted").expect("a plain range").count
             };
             assert_eq!(count as usize, state.len() - 2 * number, "count of {request:?}");
@@ -617,6 +627,7 @@ impl World {
         let limits = PageLimits {
             revisions: 2,
             bytes: 40,
+            read_bytes: usize::MAX,
         };
         let mut events = Vec::new();
         let mut next = from;

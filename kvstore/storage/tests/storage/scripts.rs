@@ -193,6 +193,7 @@ impl Stage {
         let limits = PageLimits {
             revisions: 2,
             bytes: 1 << 20,
+            read_bytes: usize::MAX,
         };
         let mut out = Vec::new();
         while next <= meta.revision.0 {

@@ -199,6 +199,7 @@ pub fn state_record(bytes: &[u8]) {
     let limits = PageLimits {
         revisions: 100,
         bytes: 1 << 20,
+        read_bytes: usize::MAX,
     };
     let _ = history_page(&*view, &everything(), Revision(1)..=Revision(10), true, limits);
     let _ = (

@@ -1,7 +1,7 @@
 //! Sets of keys as sorted intervals that neither overlap nor touch.
 
-use crate::key_range::{End, KeyRange};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use crate::key_range::{End, KeyRange, successor};
+use bytes::Bytes;
 
 /// The keys from `start` up to but excluding `end`. Without an `end`, the interval has no upper limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct Intervals(Vec<Interval>);
 
 impl Intervals {
     pub fn new(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
-        let mut parts: Vec<Interval> = ranges
+        let parts = ranges
             .into_iter()
             .filter(|range| !range.is_empty())
             .map(|range| Interval {
@@ -26,8 +26,15 @@ impl Intervals {
                     End::Open => None,
                 },
                 start: range.start,
-            })
-            .collect();
+            });
+        Self::merge(parts.collect())
+    }
+
+    pub fn union(sets: impl IntoIterator<Item = Self>) -> Self {
+        Self::merge(sets.into_iter().flat_map(|set| set.0).collect())
+    }
+
+    fn merge(mut parts: Vec<Interval>) -> Self {
         parts.sort_by(|a, b| a.start.cmp(&b.start));
         let mut merged: Vec<Interval> = Vec::new();
         for part in parts {
@@ -61,14 +68,6 @@ impl Intervals {
                 End::Open => false,
             }
     }
-}
-
-/// The next key after `key`.
-fn successor(key: &[u8]) -> Bytes {
-    let mut next = BytesMut::with_capacity(key.len() + 1);
-    next.put_slice(key);
-    next.put_u8(0);
-    next.freeze()
 }
 
 #[cfg(test)]
