@@ -120,6 +120,9 @@ pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
     let store = kvstore_cli::options(&options.store_flags(&known)?, &Surroundings::default())?;
     let mut config = store.member(&Env::production())?;
     config.budget_cap_bytes = options.api.budgets.store_quota_bytes()?;
+    if let Some(bytes) = options.api.budgets.memory_bytes()? {
+        config.memory = kvstore_server::MemoryLimits::within(bytes);
+    }
     if options.store_state == StoreState::Existing {
         config.initial_state = InitialState::Join;
     }

@@ -5,7 +5,7 @@ use crate::url::{Url, texts};
 use crate::value;
 use kvstore_server::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
-    InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, Serves,
+    InitialState, ListenerSecurity, MemberConfig, MemoryLimits, MetricsListener, PeerListener, Serves,
 };
 use kvstore_storage_rocksdb::RocksOptions;
 use std::path::PathBuf;
@@ -122,6 +122,7 @@ impl Options {
     }
 
     fn limits(&self, config: &mut MemberConfig) {
+        config.memory = MemoryLimits::within(support::memory::limit());
         let settings = &self.settings;
         let size = |name: &str| usize::try_from(settings.uint(name)).unwrap_or(usize::MAX);
         if settings.is_set("snapshot-count") {

@@ -38,7 +38,7 @@ pub async fn run(
 ) -> Result<(), StorageError> {
     let metrics = &store.metrics.compaction;
     let mut first: Option<Instant> = None;
-    let mut earlier = VisitedPuts::default();
+    let mut earlier = Visited::default();
     loop {
         let began = Instant::now();
         let Step {
@@ -71,11 +71,18 @@ struct Step {
     worked: bool,
     /// Whether nothing is left to remove.
     finished: bool,
-    visited: VisitedPuts,
+    visited: Visited,
+}
+
+/// What the last step has passed on, and how often a snapshot had replaced the state by then.
+#[derive(Default)]
+struct Visited {
+    puts: VisitedPuts,
+    replacements: u64,
 }
 
 /// Runs one step on a thread that may block.
-async fn step(store: &Arc<Store>, events: usize, visited: VisitedPuts) -> Result<Step, StorageError> {
+async fn step(store: &Arc<Store>, events: usize, visited: Visited) -> Result<Step, StorageError> {
     match store.engine().sync_style() {
         SyncStyle::Simulated(_) => take(store, events, visited),
         SyncStyle::Thread => {
@@ -87,16 +94,19 @@ async fn step(store: &Arc<Store>, events: usize, visited: VisitedPuts) -> Result
                 Err(_) => Ok(Step {
                     worked: false,
                     finished: true,
-                    visited: VisitedPuts::default(),
+                    visited: Visited::default(),
                 }),
             }
         }
     }
 }
 
-fn take(store: &Store, events: usize, mut visited: VisitedPuts) -> Result<Step, StorageError> {
+fn take(store: &Store, events: usize, mut visited: Visited) -> Result<Step, StorageError> {
     let planned = store.maintenance.replacements();
-    let step = compaction_step(&*store.view(), events, &mut visited)?;
+    if std::mem::replace(&mut visited.replacements, planned) != planned {
+        visited.puts = VisitedPuts::default();
+    }
+    let step = compaction_step(&*store.view(), events, &mut visited.puts)?;
     if !step.batch.is_empty() {
         store.write_step(&step, planned)?;
         let removed = step.batch.0.iter().filter(|write| write.space == Space::History);

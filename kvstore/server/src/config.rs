@@ -2,9 +2,11 @@
 
 mod listener;
 mod maintenance;
+mod memory;
 
 pub use listener::{ClientListener, ConnectionLimits, ListenerSecurity, PeerListener, Serves};
 pub use maintenance::{AutoCompaction, CompactionPace, CorruptCheck};
+pub use memory::MemoryLimits;
 
 use kvstore_storage::Backend;
 use std::path::PathBuf;
@@ -139,6 +141,7 @@ pub struct MemberConfig {
     pub max_txn_ops: usize,
     /// The maximum size of a client request.
     pub max_request_bytes: usize,
+    pub memory: MemoryLimits,
     /// Unary requests that take longer are logged (etcd `--warning-unary-request-duration`).
     /// Zero disables it.
     pub slow_request: Duration,
@@ -202,6 +205,7 @@ impl MemberConfig {
             log_bytes: 256 << 20,
             max_txn_ops: 128,
             max_request_bytes: 3 << 19,
+            memory: MemoryLimits::default(),
             slow_request: Duration::ZERO,
             progress_interval: Duration::from_secs(600),
             auth_token: "simple".to_owned(),

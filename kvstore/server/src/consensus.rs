@@ -20,7 +20,7 @@ use crate::store::Store;
 use bytes::Bytes;
 use forwarded::Forwarded;
 use futures::StreamExt as _;
-use kvstore_core::{ClusterId, Command, MemberId, MemberIds, Response, Revision};
+use kvstore_core::{ClusterId, Command, MemberId, MemberIds, Rejection, Response, Revision, decode_command};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ClientWriteError;
 use openraft::raft::WriteOption;
@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{InjectedBug, Random};
+use support::{Bug, InjectedBug, Random};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -321,6 +321,9 @@ impl Consensus {
     /// `Unavailable` if there is no leader in time, or if the result can't be determined.
     pub async fn propose(&self, command: &Command) -> Result<Reply, Status> {
         let bytes = Bytes::from(command.encode_to_vec());
+        if let Err(rejection) = self.check_decodable(&bytes) {
+            return Ok(Err(rejection));
+        }
         let mut proposal = self.store.metrics.state.proposal();
         let begun = Instant::now();
         let lost = AtomicBool::new(false);
@@ -357,6 +360,14 @@ impl Consensus {
         let requests = &self.store.metrics.requests;
         requests.ended(command, outcome.is_ok(), begun.elapsed());
         outcome.inspect(|_| proposal.done())
+    }
+
+    /// Checks that every member can decode `command`, so that the log gets no entry that would stop one.
+    pub fn check_decodable(&self, command: &Bytes) -> Result<(), Rejection> {
+        if self.injected_bug.is(Bug::UndecodableCommand) {
+            return Ok(());
+        }
+        decode_command(command.clone()).map(drop)
     }
 
     /// Like [`Consensus::propose`], but only if this member is the leader.

@@ -3,58 +3,79 @@
 //! The stored records are the content of a range response.
 //! There is no need to turn ten thousand keys into ten thousand values in memory just to encode them again.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use futures::stream;
-use http::{HeaderMap, HeaderValue};
+use bytes::{BufMut as _, Bytes};
+use futures::stream::{self, Stream, StreamExt as _};
+use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::StreamBody;
+use kvstore_core::Reservation;
 use prost::Message;
-use std::iter;
 use std::marker::PhantomData;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
-use tonic::{Code, Status};
 use tonic_prost::ProstDecoder;
 
 /// The size of a gRPC message's prefix: the compression flag and the length.
 pub const HEAD: usize = 5;
 
-/// Converts a response's length to the `u32` of the gRPC message prefix.
-/// Fails with `OutOfRange` if it doesn't fit.
-pub fn prefix_length(length: usize) -> Result<u32, Status> {
-    u32::try_from(length)
-        .map_err(|_| Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit")))
+/// The prefix of an uncompressed gRPC message of `length` bytes.
+///
+/// # Errors
+/// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
+pub fn head(length: usize) -> Result<[u8; HEAD], Status> {
+    let [a, b, c, d] = u32::try_from(length)
+        .map_err(|_| Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit")))?
+        .to_be_bytes();
+    Ok([0, a, b, c, d])
+}
+
+/// The body of a gRPC response whose messages, with their prefixes, are the concatenation of `parts`.
+/// The first error becomes the response's status.
+pub fn body(parts: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Body {
+    let frames = stream::unfold(Some(Box::pin(parts)), async |parts| {
+        let mut parts = parts?;
+        let status = match parts.next().await {
+            Some(Ok(part)) => return Some((Ok(Frame::data(part)), Some(parts))),
+            Some(Err(status)) => status,
+            None => Status::ok(""),
+        };
+        let mut trailers = HeaderMap::new();
+        let added = status.add_header(&mut trailers);
+        Some((added.map(|()| Frame::trailers(trailers)), None))
+    });
+    Body::new(StreamBody::new(frames.fuse()))
+}
+
+/// Makes `reservation` last as long as `bytes`, which are the end of the response that it was made for.
+pub fn holding(bytes: Bytes, reservation: Option<Reservation>) -> Bytes {
+    struct Held(
+        Bytes,
+        #[expect(dead_code, reason = "it is only dropped")] Reservation,
+    );
+    impl AsRef<[u8]> for Held {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    match reservation.filter(Reservation::is_counted) {
+        Some(reservation) => Bytes::from_owner(Held(bytes, reservation)),
+        None => bytes,
+    }
 }
 
 /// An encoded protobuf message in three consecutive parts.
 #[derive(Debug, Default)]
 pub struct Encoded(pub [Bytes; 3]);
 
-/// An encoded protobuf message in many parts. When this value is set as an extension of a response, it
-/// replaces the response's message, and its parts become the body without being copied.
-#[derive(Debug, Clone, Default)]
-pub struct Pieces(pub Vec<Bytes>);
+impl Encoded {
+    /// Encodes `message`, and appends further fields that are already encoded.
+    pub fn with_tail(message: &impl Message, fields: Bytes) -> Self {
+        Self([message.encode_to_vec().into(), fields, Bytes::new()])
+    }
 
-impl Pieces {
-    /// Builds the body of a unary gRPC response from this message.
-    ///
-    /// # Errors
-    /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
-    pub fn into_body(self) -> Result<Body, Status> {
-        let length = prefix_length(self.0.iter().map(Bytes::len).sum())?;
-        let mut head = BytesMut::with_capacity(HEAD);
-        head.put_u8(0);
-        head.put_u32(length);
-        let mut trailers = HeaderMap::with_capacity(1);
-        trailers.insert("grpc-status", HeaderValue::from(Code::Ok as i32));
-        let parts = self.0.into_iter().filter(|part| !part.is_empty());
-        let frames = iter::once(head.freeze())
-            .chain(parts)
-            .map(Frame::data)
-            .chain(iter::once(Frame::trailers(trailers)));
-        Ok(Body::new(StreamBody::new(stream::iter(
-            frames.map(Ok::<_, Status>),
-        ))))
+    pub fn length(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
     }
 }
 
@@ -89,7 +110,7 @@ impl Encoder for PartsEncoder {
     type Error = Status;
 
     fn encode(&mut self, item: Encoded, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.reserve(item.0.iter().map(Bytes::len).sum());
+        out.reserve(item.length());
         for part in item.0 {
             out.put(part);
         }

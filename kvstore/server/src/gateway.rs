@@ -12,6 +12,7 @@ mod reply;
 mod routes;
 mod websocket;
 
+use crate::config::MemoryLimits;
 use crate::descriptors;
 use crate::local::Local;
 use crate::status;
@@ -44,6 +45,7 @@ pub struct Gateway {
     /// The methods by their path below `/v3/`.
     targets: BTreeMap<&'static str, Target>,
     limit: usize,
+    response_limit: usize,
     /// Limits concurrent calls, as in etcd, whose gateway makes all calls on a single connection.
     streams: Arc<Semaphore>,
 }
@@ -51,7 +53,7 @@ pub struct Gateway {
 impl Gateway {
     /// Messages of more than `limit` bytes of protobuf are rejected.
     /// At most `streams` calls run at a time; others wait.
-    pub fn new(limit: usize, streams: u32) -> Self {
+    pub fn new(limit: usize, streams: u32, memory: MemoryLimits) -> Self {
         let streams = usize::try_from(streams).unwrap_or(usize::MAX);
         let targets = routes::ROUTES.iter().filter_map(|(route, method)| {
             let (service, name) = method.split_once('/')?;
@@ -66,6 +68,8 @@ impl Gateway {
             targets: targets.collect(),
             // Allow twice the size for JSON: base64 is a third longer, and names and quotes add more.
             limit: limit * 2,
+            // A response isn't streamed here, and takes many times its size while it is translated.
+            response_limit: memory.responses / 8,
             streams: Arc::new(Semaphore::new(streams.min(Semaphore::MAX_PERMITS))),
         }
     }
@@ -78,6 +82,7 @@ impl Gateway {
         let call = Call {
             target: target.clone(),
             limit: self.limit,
+            response_limit: self.response_limit,
             streams: Arc::clone(&self.streams),
             services,
         };
@@ -96,6 +101,7 @@ impl Gateway {
 struct Call {
     target: Target,
     limit: usize,
+    response_limit: usize,
     streams: Arc<Semaphore>,
     services: Local,
 }
@@ -118,7 +124,7 @@ impl Call {
         let codec = DynamicCodec {
             output: method.output(),
         };
-        let mut services = Grpc::new(self.services).max_decoding_message_size(usize::MAX);
+        let mut services = Grpc::new(self.services).max_decoding_message_size(self.response_limit);
         if method.is_client_streaming() {
             let later = futures::stream::unfold(requests, |mut requests| async move {
                 match requests.next().await {

@@ -66,7 +66,8 @@ mod watch;
 
 pub use config::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
-    InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, PeerTls, Serves,
+    InitialState, ListenerSecurity, MemberConfig, MemoryLimits, MetricsListener, PeerListener, PeerTls,
+    Serves,
 };
 pub use identity::{cluster_id, member_id};
 pub use kvstore_core::{ClusterId, MemberId, MemberIds, Revision};

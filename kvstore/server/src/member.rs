@@ -482,7 +482,7 @@ impl OpenMember {
         let gateway = self
             .config
             .enable_grpc_gateway
-            .then(|| Arc::new(Gateway::new(limit, limits.streams)));
+            .then(|| Arc::new(Gateway::new(limit, limits.streams, self.config.memory)));
         async move {
             let (health, health_service) = tonic_health::server::health_reporter();
             health.set_serving::<KvServer<KvService>>().await;

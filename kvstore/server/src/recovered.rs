@@ -19,7 +19,6 @@ use kvstore_core::{
     recovered_at, remove_member, skip_to_revision, stops_member, write_recovered_at,
 };
 use kvstore_storage::{Depth, Engine, RaftLog, StorageError, holds_store};
-use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, PutRequest};
 use proto::raftpb::entry::Payload;
@@ -91,7 +90,8 @@ pub fn recover(
     };
     save_identity(&*engine, &retired)?;
     apply_log(
-        &Store::open(Arc::clone(&engine), config.auth_token_ttl, env.injected_bug)?,
+        &Store::open(Arc::clone(&engine), config.auth_token_ttl, env.injected_bug)?
+            .with_memory(config.memory),
         &log,
     )?;
 
@@ -198,18 +198,14 @@ fn apply_log(store: &Store, log: &RaftLog) -> Result<(), StorageError> {
         let decode = |entry: raftpb::Entry| {
             let id = entry.id.unwrap_or_default();
             let Some(Payload::Command(bytes)) = entry.payload else {
-                return Ok((id, Committed::Blank));
+                return (id, Committed::Blank);
             };
-            match Command::decode(bytes) {
-                Ok(command) if command.checkpoint.is_some() => Ok((id, Committed::Blank)),
-                Ok(command) => Ok((id, Committed::Command(Box::new(command)))),
-                Err(error) => Err(StorageError::CorruptLog {
-                    index: id.index,
-                    reason: error.to_string(),
-                }),
+            match Committed::command(id, bytes) {
+                Committed::Command(command) if command.checkpoint.is_some() => (id, Committed::Blank),
+                committed => (id, committed),
             }
         };
-        store.apply(entries.into_iter().map(decode).collect::<Result<_, _>>()?)?;
+        store.apply(entries.into_iter().map(decode).collect(), drop)?;
     }
 }
 
@@ -231,8 +227,7 @@ fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryE
         let applied = kvstore_core::apply(state, &command)?;
         applied.reply.map_err(RecoveryError::Rejected)?;
         if let Some(stored) = kvstore_core::StoredBytes::read(state)? {
-            let added: u64 = applied.events.iter().map(kvstore_core::event_bytes).sum();
-            kvstore_core::write_added(state, stored.added + added);
+            kvstore_core::write_added(state, stored.added + applied.changes.stored_bytes);
         }
     }
     Ok(())

@@ -15,10 +15,12 @@ mod learner_guard;
 mod lease;
 mod lock;
 mod maintenance;
+mod proposal;
 mod snapshot_stream;
 mod wait_queue;
 mod watch;
 mod watch_catch_up;
+mod watch_large_revision;
 mod watch_responses;
 mod watch_stream;
 

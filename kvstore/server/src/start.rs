@@ -229,7 +229,8 @@ fn open(
     };
     let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
     let auth = Settings::new(&config, &env, engine.sync_style())?;
-    let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.injected_bug)?);
+    let store = Store::open(engine, config.auth_token_ttl, env.injected_bug)?;
+    let store = Arc::new(store.with_memory(config.memory));
     // The log is replayed from the state's last flush, which may be days old.
     store.auth.ignore_logins_through(log.last().unwrap_or_default());
     let identity = identity_store.identity();

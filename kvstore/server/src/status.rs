@@ -33,6 +33,16 @@ pub fn unreadable(error: ReadError) -> Status {
     Status::internal(error.to_string())
 }
 
+/// The error for a request that isn't valid protobuf. Of etcd's messages, only transactions nest without a
+/// limit, and the decoder tells that cause only in its text, where it names each level.
+pub fn undecodable(error: &prost::DecodeError) -> Status {
+    let text = error.to_string();
+    if text.ends_with("recursion limit reached") {
+        return rejected(Rejection::NestedTooDeep);
+    }
+    Status::internal(text)
+}
+
 /// Whether a member couldn't be reached, or the connection broke during the call.
 /// gRPC has no single code for that.
 pub fn is_transport_error(status: &Status) -> bool {
@@ -136,7 +146,7 @@ pub fn too_large() -> Status {
 }
 
 pub fn too_many_requests() -> Status {
-    Status::resource_exhausted("etcdserver: too many requests")
+    rejected(Rejection::TooManyRequests)
 }
 
 #[cfg(test)]

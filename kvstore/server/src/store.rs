@@ -1,8 +1,10 @@
 //! The state machine of a member. Applying entries updates the engine, the lease deadlines and
 //! the watchers together.
 
+mod applying;
 mod reads;
 
+pub use applying::Committed;
 pub use reads::read;
 
 use crate::active_alarms::ActiveAlarms;
@@ -13,31 +15,20 @@ use crate::awaited_commands::AwaitedCommands;
 use crate::budget::Budget;
 use crate::checkpoints::Checkpoints;
 use crate::commit_notice::AwaitedCommit;
+use crate::config::MemoryLimits;
 use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
-use crate::reply::Reply;
 use crate::retention::Retention;
 use crate::stall::Stalls;
-use crate::watch::{Published, WatchHub};
-use kvstore_core::{
-    Applied, Command, CompactionStep, LeaseId, Meta, Overlay, Response, Revision, event_bytes, write_added,
-};
+use crate::watch::WatchHub;
+use kvstore_core::{CompactionStep, KeyRange, Meta, ResponseMemory};
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
-use proto::raftpb;
 use reads::LongReads;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Bug, InjectedBug};
-use tokio::time::Instant;
-
-/// One committed log entry.
-pub enum Committed {
-    Command(Box<Command>),
-    Membership(raftpb::StoredMembership),
-    Blank,
-}
 
 /// The replicated state of a member, and its watchers. Only the state machine's task applies entries to it.
 pub struct Store {
@@ -59,6 +50,9 @@ pub struct Store {
     pub metrics: Arc<Metrics>,
     /// Held while a watcher reads missed events from disk.
     pub catching_up: tokio::sync::Mutex<()>,
+    pub responses: Arc<ResponseMemory>,
+    /// See [`MemoryLimits::piece`].
+    pub piece_bytes: usize,
     long_reads: LongReads,
     injected_bug: InjectedBug,
 }
@@ -70,6 +64,7 @@ impl Store {
         token_ttl: Duration,
         injected_bug: InjectedBug,
     ) -> Result<Self, StorageError> {
+        let memory = MemoryLimits::default();
         let state = StateCache::open(engine)?;
         let view = state.view();
         let meta = Meta::read(&*view)?;
@@ -89,10 +84,26 @@ impl Store {
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),
             catching_up: tokio::sync::Mutex::default(),
+            responses: Arc::new(ResponseMemory::new(memory.responses)),
+            piece_bytes: memory.piece,
             long_reads: LongReads::default(),
             state,
             injected_bug,
         })
+    }
+
+    #[must_use]
+    pub fn with_memory(self, memory: MemoryLimits) -> Self {
+        Self {
+            responses: Arc::new(ResponseMemory::new(memory.responses)),
+            piece_bytes: memory.piece,
+            ..self
+        }
+    }
+
+    /// Whether a simulation has added `bug` to this member.
+    pub fn has_bug(&self, bug: Bug) -> bool {
+        self.injected_bug.is(bug)
     }
 
     pub fn state(&self) -> &StateCache {
@@ -123,130 +134,6 @@ impl Store {
             .write_step(step, planned, || self.state.write(&step.batch))
     }
 
-    /// Applies committed entries in one batch, and returns a reply for each. When it returns, the
-    /// changes are readable, and the watchers and the lessor have been notified. A checkpoint
-    /// must be the last entry of its batch.
-    ///
-    /// # Errors
-    /// When the disk fails: then nothing was applied and the member must stop.
-    pub fn apply(&self, entries: Vec<(raftpb::LogId, Committed)>) -> Result<Vec<Reply>, StorageError> {
-        let Some(last) = entries.last().map(|(id, _)| *id) else {
-            return Ok(Vec::new());
-        };
-        let begun = Instant::now();
-        let view = self.view();
-        let mut state = Overlay::new(&*view);
-        let records_progress = !self.injected_bug.is(Bug::AppliedIndexLost);
-        let mut replies = Vec::with_capacity(entries.len());
-        let mut published = Vec::new();
-        let mut lease_changes = Vec::new();
-        let mut compactions = Vec::new();
-        let mut alarmed = false;
-        let mut checkpoint = None;
-        let mut bytes_added = self.maintenance.added();
-        let mut gate = self.auth.gate();
-        for (id, entry) in entries {
-            let command = match entry {
-                Committed::Command(mut command) => {
-                    if let Some(txn) = command.txn.as_mut()
-                        && self.injected_bug.is(Bug::ConditionsIgnored)
-                    {
-                        txn.compare.clear();
-                    }
-                    command
-                }
-                Committed::Membership(membership) => {
-                    let mut progress = applied_state::read(&state)?;
-                    applied_state::record_removals(&mut state, progress.membership.as_ref(), &membership);
-                    progress.membership = Some(membership);
-                    if records_progress {
-                        applied_state::write(&mut state, &progress);
-                    }
-                    replies.push(Ok(Response::Done));
-                    continue;
-                }
-                Committed::Blank => {
-                    replies.push(Ok(Response::Done));
-                    continue;
-                }
-            };
-            let compacted = match command.compaction {
-                Some(_) => Meta::read(&state)?.compacted,
-                None => Revision::NONE,
-            };
-            let started = Instant::now();
-            let Applied {
-                mut reply,
-                revision,
-                events,
-            } = gate.apply(&mut state, &command)?;
-            self.auth.update_tokens(&command, &mut reply, id);
-            self.metrics
-                .state
-                .applied(&command, &reply, &events, started.elapsed());
-            match &reply {
-                Ok(Response::LeaseGrant(granted)) => {
-                    lease_changes.push((LeaseId(granted.id), Some(granted.ttl)))
-                }
-                Ok(Response::LeaseRevoke(_)) => {
-                    lease_changes.extend(command.lease_revoke.map(|revoked| (LeaseId(revoked.id), None)));
-                }
-                Ok(Response::Compaction(_)) => {
-                    let at = command.compaction.map(|compaction| Revision(compaction.revision));
-                    compactions.extend(at.map(|at| (at, compacted)));
-                }
-                Ok(Response::Alarm(_)) => alarmed = true,
-                Ok(Response::Done) => checkpoint = command.checkpoint,
-                _ => {}
-            }
-            bytes_added += events.iter().map(event_bytes).sum::<u64>();
-            if !events.is_empty() {
-                published.push(Published::new(revision, events));
-            }
-            replies.push(reply);
-        }
-        // The applied index is in the same batch as the changes, so a crash neither skips nor repeats an
-        // entry.
-        if records_progress {
-            applied_state::advance(&mut state, last)?;
-        }
-        write_added(&mut state, bytes_added);
-        let batch = state.into_batch();
-        drop(view);
-        let written = Instant::now();
-        // Authentication is turned on before the write and off after it, so no request passes unchecked.
-        self.auth.before(gate.state());
-        self.state.write(&batch)?;
-        self.auth.after(gate.state());
-        self.metrics.state.committed(begun.elapsed(), written.elapsed());
-        self.maintenance.set_added(bytes_added);
-        if let Some(checkpoint) = checkpoint {
-            // Only this task applies entries, so the current view is exactly the state at the checkpoint.
-            self.checkpoints
-                .take(&self.state, last.index, checkpoint.definition);
-        }
-        // The order matters: a client that is notified of a write must be able to read it, and events must be
-        // sent before the command is reported as applied.
-        self.hub.publish(published);
-        for (lease, ttl) in lease_changes {
-            match ttl {
-                Some(ttl) => self.lessor.granted(lease, ttl),
-                None => self.lessor.revoked(lease),
-            }
-        }
-        if !compactions.is_empty() {
-            self.maintenance.wanted.notify_one();
-        }
-        for (at, before) in compactions {
-            self.maintenance.compaction(at, before);
-        }
-        if alarmed {
-            self.alarms.update(&*self.view())?;
-        }
-        self.applied.advance(last.index);
-        Ok(replies)
-    }
-
     /// Replaces the state by a snapshot from the leader.
     ///
     /// # Errors
@@ -273,7 +160,7 @@ impl Store {
             // Remove the previous state only now, because the old view kept its files in use.
             used.clean();
         }
-        self.hub.jump(meta.revision);
+        self.hub.jump(meta.revision, &KeyRange::everything());
         // This releases waiting reads, so it follows the new state, permissions and alarms.
         self.applied.advance(applied.log_id.unwrap_or_default().index);
         self.maintenance.wanted.notify_one();

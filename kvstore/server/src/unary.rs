@@ -4,12 +4,14 @@
 //! that costs more than producing the response. Here, a call is one future and its response one buffer.
 //! Everything unusual, such as a compressed request, is left to tonic (see [`is_plain`]).
 
-use crate::encoded::{HEAD, prefix_length};
+use crate::encoded::{self, HEAD};
 use crate::metrics::{Counted, Started};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
+use kvstore_core::Reservation;
 use prost::Message;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -56,7 +58,7 @@ where
                             let request = tonic::Request::from_parts(metadata, head.extensions, message);
                             span.run(handler(request)).await
                         }
-                        Err(error) => Err(Status::internal(error.to_string())),
+                        Err(error) => Err(crate::status::undecodable(&error)),
                     };
                     (received, outcome)
                 }
@@ -150,6 +152,8 @@ pub struct Reply {
     /// The first part, which starts with the gRPC prefix.
     first: Bytes,
     rest: Vec<Bytes>,
+    /// What follows `first`, if it is read while it is sent.
+    streamed: Option<BoxStream<'static, Result<Bytes, Status>>>,
     length: usize,
 }
 
@@ -170,11 +174,10 @@ impl Reply {
     ) -> Result<Self, Status> {
         let inner: usize = parts.iter().map(Bytes::len).sum();
         let length = before.encoded_len() + inner + after.encoded_len();
-        let counted = prefix_length(length)?;
+        let head = encoded::head(length)?;
         let copied = if parts.len() > 1 { 0 } else { length };
         let mut first = BytesMut::with_capacity(HEAD + before.encoded_len().max(copied));
-        first.put_u8(0);
-        first.put_u32(counted);
+        first.put_slice(&head);
         // The buffer grows as needed, so encoding doesn't run out of space.
         let encoded = before.encode(&mut first);
         let encoded = encoded.and_then(|()| {
@@ -191,16 +194,54 @@ impl Reply {
         Ok(Self {
             first: first.freeze(),
             rest: parts,
+            streamed: None,
             length: HEAD + length,
         })
     }
 
+    /// Like [`Reply::joined`], for `parts` of `bytes` in all, which are produced while they are sent.
+    pub fn streamed(
+        before: &impl Message,
+        bytes: usize,
+        parts: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+        after: &impl Message,
+    ) -> Result<Self, Status> {
+        let length = before.encoded_len() + bytes + after.encoded_len();
+        let after = stream::iter([Ok(after.encode_to_vec().into())]);
+        Ok(Self {
+            first: [&encoded::head(length)?[..], &before.encode_to_vec()]
+                .concat()
+                .into(),
+            rest: Vec::new(),
+            streamed: Some(parts.chain(after).boxed()),
+            length: HEAD + length,
+        })
+    }
+
+    /// Keeps `reservation` until the reply has been sent.
+    pub fn holding(mut self, reservation: Option<Reservation>) -> Self {
+        let last = self
+            .rest
+            .iter_mut()
+            .rfind(|part| !part.is_empty())
+            .unwrap_or(&mut self.first);
+        *last = encoded::holding(std::mem::take(last), reservation);
+        self
+    }
+
+    pub fn into_body(self) -> Body {
+        Body::new(self.into_response().into_body())
+    }
+
     fn into_response(self) -> Response<ResponseBody> {
-        let mut response = Response::new(ResponseBody::Reply(Frames {
-            first: Some(self.first),
-            rest: self.rest.into_iter(),
-            ended: false,
-        }));
+        let mut response = Response::new(match self.streamed {
+            Some(rest) => encoded::body(stream::iter([Ok(self.first)]).chain(rest)).into(),
+            None => ResponseBody::Reply(Frames {
+                first: Some(self.first),
+                rest: self.rest.into_iter(),
+                ended: false,
+            }),
+        });
         let mut headers = HeaderMap::with_capacity(1);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         *response.headers_mut() = headers;

@@ -123,6 +123,7 @@ bugs! {
     UnfencedLeader = "unfenced-leader",
     UnguardedWrite = "unguarded-write",
     UnknownWriteRepeated = "unknown-write-repeated",
+    UndecodableCommand = "undecodable-command",
     VoteNotPersisted = "vote-not-persisted",
     VoteRightAfterAStart = "vote-right-after-a-start",
     WatchGapAtResumption = "watch-gap-at-resumption",

@@ -13,6 +13,7 @@ mod env;
 mod hand_over;
 mod injected_bug;
 pub mod ip;
+pub mod memory;
 mod net;
 pub mod panics;
 mod private_directory;

@@ -2,10 +2,8 @@
 
 use super::build::{Buckets, Builder, DISK};
 use crate::reply::Reply;
-use kvstore_core::{Command, MemberId};
+use kvstore_core::{Changes, Command, MemberId};
 use prometheus::{Histogram, IntCounter, IntGauge, IntGaugeVec};
-use proto::mvccpb::Event;
-use proto::mvccpb::event::EventType;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -241,17 +239,11 @@ impl StateMetrics {
     }
 
     /// Records an applied command that isn't written to the engine yet.
-    pub fn applied(&self, command: &Command, reply: &Reply, events: &[Event], took: Duration) {
+    pub fn applied(&self, command: &Command, reply: &Reply, changes: &Changes, took: Duration) {
         self.apply[operation(command)][usize::from(reply.is_ok())].observe(took.as_secs_f64());
-        let mut puts = 0;
-        let mut bytes = 0;
-        for event in events.iter().filter(|event| event.r#type() == EventType::Put) {
-            puts += 1;
-            bytes += event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
-        }
-        self.puts.inc_by(puts as u64);
-        self.put_bytes.add(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.deletes.inc_by((events.len() - puts) as u64);
+        self.puts.inc_by(changes.puts);
+        self.put_bytes.add(changes.put_bytes.cast_signed());
+        self.deletes.inc_by(changes.deletes);
         if command.txn.is_some() {
             self.txns.inc();
         }

@@ -4,6 +4,7 @@ use super::convert::{entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_o
 use super::log_cache::LogCache;
 use super::sync_queue::SyncQueue;
 use super::types::TypeConfig;
+use futures::stream::{self, Stream};
 use kvstore_storage::RaftLog;
 use openraft::OptionalSend;
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
@@ -20,6 +21,8 @@ use support::{Bug, InjectedBug};
 /// The maximum size of the entries in a replication message; a single entry may exceed it.
 /// Messages are small, so that a slow link still shows progress regularly.
 pub(super) const MAX_READ_BYTES: usize = 256 << 10;
+/// The same for the entries that are read at once to be applied.
+const APPLY_READ_BYTES: usize = 4 << 20;
 
 /// The log as openraft uses it.
 #[derive(Clone)]
@@ -69,22 +72,55 @@ impl LogStore {
     }
 }
 
+/// The first index of `range`, and the one after its last.
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end + 1,
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
-        let start = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(start) => start + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(end) => end + 1,
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
+        let (start, end) = bounds(&range);
         self.read(start, end, usize::MAX)
+    }
+
+    /// Reads the entries to apply page by page. A member that is far behind may have gigabytes of them.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<EntryOf<TypeConfig>, io::Error>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (mut next, end) = bounds(&range);
+        let mut page = Vec::new().into_iter();
+        stream::iter(std::iter::from_fn(move || {
+            if page.len() == 0 && next < end {
+                let read = self.read(next, end, APPLY_READ_BYTES);
+                next = read
+                    .as_ref()
+                    .ok()
+                    .and_then(|entries| entries.last())
+                    .map_or(end, |last| last.log_id.index + 1);
+                match read {
+                    Ok(entries) => page = entries.into_iter(),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            page.next().map(Ok)
+        }))
     }
 
     async fn limited_get_log_entries(

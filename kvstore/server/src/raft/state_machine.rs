@@ -7,18 +7,20 @@ use crate::applied_state;
 use crate::received_state::ReceivedState;
 use crate::store::{Committed, Store};
 use futures::{Stream, StreamExt as _};
-use kvstore_core::{Command, may_take_long};
+use kvstore_core::may_take_long;
 use kvstore_storage::{StorageError, SyncStyle};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{OptionalSend, StoredMembership};
-use prost::Message as _;
 use proto::raftpb;
 use std::io;
 use std::sync::Arc;
+use support::Bug;
 
 /// The maximum number of entries in a batch: enough to share the cost of a write, few enough to respond soon.
 const MAX_BATCH: usize = 512;
+/// A batch also ends at this size, because its entries are in memory together.
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// Batches of at least this many bytes are applied on a blocking thread.
 const SHORT: usize = 1 << 20;
@@ -78,15 +80,12 @@ impl StateMachine {
         }
         // Responses follow the write. They need no sync of the state, because a quorum's logs have the
         // entries.
-        let replies = self.store.apply(entries)?;
-        for ((responder, number), reply) in responders.into_iter().zip(replies) {
-            match responder {
-                Some(responder) => responder.send(reply),
-                None if number != 0 => self.store.awaited.applied(number, reply),
-                None => {}
-            }
-        }
-        Ok(())
+        let mut responders = responders.into_iter();
+        Ok(self.store.apply(entries, |reply| match responders.next() {
+            Some((Some(responder), _)) => responder.send(reply),
+            Some((None, number)) if number != 0 => self.store.awaited.applied(number, reply),
+            _ => {}
+        })?)
     }
 }
 
@@ -139,14 +138,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let log_id = entry.log_id;
-            let mut last_of_batch = false;
             let committed = match entry_out(&entry).payload {
                 Some(raftpb::entry::Payload::Command(bytes)) => {
                     batch.bytes += bytes.len();
-                    let command = Command::decode(bytes).map_err(io::Error::other)?;
-                    batch.may_take_long |= may_take_long(&command);
-                    last_of_batch = command.checkpoint.is_some();
-                    Committed::Command(Box::new(command))
+                    let committed = Committed::command(log_id_out(&log_id), bytes);
+                    match &committed {
+                        Committed::Command(command) => batch.may_take_long |= may_take_long(command),
+                        _ if self.store.has_bug(Bug::UndecodableCommand) => {
+                            return Err(io::Error::other("failed to decode a command"));
+                        }
+                        _ => {}
+                    }
+                    committed
                 }
                 Some(raftpb::entry::Payload::Membership(_)) => {
                     let openraft::EntryPayload::Membership(membership) = entry.payload else {
@@ -158,7 +161,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 _ => Committed::Blank,
             };
             batch.entries.push((log_id_out(&log_id), committed, responder));
-            if batch.entries.len() == MAX_BATCH || last_of_batch {
+            if batch.entries.len() == MAX_BATCH || batch.bytes >= MAX_BATCH_BYTES {
                 self.apply_batch(&mut batch).await?;
             }
         }

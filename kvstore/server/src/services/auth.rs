@@ -4,7 +4,6 @@
 //! state after the read barrier. The responses are the same as etcd's, which sends reads through its log too.
 
 use super::Shared;
-use crate::consensus::done;
 use crate::reply::expect_response;
 use crate::status;
 use bytes::Bytes;
@@ -55,7 +54,7 @@ impl AuthService {
         };
         fill(&mut command, request.into_inner());
         self.shared.check_size(&command)?;
-        done(self.shared.consensus.propose(&command).await?)?;
+        self.shared.write(&command).await?;
         Ok(self.header())
     }
 

@@ -6,16 +6,21 @@ use crate::reply::expect_response;
 use crate::status;
 use crate::store::read;
 use kvstore_core::{
-    Authorizer, Command, Error, PageCounts, Read, Revision, check_delete, check_put, check_range, check_txn,
-    is_read_only, put_cost, put_demand, range_page, read_only_txn, txn_cost, txn_demand,
+    Authorizer, Command, Error, PageCounts, Read, Rejection, Reservation, Revision, check_delete, check_put,
+    check_range, check_txn, is_read_only, put_cost, put_demand, read_only_txn, txn_cost, txn_demand,
 };
+use kvstore_storage::StateView;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, kv_server, request_op,
 };
 use std::sync::Arc;
+use support::Bug;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+
+/// A response, and the memory that was reserved for it.
+pub type Reserved<T> = (T, Option<Reservation>);
 
 /// etcd's KV service.
 #[derive(Clone)]
@@ -44,19 +49,23 @@ impl KvService {
             put: Some(request.into_inner()),
             ..Command::default()
         };
-        let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Put);
+        let (response, _) = self.shared.write(&command).await?;
+        let mut response = expect_response!(Ok(response), Put);
         self.shared.consensus.complete_header(&mut response.header);
         Ok(response)
     }
 
-    pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
+    pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<Reserved<TxnResponse>, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
         let cost = txn_cost(message);
         self.shared.quota.admit(cost).await?;
-        check_txn(message, self.shared.max_txn_ops).map_err(status::rejected)?;
+        match check_txn(message, self.shared.max_txn_ops) {
+            Err(Rejection::NestedTooDeep) if self.shared.store.has_bug(Bug::UndecodableCommand) => {}
+            checked => checked.map_err(status::rejected)?,
+        }
         self.shared.check_size(message)?;
-        let mut response = if is_read_only(message) {
+        let (mut response, reservation) = if is_read_only(message) {
             handle_txn(&self.shared, &request).await?
         } else {
             let claim = self
@@ -68,10 +77,31 @@ impl KvService {
                 txn: Some(request.into_inner()),
                 ..Command::default()
             };
-            expect_response!(self.shared.consensus.propose(&command).await?, Txn)
+            let (response, reservation) = self.shared.write(&command).await?;
+            (expect_response!(Ok(response), Txn), reservation)
         };
         self.shared.consensus.complete_header(&mut response.header);
-        Ok(response)
+        Ok((response, reservation))
+    }
+
+    pub async fn handle_delete(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> Result<Reserved<DeleteRangeResponse>, Status> {
+        self.shared.check_leader(&request)?;
+        check_delete(request.get_ref()).map_err(status::rejected)?;
+        let header = self.shared.access.header(&request).await?;
+        let request = request.into_inner();
+        self.shared.check_size(&request)?;
+        let command = Command {
+            header,
+            delete_range: Some(request),
+            ..Command::default()
+        };
+        let (response, reservation) = self.shared.write(&command).await?;
+        let mut response = expect_response!(Ok(response), DeleteRange);
+        self.shared.consensus.complete_header(&mut response.header);
+        Ok((response, reservation))
     }
 }
 
@@ -91,14 +121,14 @@ pub(super) async fn admit_range(
     shared.access.caller_of(request).await
 }
 
-/// Authorizes a range and executes it with `handler` on this member's state. Call [`admit_range`] first.
+/// Authorizes a range and executes it with `handler` on `view`, which must be taken after [`admit_range`].
 pub(super) async fn handle_range<A: Send + 'static>(
     shared: &Shared,
+    view: Arc<StateView>,
     caller: Option<&Caller>,
     request: &RangeRequest,
-    handler: fn(&dyn Read, &RangeRequest, &PageCounts) -> Result<A, Error>,
+    handler: impl Fn(&dyn Read, &RangeRequest, &PageCounts) -> Result<A, Error> + Send + 'static,
 ) -> Result<A, Status> {
-    let view = shared.store.view();
     shared.access.check_range(&*view, caller, request)?;
     let begun = Instant::now();
     let counts = Arc::clone(&shared.page_counts);
@@ -121,7 +151,7 @@ fn is_serializable(ops: &[RequestOp]) -> bool {
 
 /// Executes a read-only transaction on this member's state.
 /// Unless it is serializable, it first waits for the read barrier.
-async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
+async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<Reserved<TxnResponse>, Status> {
     let message = request.get_ref();
     if !is_serializable(&message.success) || !is_serializable(&message.failure) {
         shared.barrier.wait().await?;
@@ -131,17 +161,19 @@ async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<Tx
     if let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? {
         authorizer.txn(&*view, message).map_err(status::failed)?;
     }
-    let response = read(&shared.store, view, message, read_only_txn).await;
-    response.map_err(status::failed)
+    let memory = Arc::clone(&shared.store.responses);
+    let response = read(&shared.store, view, message, move |view, message| {
+        let mut reservation = memory.reserve();
+        Ok((read_only_txn(view, message, &mut reservation)?, Some(reservation)))
+    });
+    response.await.map_err(status::failed)
 }
 
 #[tonic::async_trait]
 impl kv_server::Kv for KvService {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let caller = admit_range(&self.shared, &request).await?;
-        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref(), range_page).await?;
-        self.shared.consensus.complete_header(&mut response.header);
-        Ok(Response::new(response))
+    async fn range(&self, _: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+        // The router sends these calls to `kv_range`, which can send a response that is larger than memory.
+        Err(status::unknown_method())
     }
 
     type RangeStreamStream = kv_stream::RangeStream;
@@ -164,23 +196,11 @@ impl kv_server::Kv for KvService {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        self.shared.check_leader(&request)?;
-        check_delete(request.get_ref()).map_err(status::rejected)?;
-        let header = self.shared.access.header(&request).await?;
-        let request = request.into_inner();
-        self.shared.check_size(&request)?;
-        let command = Command {
-            header,
-            delete_range: Some(request),
-            ..Command::default()
-        };
-        let mut response = expect_response!(self.shared.consensus.propose(&command).await?, DeleteRange);
-        self.shared.consensus.complete_header(&mut response.header);
-        Ok(Response::new(response))
+        Ok(Response::new(self.handle_delete(request).await?.0))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.handle_txn(request).await.map(Response::new)
+        Ok(Response::new(self.handle_txn(request).await?.0))
     }
 
     /// Old versions are removed from disk in the background.

@@ -3,7 +3,7 @@
 use super::{Shared, kv};
 use crate::access::Caller;
 use crate::status;
-use kvstore_core::{Revision, check_range, range_page};
+use kvstore_core::{Revision, check_range, range_chunk};
 use prost::Message as _;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -18,6 +18,8 @@ pub type RangeStream = ReceiverStream<Result<RangeStreamResponse, Status>>;
 const QUEUE: usize = 2;
 /// The number of keys in the first chunk. Later chunks are sized to come close to the maximum request size.
 const FIRST_CHUNK: i64 = 10;
+/// A chunk ends once it takes this much memory, whatever its number of keys.
+const MAX_CHUNK_BYTES: usize = 8 << 20;
 
 /// Rejects a request that can't be served in chunks (etcd `server/etcdserver/api/v3rpc/key.go`,
 /// `checkRangeStreamRequest`). With a sort target but no order, each chunk is sorted separately, as in etcd.
@@ -59,7 +61,7 @@ pub async fn start(
     // Chunks are read in key order. The sort target only applies within each chunk.
     page.sort_target = SortTarget::Key as i32;
     page.limit = chunk_limit(limit, FIRST_CHUNK);
-    let first = kv::handle_range(&shared, caller.as_ref(), &page, range_page).await?;
+    let first = read_chunk(&shared, caller.as_ref(), &page).await?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     support::spawn(async move {
         let mut chunk = first;
@@ -102,7 +104,7 @@ pub async fn start(
             };
             page.key = [&last_key[..], &[0]].concat().into();
             page.limit = chunk_limit(if limit > 0 { limit - sent } else { 0 }, keys);
-            chunk = match kv::handle_range(&shared, caller.as_ref(), &page, range_page).await {
+            chunk = match read_chunk(&shared, caller.as_ref(), &page).await {
                 Ok(chunk) => chunk,
                 Err(status) => {
                     // The client may have disconnected.
@@ -113,6 +115,23 @@ pub async fn start(
         }
     });
     Ok(ReceiverStream::new(receiver))
+}
+
+/// Reads the keys of `page`, or fewer if its values are far larger than those before.
+async fn read_chunk(
+    shared: &Shared,
+    caller: Option<&Caller>,
+    page: &RangeRequest,
+) -> Result<RangeResponse, Status> {
+    let bytes = MAX_CHUNK_BYTES.max(shared.max_request_bytes);
+    kv::handle_range(
+        shared,
+        shared.store.view(),
+        caller,
+        page,
+        move |view, page, counts| range_chunk(view, page, counts, bytes),
+    )
+    .await
 }
 
 fn sort(kvs: &mut [KeyValue], target: SortTarget) {

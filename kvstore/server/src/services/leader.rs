@@ -37,6 +37,9 @@ impl leader_server::Leader for LeaderService {
             // This member's state is corrupt, so its response would be wrong. Another member will lead soon.
             return Err(status::not_leader());
         }
+        if let Err(rejection) = self.shared.consensus.check_decodable(&command) {
+            return Ok(Response::new(encode_reply(Err(rejection), 0)));
+        }
         let (reply, index) = self.shared.consensus.propose_as_leader(command).await?;
         self.shared.store.awaited_commit.raise(index);
         Ok(Response::new(encode_reply(reply, index)))
@@ -50,7 +53,20 @@ impl leader_server::Leader for LeaderService {
         if self.shared.is_stopped() && !commands.iter().any(is_alarm) {
             return Err(status::not_leader());
         }
-        let responses = self.shared.consensus.propose_many_as_leader(commands).await?;
+        // The sender may be of a release that doesn't check its commands. An empty command changes nothing,
+        // and keeps the others in their places.
+        let checked =
+            commands
+                .into_iter()
+                .map(|command| match self.shared.consensus.check_decodable(&command) {
+                    Ok(()) => command,
+                    Err(_) => Bytes::new(),
+                });
+        let responses = self
+            .shared
+            .consensus
+            .propose_many_as_leader(checked.collect())
+            .await?;
         if let Some((_, index)) = responses.iter().flatten().next_back() {
             self.shared.store.awaited_commit.raise(*index);
         }

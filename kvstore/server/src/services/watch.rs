@@ -1,14 +1,15 @@
 //! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that
 //! receive the same events, so the method is served separately from the generated tonic service.
 
-use super::watch_responses::{self, ResponseStream};
+use super::watch_responses;
 use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
-use crate::encoded::EncodedCodec;
+use crate::encoded::{Encoded, EncodedCodec};
 use crate::route::Route;
 use crate::status;
 use futures::future::ready;
+use futures::stream;
 use http::Request as HttpRequest;
 use proto::etcdserverpb::WatchRequest;
 use std::pin::pin;
@@ -25,16 +26,22 @@ pub const PATH: &str = "/etcdserverpb.Watch/Watch";
 pub fn watch_method(shared: Shared, limit: usize) -> Route {
     Route::new(service_fn(move |request: HttpRequest<Body>| {
         let shared = shared.clone();
-        let handler = service_fn(move |request| ready(start(&shared, request)));
-        let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(Some(limit), None);
-        async move { Ok(grpc.streaming(handler, request).await) }
+        async move {
+            // tonic only decodes the requests. The responses bypass it, because it needs each one as a whole.
+            let mut responses = None;
+            let handler = service_fn(|request| {
+                let started = start(&shared, request).map(|body| responses = Some(body));
+                ready(started.map(|()| Response::new(stream::empty::<Result<Encoded, Status>>())))
+            });
+            let mut grpc =
+                Grpc::new(EncodedCodec::default()).apply_max_message_size_config(Some(limit), None);
+            let response = grpc.streaming(handler, request).await;
+            Ok(response.map(|refusal| responses.unwrap_or(refusal)))
+        }
     }))
 }
 
-fn start(
-    shared: &Shared,
-    request: Request<Streaming<WatchRequest>>,
-) -> Result<Response<ResponseStream>, Status> {
+fn start(shared: &Shared, request: Request<Streaming<WatchRequest>>) -> Result<Body, Status> {
     if shared.store.stalls.is_refusing() && !requires_leader(&request) {
         // etcd's client resumes a watch after this error, but ends it after "no leader".
         return Err(status::stopped());
@@ -69,5 +76,5 @@ fn start(
         }
         serving.await;
     });
-    Ok(Response::new(receiver))
+    Ok(receiver)
 }

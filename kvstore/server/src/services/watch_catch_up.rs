@@ -1,20 +1,22 @@
 //! Reads the events that a watcher has missed.
 
+use super::watch_large_revision::LargeRevision;
 use crate::status;
 use crate::store::Store;
 use crate::watch::Spans;
 use crate::watch::event::{CatchUp, Interest, Missed};
-use kvstore_core::{HistoryPage, Meta, PageLimits, Read, ReadError, Revision, history_page};
+use kvstore_core::{HistoryPage, Meta, PageLimits, ReadError, Revision, history_page};
+use kvstore_storage::StateView;
 use prost::Message as _;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// The limits of one message to a watcher that is catching up (etcd: 1000 revisions).
-const PAGE: PageLimits = PageLimits {
-    revisions: 1000,
-    bytes: 1 << 20,
-};
+/// The most revisions in one message to a watcher that is catching up, as in etcd.
+const PAGE_REVISIONS: i64 = 1000;
+/// Such a message ends after the revision with which it has reached this size.
+const PAGE_BYTES: usize = 1 << 20;
 /// A watcher that wants progress notifications gets one at this interval while it catches up without finding
 /// events. Its client then knows that the member works, and can resume elsewhere without starting over.
 const CATCH_UP_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +39,8 @@ impl Silence {
 
 pub(super) enum Page {
     Events(HistoryPage),
+    /// The next revision with events is too large for a page.
+    Large(LargeRevision),
     Compacted(Revision),
 }
 
@@ -59,9 +63,7 @@ pub(super) async fn page(store: &Store, work: CatchUp, hides_gaps: bool) -> Resu
     let mut page = match work.missed {
         Missed::Recent(page) => page,
         Missed::OnDisk(spans) => {
-            return from_disk(&*view, &work.interest, spans)
-                .map(Page::Events)
-                .map_err(status::unreadable);
+            return from_disk(view, work.interest, spans, store.piece_bytes).map_err(status::unreadable);
         }
     };
     for event in &mut page.events {
@@ -73,13 +75,29 @@ pub(super) async fn page(store: &Store, work: CatchUp, hides_gaps: bool) -> Resu
     Ok(Page::Events(page))
 }
 
-fn from_disk(view: &dyn Read, interest: &Interest, spans: Spans) -> Result<HistoryPage, ReadError> {
+fn from_disk(
+    view: Arc<StateView>,
+    interest: Interest,
+    spans: Spans,
+    read_bytes: usize,
+) -> Result<Page, ReadError> {
     let mut events = Vec::new();
-    let mut limits = PAGE;
+    let mut limits = PageLimits {
+        revisions: PAGE_REVISIONS,
+        bytes: PAGE_BYTES,
+        read_bytes,
+    };
     let mut next_revision = spans.next;
     for span in spans.revisions {
-        let last = *span.end();
-        let read = history_page(view, &interest.range, span, interest.previous, limits)?;
+        let (first, last) = (*span.start(), *span.end());
+        let read = history_page(&*view, &interest.range, span, interest.previous, limits)?;
+        if read.next_revision == first && events.is_empty() {
+            return Ok(Page::Large(LargeRevision {
+                view,
+                interest,
+                revision: first,
+            }));
+        }
         for event in &read.events {
             limits.bytes = limits.bytes.saturating_sub(event.encoded_len());
             events.extend(interest.pick(event));
@@ -89,10 +107,10 @@ fn from_disk(view: &dyn Read, interest: &Interest, spans: Spans) -> Result<Histo
             break;
         }
     }
-    Ok(HistoryPage {
+    Ok(Page::Events(HistoryPage {
         events,
         next_revision,
-    })
+    }))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
 use super::watch_catch_up::{Page, Silence, page};
+use super::watch_large_revision::{LargeRevision, Sent};
 use super::watch_responses::{Gone, Responses};
 use crate::access::Access;
 use crate::auth::Origin;
@@ -12,7 +13,6 @@ use crate::watch::batching::{merge, pause_after};
 use crate::watch::event::{Behind, Delivery, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
 use kvstore_core::{KeyRange, Rejection, Revision};
-use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -31,6 +31,8 @@ const ALL: i64 = -1;
 const AT_ONCE: usize = 64;
 /// How often a stream that requires a leader looks for one.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+const TOO_LARGE: &str = "etcdserver: the events of one revision are larger than 2 GiB; watch with fragments";
 
 /// The options of a stream.
 pub struct StreamOptions {
@@ -363,9 +365,9 @@ impl WatchStream {
             };
             let last = parts.pop().unwrap_or_else(|| events.whole());
             for part in parts {
-                responses.push(encode(&response(watcher.fragment), part));
+                responses.push(Encoded::with_tail(&response(watcher.fragment), part));
             }
-            responses.push(encode(&response(false), last));
+            responses.push(Encoded::with_tail(&response(false), last));
         }
         self.options.store.metrics.state.events_sent.inc_by(count as u64);
         self.responses.send(responses).await?;
@@ -410,24 +412,58 @@ impl WatchStream {
                     .caught_up(self.subscription.id, watch_id, next);
                 Ok(true)
             }
-            Ok(Page::Compacted(compact_revision)) => {
-                self.options.store.hub.unwatch(self.subscription.id, watch_id);
-                // As in etcd, the watch id stays in use until the client cancels it, and the response has
-                // revision 0 and no reason.
-                let response = WatchResponse {
-                    watch_id,
-                    canceled: true,
-                    compact_revision: compact_revision.0,
-                    ..self.response(Revision::NONE)
-                };
-                self.send(response).await?;
-                Ok(true)
-            }
+            Ok(Page::Large(missed)) => self.send_large(watch_id, &missed, to).await.map(|()| true),
+            Ok(Page::Compacted(revision)) => self.end_compacted(watch_id, revision, "").await.map(|()| true),
             Err(status) => {
                 self.fail(status).await?;
                 Err(Gone)
             }
         }
+    }
+
+    /// Sends a revision that is too large for a page. `to` is the revision that the watcher catches up to.
+    async fn send_large(&mut self, watch_id: i64, missed: &LargeRevision, to: Revision) -> Result<(), Gone> {
+        let store = &self.options.store;
+        let response = WatchResponse {
+            watch_id,
+            ..self.response(to)
+        };
+        let sent = if self
+            .watchers
+            .get(&watch_id)
+            .is_some_and(|watcher| watcher.fragment)
+        {
+            let bytes = self.options.fragment_bytes;
+            missed
+                .send_fragments(store, &self.responses, &response, bytes)
+                .await?
+        } else {
+            missed.send_whole(store, &self.responses, &response).await?
+        };
+        let next = missed.revision + 1;
+        match sent {
+            Sent::Events(count) => {
+                store.metrics.state.events_sent.inc_by(count as u64);
+                store.hub.caught_up(self.subscription.id, watch_id, next);
+                Ok(())
+            }
+            // No client could receive these events. All of them read the keys again after a compaction.
+            Sent::TooLarge => self.end_compacted(watch_id, next, TOO_LARGE).await,
+        }
+    }
+
+    /// Tells a watcher that it can't get the events before `revision`.
+    async fn end_compacted(&self, watch_id: i64, revision: Revision, reason: &str) -> Result<(), Gone> {
+        self.options.store.hub.unwatch(self.subscription.id, watch_id);
+        // As in etcd, the watch id stays in use until the client cancels it, and the response has revision 0.
+        self.send(WatchResponse {
+            watch_id,
+            canceled: true,
+            compact_revision: revision.0,
+            cancel_reason: reason.to_owned(),
+            ..self.response(Revision::NONE)
+        })
+        .await
     }
 
     fn response(&self, revision: Revision) -> WatchResponse {
@@ -446,15 +482,12 @@ impl WatchStream {
     }
 
     async fn send(&self, response: WatchResponse) -> Result<(), Gone> {
-        self.responses.send(vec![encode(&response, Bytes::new())]).await
+        self.responses
+            .send(vec![Encoded::with_tail(&response, Bytes::new())])
+            .await
     }
 
     async fn fail(&self, status: Status) -> Result<(), Gone> {
         self.responses.fail(status).await
     }
-}
-
-/// Encodes `response` with the already encoded `events` appended.
-fn encode(response: &WatchResponse, events: Bytes) -> Encoded {
-    Encoded([response.encode_to_vec().into(), events, Bytes::new()])
 }

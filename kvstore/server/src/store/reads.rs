@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
 const SHORT: usize = 16 << 20;
@@ -17,12 +18,12 @@ const SHORT: usize = 16 << 20;
 const SHORT_TIME_LIMIT: Duration = Duration::from_millis(25);
 
 /// Limits how many long reads run at the same time.
-pub struct LongReads(Semaphore);
+pub struct LongReads(Arc<Semaphore>);
 
 impl Default for LongReads {
     fn default() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self(Semaphore::new(processors.max(2)))
+        Self(Arc::new(Semaphore::new(processors.max(2))))
     }
 }
 
@@ -43,9 +44,19 @@ pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
         result => return result,
     }
     // The semaphore is never closed.
-    let _one_of_few = store.long_reads.0.acquire().await;
+    let one_of_few = Arc::clone(&store.long_reads.0).acquire_owned().await;
+    // A thread can't be cancelled, so it keeps the permit, and asks whether its client still waits.
+    let abandoned = CancellationToken::new();
+    let _abandon = abandoned.clone().drop_guard();
     let request = request.clone();
-    tokio::task::spawn_blocking(move || handler(&*view, &request))
-        .await
-        .unwrap_or_else(|error| Err(ReadError::Io(error.to_string()).into()))
+    tokio::task::spawn_blocking(move || {
+        let _one_of_few = one_of_few;
+        let is_abandoned = || abandoned.is_cancelled();
+        handler(
+            &BoundedRead::new(&*view, usize::MAX).until(&is_abandoned),
+            &request,
+        )
+    })
+    .await
+    .unwrap_or_else(|error| Err(ReadError::Io(error.to_string()).into()))
 }

@@ -33,7 +33,7 @@ fn apply(store: &Store, to: u64) {
             raftpb::LogId { term: 1, index },
             Committed::Command(Box::new(command)),
         );
-        store.apply(vec![entry]).unwrap();
+        store.apply(vec![entry], drop).unwrap();
     }
 }
 
@@ -64,6 +64,7 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
         let limits = PageLimits {
             revisions: 4,
             bytes: 1 << 20,
+            read_bytes: usize::MAX,
         };
         let page = match work.missed {
             Missed::Recent(page) => page,

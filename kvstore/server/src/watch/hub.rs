@@ -15,7 +15,7 @@ use super::changed_keys::{ChangedKeys, Spans};
 use super::event::{
     Behind, CatchUp, Delivery, EncodedEvents, Interest, Message, Missed, Published, Subscription,
 };
-use kvstore_core::{HistoryPage, Revision, WatchIndex};
+use kvstore_core::{HistoryPage, KeyRange, Revision, WatchIndex};
 use parking_lot::Mutex;
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,6 +30,8 @@ const RING_BYTES: usize = 8 << 20;
 const MESSAGE_BYTES: usize = 1 << 20;
 /// The capacity of a stream's queue. When it is full, watchers fall behind and catch up later (etcd: 128).
 const STREAM_QUEUE: usize = 128;
+/// The queue also counts as full with this many bytes of events, which its client may never read.
+const STREAM_QUEUE_BYTES: usize = 4 << 20;
 
 /// Whether a watcher has received all published events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,6 +110,9 @@ struct Stream {
     behind: Arc<Notify>,
     /// The total number of messages that have been put into the queue.
     queued: u64,
+    /// The sizes of the messages that may still be in the queue, oldest first, and their sum.
+    sizes: VecDeque<usize>,
+    bytes: usize,
     watchers: BTreeMap<i64, Watcher>,
 }
 
@@ -115,15 +120,13 @@ impl Stream {
     /// Queues events that begin at the revision `first`.
     /// Returns the watchers that have fallen behind instead.
     fn push(&mut self, delivery: Delivery, first: Revision) -> Vec<i64> {
+        self.forget_taken();
+        let size = delivery.events.size();
         match self.queue.try_reserve() {
-            Ok(place) => {
-                place.send(Message::Events(delivery));
-                self.queued += 1;
-                Vec::new()
-            }
+            Ok(place) if self.bytes < STREAM_QUEUE_BYTES => place.send(Message::Events(delivery)),
             // The stream has ended and is about to unsubscribe.
-            Err(TrySendError::Closed(())) => Vec::new(),
-            Err(TrySendError::Full(())) => {
+            Err(TrySendError::Closed(())) => return Vec::new(),
+            Ok(_) | Err(TrySendError::Full(())) => {
                 for watch_id in &delivery.watch_ids {
                     if let Some(watcher) = self.watchers.get_mut(watch_id) {
                         watcher.sync_state = SyncState::Behind {
@@ -133,9 +136,25 @@ impl Stream {
                     }
                 }
                 self.behind.notify_one();
-                delivery.watch_ids
+                return delivery.watch_ids;
             }
         }
+        self.count(size);
+        Vec::new()
+    }
+
+    /// Records that a message of `size` bytes was queued.
+    fn count(&mut self, size: usize) {
+        self.queued += 1;
+        self.bytes += size;
+        self.sizes.push_back(size);
+        self.forget_taken();
+    }
+
+    fn forget_taken(&mut self) {
+        let waiting = self.queue.max_capacity() - self.queue.capacity();
+        let taken = self.sizes.len().saturating_sub(waiting);
+        self.bytes -= self.sizes.drain(..taken).sum::<usize>();
     }
 }
 
@@ -328,6 +347,8 @@ impl WatchHub {
                 queue: sender,
                 behind: Arc::clone(&behind),
                 queued: 0,
+                sizes: VecDeque::new(),
+                bytes: 0,
                 watchers: BTreeMap::new(),
             },
         );
@@ -415,9 +436,9 @@ impl WatchHub {
         state.publish(part);
     }
 
-    /// Moves to `revision` after a snapshot has replaced the state.
-    /// Every watcher then has to catch up from disk.
-    pub fn jump(&self, revision: Revision) {
+    /// Moves to `revision` without its events: after a snapshot has replaced the state, or for a revision that
+    /// is too large for memory. The watchers of any of `keys` then have to catch up from disk.
+    pub fn jump(&self, revision: Revision, keys: &KeyRange) {
         let mut state = self.state.lock();
         let state = &mut *state;
         let next = state.revision + 1;
@@ -430,7 +451,8 @@ impl WatchHub {
         }
         for (stream_id, stream) in &mut state.streams {
             for (watch_id, watcher) in &mut stream.watchers {
-                if watcher.sync_state == SyncState::Synced && watcher.first <= revision {
+                let is_concerned = watcher.first <= revision && watcher.interest.range.overlaps(keys);
+                if watcher.sync_state == SyncState::Synced && is_concerned {
                     watcher.sync_state = SyncState::Behind {
                         next: next.max(watcher.first),
                         after: stream.queued,
@@ -542,7 +564,7 @@ impl WatchHub {
             };
             // If the queue is full, drop the notification. The queued events tell the client the revision.
             if stream.queue.try_send(notice).is_ok() {
-                stream.queued += 1;
+                stream.count(0);
             }
         }
     }

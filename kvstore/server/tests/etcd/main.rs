@@ -12,6 +12,7 @@ mod expiry;
 mod failovers;
 mod gateway;
 mod gateway_differential;
+mod large_requests;
 mod linearizability;
 mod membership;
 mod range_stream;

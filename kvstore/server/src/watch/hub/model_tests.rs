@@ -225,7 +225,7 @@ impl World {
                 for _ in 0..self.below(20) {
                     self.write();
                 }
-                self.hub.jump(Revision(self.revision()));
+                self.hub.jump(Revision(self.revision()), &KeyRange::everything());
             }
             _ if self.below(10) == 0 => {
                 self.hub.unsubscribe(self.clients[at].subscription.id);

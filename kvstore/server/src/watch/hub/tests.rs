@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{STREAM_QUEUE, WatchHub};
+use super::{STREAM_QUEUE, STREAM_QUEUE_BYTES, WatchHub};
 use crate::watch::event::{Behind, Interest, Message, Missed, Published, Subscription};
 use kvstore_core::{KeyRange, Revision};
 use prost::Message as _;
@@ -109,11 +109,40 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
 }
 
 #[test]
+fn a_few_large_events_fill_a_queue_too() {
+    let hub = WatchHub::new(Revision(1));
+    let mut stream = hub.subscribe();
+    hub.watch(stream.id, 0, interest(), Revision::NONE);
+    let key = format!("a/{}", "x".repeat(STREAM_QUEUE_BYTES / 2));
+    let mut publish = |revisions: std::ops::Range<i64>| {
+        revisions.for_each(|revision| hub.publish(vec![published(revision, &key)]));
+        drain(&mut stream).0
+    };
+    assert_eq!(publish(2..4), [2, 3]);
+    assert_eq!(publish(4..9), [4, 5]);
+    assert_eq!(hub.sizes().behind, 1);
+}
+
+#[test]
+fn a_large_revision_sends_only_the_watchers_of_its_keys_to_the_disk() {
+    let hub = WatchHub::new(Revision(1));
+    let stream = hub.subscribe();
+    hub.watch(stream.id, 0, interest(), Revision::NONE);
+    hub.jump(Revision(2), &KeyRange::new("a0".into(), "z".into()));
+    assert_eq!(hub.sizes().behind, 0);
+    hub.jump(Revision(3), &KeyRange::new("a".into(), "a/x".into()));
+    let Behind::Now(work) = hub.catch_up(stream.id, -1, 0) else {
+        panic!("the watcher is behind");
+    };
+    assert_eq!((work.from.0, work.to.0), (3, 3));
+}
+
+#[test]
 fn a_snapshot_sends_synced_watchers_to_the_disk() {
     let hub = WatchHub::new(Revision(1));
     let mut stream = hub.subscribe();
     hub.watch(stream.id, 0, interest(), Revision::NONE);
-    hub.jump(Revision(20));
+    hub.jump(Revision(20), &KeyRange::everything());
     hub.progress(stream.id, None);
     assert_eq!(drain(&mut stream), (vec![], vec![]));
     let Behind::Now(work) = hub.catch_up(stream.id, -1, 0) else {

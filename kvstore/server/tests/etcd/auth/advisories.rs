@@ -1,9 +1,9 @@
 //! Regression tests for vulnerabilities of etcd. `docs/advisories.md` says which test is for which.
 
-use super::client::{DENIED, guarded, refused};
+use super::client::{DENIED, NOBODY, guarded, refused};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{PutRequest, RequestOp, StatusRequest, TxnRequest};
 
 fn only(op: Op) -> TxnRequest {
     TxnRequest {
@@ -34,5 +34,27 @@ fn a_put_in_a_transaction_needs_the_same_permissions_at_any_depth() {
             refused(put("w", true, 0).await, DENIED);
             refused(put("w", false, foreign).await, DENIED);
         }
+    });
+}
+
+#[test]
+fn a_client_without_a_login_adds_nothing_to_the_log() {
+    guarded(async |store| {
+        let index = async || {
+            let status = store
+                .root
+                .maintenance()
+                .status(store.root.say(StatusRequest {}))
+                .await;
+            status.unwrap().into_inner().raft_index
+        };
+        let before = index().await;
+        for _ in 0..10 {
+            refused(store.nobody.put("key", "value").await, NOBODY);
+            refused(store.nobody.delete("a", "z").await, NOBODY);
+            refused(store.nobody.add_role("role").await, NOBODY);
+        }
+        // The member may have written a few entries of its own.
+        assert!(index().await < before + 10);
     });
 }
