@@ -5,13 +5,14 @@ use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::Command;
 
-const TARGETS: [&str; 8] = [
+const TARGETS: [&str; 9] = [
     "cel",
     "protobuf",
     "patches",
     "selectors",
     "spdy",
     "hpack",
+    "store-requests",
     "log-frames",
     "snapshot-files",
 ];

@@ -146,7 +146,7 @@ const RULES: &[Rule] = {
         // Each takes minutes, several servers, a browser or a database.
         Rule(Operations, Named(&["e2e"]), &[
             "boundaries::", "chaos::", "console::", "database::", "twin::", "_can_be_followed", "restart::everything_",
-            "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
+            "store_memory::", "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
         ]),
         Rule(Operations, Named(&["machines"]), &[
             "changes::", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",

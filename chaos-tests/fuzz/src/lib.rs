@@ -3,6 +3,7 @@
 //! No input may make a target panic, overflow its stack, hang or use up the memory.
 
 mod api;
+mod requests;
 mod store;
 mod streams;
 
@@ -15,13 +16,14 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     api::CEL,
     api::PROTOBUF,
     api::PATCHES,
     api::SELECTORS,
     streams::SPDY,
     streams::HPACK,
+    requests::REQUESTS,
     store::LOG_FRAMES,
     store::SNAPSHOT_FILES,
 ];

@@ -111,6 +111,10 @@ pub const BUGS: &[Bug] = &[
             "pause-leader=2,isolate-leader=2,crash-leader=2,one-way=2",
         ],
     ),
+    code(
+        "undecodable-command",
+        "the log takes a command that no member can decode, and members stop at it",
+    ),
     code("conditions-ignored", "transactions always succeed"),
     with(
         code(

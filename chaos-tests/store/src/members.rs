@@ -182,6 +182,8 @@ pub async fn live(options: MemberOptions, env: Env, exits: Exits) {
     // With the shortest logs, the count alone rules, as with an explicit `--snapshot-count`.
     if options.snapshot_entries <= SHORT_LOG {
         config.log_bytes = 0;
+        // These members also write each revision of several events in pieces.
+        config.memory.piece = 512;
     }
     if let Some(election) = options.election {
         config.heartbeat = election / 10;

@@ -5,11 +5,15 @@ use crate::client::Client;
 use crate::history::Request;
 use crate::stage::RunState;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
+};
 use std::time::Duration;
 
 /// The number of keys. It is small, so that clients compete for them.
 const KEYS: u64 = 6;
+/// After this many requests, a client sends one that is nested too deep.
+const TOO_DEEP_AT: u64 = 20;
 
 /// Works until the faults are over.
 pub async fn etcd_user(mut client: Client, run_state: RunState, pace: Duration) {
@@ -19,11 +23,27 @@ pub async fn etcd_user(mut client: Client, run_state: RunState, pace: Duration) 
         let value = format!("{}-{count}", client.name);
         let request = any_request(&client, &value);
         client.ask(request).await;
+        if count == TOO_DEEP_AT {
+            client.ask(Request::Txn(too_deep())).await;
+        }
         if client.chance(10) {
             client.roam();
         }
         client.think(pace).await;
     }
+}
+
+/// A transaction that a member can decode, but not as part of a log entry. It would change nothing.
+fn too_deep() -> TxnRequest {
+    let around = |op| TxnRequest {
+        success: vec![op],
+        ..TxnRequest::default()
+    };
+    (0..49).fold(around(delete_op("never written")), |inner, _| {
+        around(RequestOp {
+            request: Some(request_op::Request::RequestTxn(inner)),
+        })
+    })
 }
 
 fn any_key(client: &Client) -> String {

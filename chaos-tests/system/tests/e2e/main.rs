@@ -34,6 +34,7 @@ mod rootless;
 mod scenarios;
 mod security_settings;
 mod several_nodes;
+mod store_memory;
 mod topologies;
 mod traces;
 mod twin;
