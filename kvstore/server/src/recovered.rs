@@ -27,7 +27,7 @@ use proto::raftpb::{self, Identity, LogId, Standing};
 use std::sync::Arc;
 use support::{Bug, Env};
 
-/// How much a recovery adds to the revision if it already exceeds the current time in microseconds.
+/// The least that a recovery adds to the revision if it already exceeds the current time in microseconds.
 /// This is more revisions than a cluster writes between its last backup and its loss.
 const BLIND_STEP: i64 = 1_000_000_000;
 /// How many bytes of the log are applied at once.
@@ -170,7 +170,10 @@ fn next_revision(revision: Revision, now_microseconds: i64) -> Revision {
     if now_microseconds > revision.0 {
         Revision(now_microseconds)
     } else {
-        Revision(revision.0.saturating_add(BLIND_STEP))
+        // The clock is behind, or was ahead at an earlier recovery. A share of its time still keeps two
+        // recoveries from one backup apart, unless the store writes over 10,000 revisions a second.
+        let step = BLIND_STEP + now_microseconds.max(0) / 100;
+        Revision(revision.0.saturating_add(step))
     }
 }
 
@@ -347,7 +350,15 @@ mod tests {
     #[test]
     fn the_revision_rises_even_if_the_clock_is_behind() {
         assert_eq!(next_revision(Revision(500), 7_000_000), Revision(7_000_000));
-        assert_eq!(next_revision(Revision(7_000_000), 500), Revision(1_007_000_000));
+        assert_eq!(next_revision(Revision(7_000_000), 500), Revision(1_007_000_005));
+    }
+
+    #[test]
+    fn two_recoveries_of_a_revision_from_the_future_do_not_meet() {
+        let now = 1_800_000_000_000_000;
+        let [first, a_minute_later] =
+            [now, now + 60_000_000].map(|time| next_revision(Revision(now * 2), time));
+        assert_eq!(a_minute_later.0 - first.0, 600_000);
     }
 
     #[test]
