@@ -153,6 +153,17 @@ impl History {
         Ok(())
     }
 
+    /// Applies [`Journal::undo_leap`]. If that succeeds, the pending records go too. This blocks.
+    fn undo_leap(&self) -> Result<bool, HistoryError> {
+        let mut slot = self.journal.lock();
+        let journal = slot.as_mut().ok_or(HistoryError::Closed)?;
+        let fits = journal.undo_leap(self.settings.retention, self.now())?;
+        if fits {
+            *self.pending.lock() = Batch::default();
+        }
+        Ok(fits)
+    }
+
     fn now(&self) -> i64 {
         self.env.clock.now().as_millisecond()
     }

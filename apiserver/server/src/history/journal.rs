@@ -7,6 +7,7 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const SUFFIX: &str = ".history";
 
@@ -18,6 +19,9 @@ pub(super) struct Segment {
     pub start: Moment,
     pub bytes: u64,
 }
+
+/// A clock that leaps by more than the retention would end the whole history. It has this long to be corrected.
+pub(super) const CLOCK_GRACE_PERIOD: Duration = Duration::from_mins(15);
 
 pub(super) struct Journal {
     directory: PathBuf,
@@ -93,9 +97,10 @@ impl Journal {
             None => (self.end, Vec::new()),
         };
         let size = frame.len() as u64;
+        let trusts_clock = !self.has_just_leapt(retention, now);
         while let Some(first) = self.segments.front() {
-            let its_end = self.segments.get(1).map_or(self.end, |next| next.start);
-            if self.bytes() + size <= retention.bytes && !retention.has_expired(its_end, now) {
+            let has_expired = trusts_clock && retention.has_expired(self.end_of(0), now);
+            if self.bytes() + size <= retention.bytes && !has_expired {
                 break;
             }
             std::fs::remove_file(&first.path)?;
@@ -112,6 +117,43 @@ impl Journal {
         }
         self.end = end;
         Ok(if fits { size } else { 0 })
+    }
+
+    /// Drops what was recorded since a leap of the clock that has been taken back, so that it can be recorded
+    /// again with the right times. Returns whether the rest fits the clock.
+    pub(super) fn undo_leap(&mut self, retention: Retention, now: i64) -> io::Result<bool> {
+        let leap = self
+            .leaps(retention)
+            .find(|index| retention.is_ahead(self.end_of(*index), now));
+        if let Some(index) = leap {
+            self.end = self.segments[index].start;
+            for segment in self.segments.drain(index..).rev() {
+                std::fs::remove_file(segment.path)?;
+            }
+        }
+        Ok(!retention.is_ahead(self.end, now))
+    }
+
+    /// Whether the clock has leapt a short while ago. A long time without power looks the same.
+    fn has_just_leapt(&self, retention: Retention, now: i64) -> bool {
+        let grace = Retention {
+            age: CLOCK_GRACE_PERIOD.min(retention.age),
+            ..retention
+        };
+        retention.has_expired(self.end, now)
+            || self
+                .leaps(retention)
+                .any(|index| !grace.has_expired(self.end_of(index), now))
+    }
+
+    /// Returns the segments that span more than the retention. Each has only the first frame after a leap.
+    fn leaps(&self, retention: Retention) -> impl Iterator<Item = usize> {
+        (0..self.segments.len())
+            .filter(move |index| retention.has_expired(self.segments[*index].start, self.end_of(*index).time))
+    }
+
+    fn end_of(&self, segment: usize) -> Moment {
+        self.segments.get(segment + 1).map_or(self.end, |next| next.start)
     }
 
     /// Returns the segment for the next frame. Frames aren't synced, because the store still has what a crash

@@ -3,7 +3,7 @@
 //! The watch includes Leases, which aren't recorded. Their renewals keep its revision ahead of the compaction
 //! even if the store sends no progress notifications.
 
-use super::journal::{Journal, erase};
+use super::journal::{CLOCK_GRACE_PERIOD, Journal, erase};
 use super::{History, HistoryError, OMITTED, blocking};
 use crate::cache::prefix_end;
 use crate::ledger::account_of;
@@ -33,6 +33,8 @@ enum Interruption {
     History(#[from] HistoryError),
     #[error("the clock was set back by more than the history's retention")]
     Clock,
+    #[error("a clock that was ahead has been corrected")]
+    Correction,
     #[error("the store's revision went back")]
     Rewind,
 }
@@ -63,7 +65,7 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
                 use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
                 matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
             }
-            Interruption::History(_) => false,
+            Interruption::History(_) | Interruption::Correction => false,
             Interruption::Clock | Interruption::Rewind => true,
         };
         if is_lost {
@@ -138,6 +140,7 @@ async fn follow(
     }
     history.reached.send_replace(reached.revision);
     let mut flush_at = Instant::now() + FLUSH_INTERVAL;
+    let mut ahead_since = None;
     loop {
         if rewinds.borrow_and_update().has_changed() {
             return Err(Interruption::Rewind);
@@ -146,8 +149,19 @@ async fn follow(
             reached = add(history, store, &writes?, reached, present);
             history.reached.send_replace(reached.revision);
         }
-        if history.settings.retention.is_ahead(reached, history.now()) {
-            return Err(Interruption::Clock);
+        if !history.settings.retention.is_ahead(reached, history.now()) {
+            ahead_since = None;
+        } else if let Some(since) = ahead_since {
+            if Instant::now() >= since + CLOCK_GRACE_PERIOD {
+                return Err(Interruption::Clock);
+            }
+        } else {
+            let history = Arc::clone(history);
+            if blocking(move || history.undo_leap()).await? {
+                return Err(Interruption::Correction);
+            }
+            // The clock may be the one that is wrong.
+            ahead_since = Some(Instant::now());
         }
         if Instant::now() >= flush_at || history.pending.lock().bytes() >= FLUSH_BYTES {
             flush(history).await?;

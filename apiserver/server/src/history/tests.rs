@@ -91,6 +91,36 @@ fn the_oldest_history_goes_by_age_and_by_size() {
     assert_eq!((journal.oldest(), journal.bytes()), (at(510), 0));
 }
 
+/// Adds a write at this time.
+fn write_at(journal: &mut Journal, time: i64) {
+    let revision = journal.end().revision + 1;
+    let mut batch = Batch::default();
+    batch.record(PODS, "0", Moment { revision, time }, None);
+    batch.reach(Moment { revision, time });
+    journal.append(batch, AMPLE, time).expect("written");
+}
+
+#[test]
+fn a_leap_of_the_clock_ends_the_history_only_if_it_lasts() {
+    const NEXT_YEAR: i64 = 365 * 86_400_000;
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 100, AMPLE);
+    assert!(!journal.undo_leap(AMPLE, -NEXT_YEAR).expect("examined"));
+    for second in 0..30 {
+        write_at(&mut journal, NEXT_YEAR + second * 1000);
+    }
+    let mut journal = open(directory.path(), 130);
+    assert!(journal.undo_leap(AMPLE, at(130).time).expect("undone"));
+    let mut journal = open(directory.path(), 130);
+    assert_eq!((journal.oldest(), journal.end()), (at(1), at(100)));
+
+    for second in 0..200 {
+        write_at(&mut journal, NEXT_YEAR + second * 1000);
+    }
+    assert!(journal.oldest().time >= NEXT_YEAR);
+}
+
 #[test]
 fn a_torn_frame_is_cut_off_and_the_history_continues() {
     let directory = tempfile::tempdir().expect("a directory");
