@@ -348,7 +348,7 @@ async fn set_up(
     let group = model.fs_group();
     let inputs = freshness::inputs(model, &sources);
     if all.freshness.has(name, inputs)
-        && !tokens.are_due()
+        && !tokens.are_due(context.env.clock.now())
         && let Some(mounted) = all.table.lock().get(name)
     {
         return Ok(mounted.clone());
