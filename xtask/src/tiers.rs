@@ -131,7 +131,7 @@ const RULES: &[Rule] = {
         Rule(RealTime, Named(&["api"]), &[
             "budgets::", "console::", "diagnosis::", "earlier_releases::", "fences::", "front_proxy::", "history::",
             "kubectl", "listing::", "revocation::", "rights::", "services::", "store_failures::",
-            "unknown_outcomes::", "unreadable::",
+            "unknown_outcomes::", "unreadable::", "untimely::",
         ]),
         Rule(RealTime, Named(&["etcd"]), &["etcdctl", "differential::"]),
         Rule(Simulations, Named(&["etcd", "manager", "scheduler"]), &["simulation::", "staleness::"]),
@@ -149,7 +149,7 @@ const RULES: &[Rule] = {
             "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
         ]),
         Rule(Operations, Named(&["machines"]), &[
-            "changes::", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
+            "changes::", "clocks::slowly_", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),

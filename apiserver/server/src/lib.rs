@@ -97,6 +97,7 @@ pub use apiserver_core::registry::OptionalApi;
 pub use audit::{AuditLog, AuditRotation};
 pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, RequestHeaders, TokenWebhookConfig};
+pub use authn::UntimelyRenewal;
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, Budgets, KubeletConfig, Presence, ServiceAccountConfig, ServingLimits, StaticUser,

@@ -19,6 +19,7 @@ const NODE_REPORTS: &[&str] = &[
     "trireme.io/trusts",
     "trireme.io/wireguard-public-key",
     folder_volumes::VOLUMES_DIRECTORY,
+    kuberules::certificates::NODE_CERTIFICATE,
 ];
 
 /// Who may make a change. Each includes those before it.

@@ -318,6 +318,13 @@ impl ApiServer {
         self
     }
 
+    /// Lets nodes replace client certificates that aren't valid at the moment.
+    #[must_use]
+    pub fn with_untimely_renewal(mut self, renewal: crate::UntimelyRenewal) -> Self {
+        self.authenticators.untimely_renewal = renewal;
+        self
+    }
+
     /// Uses these authorizers in order, instead of Node and RBAC.
     ///
     /// # Errors

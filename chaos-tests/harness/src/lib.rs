@@ -7,6 +7,7 @@
 
 mod backend;
 pub mod clients;
+mod clock;
 mod daemons;
 pub mod debian;
 mod disk;
@@ -26,6 +27,7 @@ pub mod switch;
 pub mod wait;
 pub mod world;
 
+pub use clock::Clock;
 pub use daemons::Daemons;
 pub use disk::Disk;
 pub use host::run;

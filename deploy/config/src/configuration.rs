@@ -245,7 +245,7 @@ pub fn controllers(flags: &Controllers) -> anyhow::Result<controllers::Config> {
     config.cluster_dns = Some(options.network.dns()?.into());
     config.node = node;
     config.unscheduled_pod_threshold = threshold.map_or(config.unscheduled_pod_threshold, usize::from);
-    config.root_ca_pem = Some(ca_pem.clone());
+    config.root_ca_pem = Some(pki.ca_for_clients(jiff::Timestamp::now())?);
     config.api_server_names = pki.api_server_names()?;
     config.signing = Some(SigningConfig {
         cert_pem: ca_pem,

@@ -6,6 +6,8 @@
 //! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a required
 //!   subject alternative name or the authority key identifier. The CAs, the service account key and the
 //!   encryption key are created once.
+//! - A wrong clock leaves no certificate that the right one refuses. Certificates start with their CA, and one
+//!   that isn't valid yet is renewed.
 //! - All servers have the same [`SHARED`] files. Each server issues all other certificates for
 //!   itself, with its own names.
 
@@ -23,7 +25,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Random;
 use trireme_host::files;
-use trireme_tls::{CertificateAuthority, CertificateRequest, Identity, IdentityFiles, Usage};
+use trireme_tls::{
+    CertificateAuthority, CertificateRequest, Identity, IdentityFiles, Issuance, Start, Usage,
+};
 
 pub use certificate::{is_issued_by, is_key_of, names_in};
 pub use holder::{Holder, Names, OF_SERVERS, OF_STORES};
@@ -47,6 +51,8 @@ pub struct Pki {
     directory: PathBuf,
     /// Validity of newly issued certificates.
     validity: Duration,
+    /// The revocation that newly issued certificates must follow.
+    revoked_until: Option<Timestamp>,
 }
 
 /// The validity period of a certificate.
@@ -56,6 +62,8 @@ pub struct Validity {
     pub name: &'static str,
     pub from: Timestamp,
     pub until: Timestamp,
+    /// The time for which it was issued. It may be valid from much earlier.
+    pub lifetime: Duration,
 }
 
 impl Pki {
@@ -63,6 +71,7 @@ impl Pki {
         Self {
             directory: directory.to_owned(),
             validity: VALIDITY,
+            revoked_until: None,
         }
     }
 
@@ -70,6 +79,15 @@ impl Pki {
     #[must_use]
     pub fn with_validity(self, validity: Duration) -> Self {
         Self { validity, ..self }
+    }
+
+    /// Dates the certificates that will be issued after a revocation, even if the clock shows an earlier time.
+    #[must_use]
+    pub fn after_revocation(self, revoked_until: Option<Timestamp>) -> Self {
+        Self {
+            revoked_until,
+            ..self
+        }
     }
 
     /// Creates missing keys and certificates, and renews certificates that expire soon.
@@ -245,6 +263,7 @@ impl Pki {
                 name,
                 from: Timestamp::from_second(certificate.from).ok()?,
                 until: Timestamp::from_second(certificate.until).ok()?,
+                lifetime: Duration::from_secs(certificate.lifetime().unsigned_abs()),
             })
         };
         names.filter_map(life).collect()
@@ -253,6 +272,16 @@ impl Pki {
     /// Reads the CA certificate of the Kubernetes API.
     pub fn ca(&self) -> anyhow::Result<String> {
         files::read(&self.path("ca.crt"))
+    }
+
+    /// Like [`Pki::ca`], for kubectl and pods. If the CA isn't valid yet, a backdated copy follows it.
+    pub fn ca_for_clients(&self, now: Timestamp) -> anyhow::Result<String> {
+        let mut bundle = self.ca()?;
+        // Without the CA's key, there can be no copy.
+        if let Ok(authority) = self.authority("ca") {
+            bundle.extend(authority.backdated(now)?);
+        }
+        Ok(bundle)
     }
 
     /// Reads the key of the API's CA, and returns it in PKCS#8.
@@ -363,13 +392,31 @@ impl Pki {
             if complete && fits && !anew && !outdated && !present.is_due(now) {
                 return Ok(false);
             }
+            // The clock may be behind just as well as the certificate ahead, so the successor suits both.
+            if present.is_early(now) && holder != Holder::Admin {
+                let left = Duration::from_secs((present.until - now.as_second()).unsigned_abs());
+                request.validity = request.validity.max(left);
+            }
             for name in present.names {
                 if !request.subject_alt_names.contains(&name) {
                     request.subject_alt_names.push(name);
                 }
             }
         }
-        let identity = authority.issue(&request, now)?;
+        // The administrator can be revoked by name, and 0.4.0 takes the start of a backdated certificate for
+        // its time of issue. A cluster that is being founded has neither revocations nor such servers.
+        let is_founding = authority.created_at() == now;
+        let start = if holder == Holder::Admin && !is_founding {
+            Start::Recent
+        } else {
+            Start::WithIssuer
+        };
+        let when = Issuance {
+            now,
+            start,
+            revoked_until: self.revoked_until,
+        };
+        let identity = authority.issue(&request, when)?;
         let mut chain = identity.cert_pem;
         if let Some(authority) = shown {
             // The self-signed CA certificate goes first: a joining machine keeps the first certificate that

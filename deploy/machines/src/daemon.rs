@@ -359,6 +359,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         tokio::select! {
             anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew.into(),
             anew = supervise("background task", || address::follow(&options)) => anew.into(),
+            () = crate::node_access::gets_needed_token(&options) => Restart.into(),
             end = supervise("background task", || convergence::node::follow(follower.as_ref(), since)) => end,
         }
     };

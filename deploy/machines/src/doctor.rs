@@ -4,6 +4,7 @@
 //! Each module gathers facts and evaluates them with pure functions. Trials run in scratch namespaces.
 //! Whatever can't be determined is reported as unknown.
 
+mod certificates;
 mod cluster;
 mod disks;
 mod finding;
@@ -112,7 +113,16 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
             } else if subject.pki.is_some() && subject.node.is_some() {
                 of_cluster.push(cluster::own_node(&directories.node()?).await);
             }
-            [options.examine_machine(subject).await, of_cluster].concat()
+            let of_certificates = match subject.pki {
+                Some(_) => certificates::examine(directories).await?,
+                None => Vec::new(),
+            };
+            [
+                options.examine_machine(subject).await,
+                of_certificates,
+                of_cluster,
+            ]
+            .concat()
         }
     };
     let count = |verdict| {

@@ -27,6 +27,7 @@ pub mod keys;
 mod leave;
 mod maintenance;
 mod named_files;
+mod node_access;
 pub mod overview;
 pub mod ownership;
 pub mod permissions;

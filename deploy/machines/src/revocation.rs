@@ -3,6 +3,7 @@
 //!
 //! The commands change the store without the API. So they work with a revoked `admin.conf`.
 
+mod dating;
 mod effect;
 mod machines;
 mod own;
@@ -16,7 +17,6 @@ use crate::cli::revocation::{Command, Revoke, Selection};
 use crate::{cluster_record, records};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use serde_json::json;
@@ -93,10 +93,6 @@ async fn revoke(options: &Revoke, pki: &Path) -> anyhow::Result<()> {
             .as_ref()
             .map(|(certificate, _)| certificate.user.as_str()),
     };
-    let revocation = Revocation {
-        time: Timestamp::now(),
-        reason: options.reason.clone().unwrap_or_default(),
-    };
     own::check(&pki, &revoked, user)?;
     if let Some(node) = user.and_then(|user| user.strip_prefix(NODE_PREFIX)) {
         ensure!(
@@ -104,7 +100,13 @@ async fn revoke(options: &Revoke, pki: &Path) -> anyhow::Result<()> {
             "{node} is a server of the cluster; `trireme remove --server {node}` removes it and revokes its node's certificate"
         );
     }
-    let list = stored::add(&store, &revoked, revocation).await?;
+    let mut issued = Vec::new();
+    if let Revoked::User(user) = &revoked {
+        issued = dating::issued_in_cluster(&api::for_server(&Env::production(), &server)?, user).await;
+        issued.extend(dating::issued_on_servers(&pki, user)?);
+    }
+    let reason = options.reason.as_deref().unwrap_or_default();
+    let list = stored::add(&store, &revoked, reason, &issued).await?;
     if let Revoked::User(name) = &revoked
         && let Some(remedy) = effect::remedy_for_tokens(name)
     {

@@ -286,10 +286,10 @@ pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow:
         );
     }
     if has_node {
-        revoke_node(&notes, name).await.with_context(|| {
+        let client = client_of(&env, admin)?;
+        revoke_node(&notes, &client, name).await.with_context(|| {
             format!("failed to revoke the node's certificate; run `trireme remove --server {name}`")
         })?;
-        let client = client_of(&env, admin)?;
         api::delete_node(&client, name)
             .await
             .context("failed to remove the server's Node object")?;

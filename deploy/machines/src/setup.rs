@@ -3,6 +3,7 @@
 
 use crate::cli::Machine;
 use crate::foreground::Children;
+use crate::node_access::{self, Refusal};
 use crate::systemd;
 use anyhow::Context as _;
 use jiff::Timestamp;
@@ -13,8 +14,10 @@ use kubeclient::Credentials;
 use nodeagent_server::{CertificatePurpose, NO_POD_STARTS};
 use serde_json::json;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use support::Env;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, Server};
@@ -25,6 +28,7 @@ use trireme_config::{api, kubeconfig};
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
+use trireme_tls::PeerIdentity;
 
 /// The message for a node that has no certificate yet.
 pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token may have expired, or a server has its name; see `kubectl get csr`";
@@ -33,6 +37,8 @@ pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
 /// Readiness timeout. It allows for a first start on a slow, busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
+/// A wait says what holds it up once the cause has lasted this long.
+const PATIENCE: Duration = Duration::from_secs(10);
 /// The controllers sign a node's serving certificate within a second.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The label for control plane nodes, as in kubeadm.
@@ -40,9 +46,7 @@ pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The API server refuses the node's certificate for good.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "the cluster has revoked this node's certificate; run `trireme leave --keep-volumes`, and join with a new token"
-)]
+#[error("{}; {}", Refusal::Revoked, Refusal::Revoked.remedy())]
 pub(crate) struct Revoked;
 
 /// Waits for `ready`, and then supervises the `children` until a signal arrives.
@@ -88,19 +92,42 @@ pub fn certify_node_of_server(server: &Server, name: &str, data: &Path) -> anyho
 
 /// Whether the file has a certificate, and that has expired.
 pub fn has_expired(file: &Path) -> bool {
-    let Ok(Ok(block)) = std::fs::read(file).map(pem::parse) else {
-        return false;
-    };
-    let parsed = x509_parser::parse_x509_certificate(block.contents());
-    parsed.is_ok_and(|(_, certificate)| {
-        certificate.validity().not_after.timestamp() <= Timestamp::now().as_second()
-    })
+    let certificate = files::read(file)
+        .ok()
+        .and_then(|text| PeerIdentity::from_pem(&text));
+    certificate.is_some_and(|certificate| certificate.expires_at <= Timestamp::now())
+}
+
+/// Prints the cause of a wait when it has stayed the same for a while.
+struct LastingCause<'a> {
+    steps: Option<&'a Steps>,
+    seen: Mutex<Option<(String, Instant)>>,
+}
+
+impl<'a> LastingCause<'a> {
+    fn new(steps: Option<&'a Steps>) -> Self {
+        Self {
+            steps,
+            seen: Mutex::default(),
+        }
+    }
+
+    /// Notes the cause of a failed attempt, and returns it.
+    fn note(&self, cause: String) -> String {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.take_if(|(known, _)| *known != cause);
+        let (_, since) = seen.get_or_insert_with(|| (cause.clone(), Instant::now()));
+        if let Some(steps) = self.steps.filter(|_| since.elapsed() >= PATIENCE) {
+            steps.tell(&cause);
+        }
+        cause
+    }
 }
 
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
 pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()> {
     let pki = Pki::new(directory);
-    let ca_pem = pki.ca()?;
+    let ca_pem = pki.ca_for_clients(Timestamp::now())?;
     let identity = pki.identity(Holder::Admin)?;
     let endpoints = server.all_endpoints().into_iter().map(|endpoint| {
         let address = match endpoint.parse::<std::net::IpAddr>() {
@@ -122,12 +149,16 @@ pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()>
 
 /// Waits until this machine's API server is ready. Returns an administrator's client for it.
 pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
-    let client = api::as_admin(env, &[server.api_address()], &Pki::new(&server.keys.pki))?;
-    let ready = api::wait_until_ready(&client, READY_TIMEOUT);
-    steps
-        .step("waiting for the API server to be ready", ready)
-        .await?;
-    Ok(client)
+    let cause = LastingCause::new(Some(steps));
+    let ready = api::wait_for(READY_TIMEOUT, || async {
+        // The server may renew the certificate in the meantime, and its two files one after the other.
+        let attempt = async {
+            let client = api::for_server(env, server)?;
+            api::ready(&client).await.map(|()| client)
+        };
+        Ok(attempt.await.map_err(|error| cause.note(explain(&error))))
+    });
+    steps.step("waiting for the API server to be ready", ready).await
 }
 
 /// Waits until this machine's store member is a voter. Updates its peer URL if the store has an old one.
@@ -160,8 +191,9 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
         }
         anyhow::Ok(())
     };
+    let cause = LastingCause::new(Some(steps));
     let waiting = api::wait_for(READY_TIMEOUT, || async {
-        Ok(attempt().await.map_err(|error| explain(&error)))
+        Ok(attempt().await.map_err(|error| cause.note(explain(&error))))
     });
     steps
         .step("waiting for the store member to become a voter", waiting)
@@ -238,43 +270,53 @@ pub async fn node_reports(
     since: Timestamp,
     steps: Option<&Steps>,
 ) -> anyhow::Result<()> {
-    let client = api::wait_for(READY_TIMEOUT, || async {
-        match as_node(env, agent) {
+    let cause = LastingCause::new(steps);
+    api::wait_for(READY_TIMEOUT, || async {
+        // The agent may replace its certificate at any time, so each attempt reads it again.
+        let client = match as_node(env, agent) {
+            Ok(Some(client)) => client,
+            Ok(None) => return Ok(Err(cause.note(NOT_ADMITTED.to_owned()))),
             // With a token, the agent replaces a damaged certificate.
             Err(error) if agent.token_file.as_ref().is_some_and(|file| file.exists()) => {
-                Ok(Err(explain(&error)))
+                return Ok(Err(cause.note(explain(&error))));
             }
-            client => Ok(client?.ok_or_else(|| NOT_ADMITTED.to_owned())),
-        }
-    });
-    let client = client.await?;
-    api::wait_for(READY_TIMEOUT, || async {
-        let condition = api::ready_condition(&client, &agent.name).await;
-        anyhow::ensure!(
-            !condition
-                .as_ref()
-                .is_err_and(|error| explain(error).contains("certificate has been revoked")),
-            Revoked
-        );
-        Ok(condition
-            .unwrap_or_else(|error| Err(api::NotReady::Unknown(error)))
-            .and_then(|condition| {
-                if !api::is_reported(&condition, since, env.clock.now()) {
-                    return Err(api::NotReady::Outdated);
-                }
-                if let Some((steps, message)) = steps.zip(condition.message.as_ref()) {
-                    tell_if_no_pod_starts(steps, message);
-                }
-                // With an external CNI plugin, accept any status report, ready or not: the node only becomes
-                // ready once the user has installed the plugin.
-                if agent.network.cni.is_built_in() {
-                    api::is_true(condition)
-                } else {
-                    Ok(())
-                }
-            }))
+            Err(error) => return Err(error),
+        };
+        let condition = match api::ready_condition(&client, &agent.name).await {
+            Ok(condition) => condition,
+            Err(error) => return Ok(Err(cause.note(explain_failure(&client, &error).await?))),
+        };
+        let ready = condition.and_then(|condition| {
+            if !api::is_reported(&condition, since, env.clock.now()) {
+                return Err(api::NotReady::Outdated);
+            }
+            if let Some((steps, message)) = steps.zip(condition.message.as_ref()) {
+                tell_if_no_pod_starts(steps, message);
+            }
+            // With an external CNI plugin, accept any status report, ready or not: the node only becomes
+            // ready once the user has installed the plugin.
+            if agent.network.cni.is_built_in() {
+                api::is_true(condition)
+            } else {
+                Ok(())
+            }
+        });
+        Ok(ready.map_err(|reason| reason.to_string()))
     })
     .await
+}
+
+/// Explains why a node's request has failed, with the remedy if its certificate is the cause.
+async fn explain_failure(client: &kube::Client, error: &anyhow::Error) -> Result<String, Revoked> {
+    if !api::is_status(error, 401) {
+        return Ok(explain(error));
+    }
+    match node_access::refusal(client).await {
+        Ok(Some(Refusal::Revoked)) => Err(Revoked),
+        Ok(Some(refusal)) => Ok(format!("{refusal}; {}", refusal.remedy())),
+        Ok(None) => Ok("the node's certificate isn't valid, and its request for a new one is open; see `kubectl get csr`".to_owned()),
+        Err(error) => Ok(explain(&error)),
+    }
 }
 
 /// Returns a client with this node's credentials, or `None` while the node has no certificate.

@@ -75,6 +75,7 @@ fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer
     let pki = Pki::new(&options.keys.pki);
     let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, env())?
         .with_tolerations(options.tolerations.defaults())
+        .with_untimely_renewal(options.protection.untimely_renewal())
         .with_budgets(crate::budgets::for_process(&options.api.budgets)?)
         .with_encryption_keys(&pki.encryption_keys()?)
         .with_account_keys(&pki.account_public_keys()?)?;

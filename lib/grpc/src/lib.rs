@@ -121,7 +121,7 @@ pub struct ConnectInfo {
     /// The subject of the verified client certificate, if the client presented one.
     pub identity: Option<Arc<PeerIdentity>>,
     /// Why a tolerant server doesn't trust the certificate that the client presented.
-    pub rejection: Option<Arc<str>>,
+    pub rejection: Option<Arc<trireme_tls::Rejection>>,
     /// The subject of the certificate, if it is that of an authenticating proxy. It isn't an `identity`.
     pub proxy: Option<Arc<PeerIdentity>>,
 }
@@ -141,7 +141,7 @@ impl ConnectInfo {
                 info.proxy = Some(Arc::new(identity));
                 info.identity = info.proxy.clone().filter(|_| is_client);
             }
-            ClientCredential::Rejected(why) => info.rejection = Some(why.to_string().into()),
+            ClientCredential::Rejected(why) => info.rejection = Some(Arc::new(why)),
         }
         info
     }

@@ -9,6 +9,7 @@
 
 pub mod address;
 pub mod built_in;
+pub mod certificates;
 pub mod csi_migration;
 pub mod declared_features;
 pub mod dns_settings;

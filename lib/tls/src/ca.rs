@@ -1,9 +1,8 @@
 //! A certificate authority and the certificates that it issues.
 
-use super::der::{ISSUER, Parts, SUBJECT};
+use super::der::{ISSUER, Parts, SUBJECT, VALIDITY, items, sequence};
 use super::pem_text::{certificates, encode};
-use super::serial::CLOCK_SKEW;
-use super::{Identity, SigningRequest, Subject, TlsError, peer_identity};
+use super::{BACKDATING, Identity, Issuance, SigningRequest, Subject, TlsError, peer_identity};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -13,6 +12,10 @@ use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
+/// A CA is valid from 2000 on, so that one from a clock that was ahead works after the correction.
+const CA_START: Timestamp = Timestamp::constant(946_684_800, 0);
+/// A clock that shows a time before 2026 is wrong, so a CA's years are counted from then at the earliest.
+const EARLIEST_PRESENT: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
 /// Returns a new ECDSA P-256 key. rcgen's default is P-384, which is several times slower.
 ///
@@ -59,14 +62,18 @@ pub struct CertificateAuthority {
     /// The subject in DER.
     name: Vec<u8>,
     key_identifier: Option<Vec<u8>>,
+    created_at: Timestamp,
+    valid_from: Timestamp,
     expires_at: Timestamp,
 }
 
 impl CertificateAuthority {
-    /// Generates a root CA that is valid for ten years from `now`.
+    /// Generates a root CA that is valid until ten years after `now`.
     pub fn generate(common_name: &str, now: Timestamp) -> Result<Self, TlsError> {
         let key = generate_key()?;
-        let cert_pem = ca_params(common_name, now)?.self_signed(&key)?.pem();
+        let mut params = ca_params(common_name, now)?;
+        params.serial_number = Some(super::serial::new(key.der_bytes(), now).into());
+        let cert_pem = params.self_signed(&key)?.pem();
         Self::from_pem(&cert_pem, &key.serialize_pem())
     }
 
@@ -94,6 +101,7 @@ impl CertificateAuthority {
         let issuer = Issuer::from_ca_cert_pem(cert_pem, KeyPair::from_pem(key_pem)?)?;
         let block = pem::parse(cert_pem).map_err(unreadable)?;
         let (_, certificate) = X509Certificate::from_der(block.contents()).map_err(unreadable)?;
+        let not_before = certificate.validity().not_before.timestamp();
         let not_after = certificate.validity().not_after.timestamp();
         Ok(Self {
             name: certificate.subject().as_raw().to_vec(),
@@ -103,6 +111,8 @@ impl CertificateAuthority {
                     _ => None,
                 }
             }),
+            created_at: super::serial::issued_at(&certificate),
+            valid_from: Timestamp::from_second(not_before).unwrap_or(Timestamp::MIN),
             expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
             cert_pem: cert_pem.to_owned(),
             key_pem: key_pem.to_owned(),
@@ -112,6 +122,32 @@ impl CertificateAuthority {
 
     pub fn cert_pem(&self) -> &str {
         &self.cert_pem
+    }
+
+    /// Returns when the CA was generated, by the clock of that time.
+    pub fn created_at(&self) -> Timestamp {
+        self.created_at
+    }
+
+    /// Returns a copy of the CA's certificate that is valid at `now`, if the original starts later. Go refuses
+    /// a CA that isn't valid yet, and a client that trusts the copy accepts the same certificates.
+    ///
+    /// # Errors
+    /// When signing fails.
+    pub fn backdated(&self, now: Timestamp) -> Result<Option<String>, TlsError> {
+        if self.valid_from <= now {
+            return Ok(None);
+        }
+        let not_der = || unreadable("the CA's isn't DER");
+        let block = pem::parse(&self.cert_pem).map_err(unreadable)?;
+        let mut parts = Parts::parse(block.contents()).ok_or_else(not_der)?;
+        let validity = parts.fields.get_mut(VALIDITY).ok_or_else(not_der)?;
+        let end = items(validity)
+            .and_then(|mut dates| dates.pop())
+            .ok_or_else(not_der)?;
+        let start = yasna::models::UTCTime::from_datetime(date(CA_START)?);
+        *validity = sequence(&[yasna::construct_der(|writer| writer.write_utctime(&start)), end]);
+        self.seal(parts).map(Some)
     }
 
     /// Returns the CA's private key. Write it only to files with mode 0600.
@@ -130,11 +166,16 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// When a name is neither a DNS name nor an address, or signing fails.
-    pub fn issue(&self, request: &CertificateRequest, now: Timestamp) -> Result<Identity, TlsError> {
+    pub fn issue(
+        &self,
+        request: &CertificateRequest,
+        when: impl Into<Issuance>,
+    ) -> Result<Identity, TlsError> {
+        let when = when.into();
         let key = generate_key()?;
-        let params = end_params(request, now)?;
+        let params = end_params(request, when.now)?;
         let subject = Subject::new(&request.common_name, &request.organizations);
-        let cert_pem = self.certify(params, &subject, &key, now)?;
+        let cert_pem = self.certify(params, &subject, &key, when)?;
         Ok(Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
@@ -146,7 +187,14 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// When the CA has expired, or signing fails.
-    pub fn sign(&self, request: &SigningRequest, terms: Terms, now: Timestamp) -> Result<String, TlsError> {
+    pub fn sign(
+        &self,
+        request: &SigningRequest,
+        terms: Terms,
+        when: impl Into<Issuance>,
+    ) -> Result<String, TlsError> {
+        let when = when.into();
+        let now = when.now;
         let left = self.expires_at.duration_since(now);
         if !left.is_positive() {
             return Err(TlsError::CaExpired);
@@ -164,7 +212,7 @@ impl CertificateAuthority {
         }
         params.extended_key_usages = extended(terms.usage);
         set_validity(&mut params, now, signed(terms.validity).min(left))?;
-        self.certify(params, &request.subject, &request.key, now)
+        self.certify(params, &request.subject, &request.key, when)
     }
 
     /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer
@@ -174,15 +222,20 @@ impl CertificateAuthority {
         mut params: CertificateParams,
         subject: &Subject,
         key: &impl PublicKeyData,
-        now: Timestamp,
+        when: Issuance,
     ) -> Result<String, TlsError> {
-        params.serial_number = Some(super::serial::new(key.der_bytes(), now).into());
+        params.not_before = date(when.valid_from(self.valid_from)?)?;
+        params.serial_number = Some(super::serial::new(key.der_bytes(), when.issued_at()).into());
         // RFC 5280, section 4.2.1.1 requires it, and so do strict verifiers such as Python 3.13.
         params.use_authority_key_identifier_extension = true;
         let draft = params.signed_by(key, &self.issuer)?;
         let mut parts = Parts::parse(draft.der()).ok_or_else(|| unreadable("the draft isn't DER"))?;
         parts.fields[ISSUER].clone_from(&self.name);
         parts.fields[SUBJECT] = subject.to_der();
+        self.seal(parts)
+    }
+
+    fn seal(&self, mut parts: Parts) -> Result<String, TlsError> {
         let signature = self.issuer.key().sign(&parts.message())?;
         parts.set_signature(&signature);
         Ok(encode("CERTIFICATE", parts.into_der()))
@@ -231,7 +284,8 @@ fn ca_params(common_name: &str, now: Timestamp) -> Result<CertificateParams, Tls
         KeyUsagePurpose::CrlSign,
         KeyUsagePurpose::DigitalSignature,
     ];
-    set_validity(&mut params, now, CA_VALIDITY)?;
+    params.not_before = date(now.checked_sub(BACKDATING)?.min(CA_START))?;
+    params.not_after = date(now.max(EARLIEST_PRESENT).checked_add(CA_VALIDITY)?)?;
     Ok(params)
 }
 
@@ -279,7 +333,7 @@ fn set_validity(
     now: Timestamp,
     validity: SignedDuration,
 ) -> Result<(), TlsError> {
-    params.not_before = date(now.checked_sub(CLOCK_SKEW)?)?;
+    params.not_before = date(now.checked_sub(BACKDATING)?)?;
     params.not_after = date(now.checked_add(validity)?)?;
     Ok(())
 }

@@ -2,13 +2,14 @@
 
 use super::adapted::key_holder;
 use super::check::{ClientCheck, Conditions, DeferredClientCheck, ServerCheck};
+use super::failure::is_about_time;
 use super::files::TlsFiles;
 use super::key_exchange::ServerConfigs;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
 use super::trusted_cas::TrustedCas;
-use super::{ClientCredential, Identity, PeerIdentity, ProxyTrust, TlsError, peer_identity};
+use super::{ClientCredential, Identity, PeerIdentity, ProxyTrust, Rejection, TlsError, peer_identity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -19,6 +20,7 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use support::BoxFuture;
 use support::BoxedIo;
 use tokio_rustls::TlsConnector;
@@ -227,7 +229,9 @@ impl ServerTls {
             match self.handshake(stream).await? {
                 (stream, ClientCredential::Absent | ClientCredential::Proxy { .. }) => Ok((stream, None)),
                 (stream, ClientCredential::Verified(identity)) => Ok((stream, Some(identity))),
-                (_, ClientCredential::Rejected(why)) => Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+                (_, ClientCredential::Rejected(why)) => {
+                    Err(io::Error::new(io::ErrorKind::InvalidData, why.error))
+                }
             }
         })
     }
@@ -268,8 +272,18 @@ impl ServerTls {
                     is_client: as_client.is_ok(),
                 };
             }
-            if let Err(why) = as_client {
-                return ClientCredential::Rejected(why);
+            if let Err(error) = as_client {
+                // Verification stops at the first fault, so only a second one shows that time is the only one.
+                let passes_in_its_time = |identity: &PeerIdentity| {
+                    let seconds = u64::try_from(identity.valid_from.as_second()).unwrap_or(0);
+                    let start = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+                    let check = checks.clients.as_deref();
+                    check.is_some_and(|check| check.verify_client_cert(end, intermediates, start).is_ok())
+                };
+                let untimely = identity
+                    .filter(|_| is_about_time(&error))
+                    .filter(passes_in_its_time);
+                return ClientCredential::Rejected(Rejection { error, untimely });
             }
         }
         identity.map_or(ClientCredential::Absent, ClientCredential::Verified)
@@ -383,6 +397,10 @@ mod tests {
     use std::time::Duration;
 
     fn issue(ca: &CertificateAuthority, name: &str, usage: Usage) -> Identity {
+        issue_at(ca, name, usage, Timestamp::now())
+    }
+
+    fn issue_at(ca: &CertificateAuthority, name: &str, usage: Usage, time: Timestamp) -> Identity {
         let request = CertificateRequest {
             common_name: name.to_owned(),
             organizations: vec!["system:nodes".to_owned()],
@@ -390,7 +408,7 @@ mod tests {
             usage,
             validity: Duration::from_secs(3600),
         };
-        ca.issue(&request, Timestamp::now()).expect("a valid request")
+        ca.issue(&request, time).expect("a valid request")
     }
 
     async fn handshake(client: ClientTls, server: ServerTls) -> std::io::Result<Option<PeerIdentity>> {
@@ -427,6 +445,10 @@ mod tests {
         let [ca, other] = ["test"; 2].map(|name| CertificateAuthority::generate(name, now).expect("a root"));
         let serving = issue(&ca, "server", Usage::Server);
         let [good, foreign] = [&ca, &other].map(|ca| issue(ca, "ann", Usage::Client));
+        let day = Duration::from_hours(24);
+        let [expired, early] = [now - day, now + day].map(|time| issue_at(&ca, "ann", Usage::Client, time));
+        let expired_foreign = issue_at(&other, "ann", Usage::Client, now - day);
+        let expired_serving = issue_at(&ca, "ann", Usage::Server, now - day);
         let ca_pem = ca.cert_pem();
         for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
             let policy = TlsPolicy {
@@ -440,6 +462,11 @@ mod tests {
                 (&foreign, &foreign, "rejected"),
                 (&serving, &serving, "rejected"),
                 (&good, &foreign, "failed"),
+                (&expired, &expired, "untimely"),
+                (&early, &early, "untimely"),
+                (&expired, &good, "failed"),
+                (&expired_foreign, &expired_foreign, "rejected"),
+                (&expired_serving, &expired_serving, "rejected"),
             ] {
                 let client = presenting(ca_pem, certificate, key);
                 for _ in 0..2 {
@@ -476,6 +503,7 @@ mod tests {
         let accepting = async {
             match server.handshake(Box::new(far)).await {
                 Ok((_, ClientCredential::Verified(identity))) => identity.common_name,
+                Ok((_, ClientCredential::Rejected(why))) if why.untimely.is_some() => "untimely".to_owned(),
                 Ok((_, ClientCredential::Rejected(_))) => "rejected".to_owned(),
                 Ok((_, ClientCredential::Proxy { .. })) => "proxy".to_owned(),
                 Ok((_, ClientCredential::Absent)) => "absent".to_owned(),

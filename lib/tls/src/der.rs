@@ -2,9 +2,10 @@
 
 use x509_parser::der_parser::asn1_rs::{Any, FromDer as _};
 
-/// The positions of the issuer and the subject among the fields of a version 3 certificate (RFC
+/// The positions of the issuer, the validity and the subject among the fields of a version 3 certificate (RFC
 /// 5280, section 4.1).
 pub const ISSUER: usize = 3;
+pub const VALIDITY: usize = 4;
 pub const SUBJECT: usize = 5;
 
 /// The parts of a certificate, each in DER.

@@ -32,6 +32,15 @@ pub fn is_from_another_ca(error: &io::Error) -> bool {
     )
 }
 
+/// Whether a certificate was refused because it has expired or isn't valid yet.
+pub(super) fn is_about_time(error: &Error) -> bool {
+    use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+    matches!(
+        error,
+        Error::InvalidCertificate(Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. })
+    )
+}
+
 /// Returns Go's text for a TLS alert (`crypto/tls/alert.go`).
 fn alert_text(alert: AlertDescription) -> String {
     let text = match alert {

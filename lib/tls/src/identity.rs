@@ -30,7 +30,29 @@ pub struct PeerIdentity {
     pub serial: String,
     /// The time of issue if the certificate has it, and else the start of its validity.
     pub issued_at: Timestamp,
+    pub valid_from: Timestamp,
     pub expires_at: Timestamp,
+}
+
+impl PeerIdentity {
+    /// Reads the first certificate of a text in PEM.
+    pub fn from_pem(text: &str) -> Option<Self> {
+        peer_identity(super::pem_text::certificates(text).ok()?.first()?)
+    }
+
+    pub fn is_valid_at(&self, time: Timestamp) -> bool {
+        (self.valid_from..=self.expires_at).contains(&time)
+    }
+}
+
+/// Why a client's certificate isn't trusted.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct Rejection {
+    pub error: rustls::Error,
+    /// Set if only the time is at fault: a trusted CA has signed the certificate and the client has its key,
+    /// but it has expired or isn't valid yet.
+    pub untimely: Option<PeerIdentity>,
 }
 
 /// The certificates of authenticating proxies.
@@ -54,13 +76,14 @@ pub enum ClientCredential {
         is_client: bool,
     },
     /// Its certificate isn't trusted. Only a [tolerant](crate::ServerTls::tolerant) server gets this far.
-    Rejected(rustls::Error),
+    Rejected(Rejection),
 }
 
 /// The subject of a DER certificate; `None` when it has no common name, or can't be read.
 pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let subject = Subject::read(certificate.subject())?;
+    let not_before = certificate.validity().not_before.timestamp();
     let not_after = certificate.validity().not_after.timestamp();
     let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, der);
     let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -73,6 +96,7 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
         issued_at: super::serial::issued_at(&certificate),
         common_name: subject.common_name()?.to_owned(),
         organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
+        valid_from: Timestamp::from_second(not_before).unwrap_or(Timestamp::MIN),
         // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.
         expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
     })

@@ -2,11 +2,9 @@
 //! period doesn't show. A revocation needs that time to tell a holder's old certificates from one that is
 //! issued right afterwards.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use x509_parser::prelude::X509Certificate;
 
-/// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
-pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// The longest serial number that RFC 5280 allows.
 const BYTES: usize = 20;
 
@@ -26,11 +24,17 @@ pub(super) fn new(public_key: &[u8], now: Timestamp) -> Vec<u8> {
 pub(super) fn issued_at(certificate: &X509Certificate<'_>) -> Timestamp {
     let from =
         Timestamp::from_second(certificate.validity().not_before.timestamp()).unwrap_or(Timestamp::MIN);
-    let serial = certificate.raw_serial();
-    let time = serial.first_chunk().filter(|_| serial.len() == BYTES);
-    time.and_then(|time| Timestamp::from_nanosecond(i64::from_be_bytes(*time).into()).ok())
-        .filter(|time| time.as_second() - CLOCK_SKEW.as_secs() == from.as_second())
-        .unwrap_or(from)
+    stated_time(certificate).unwrap_or(from)
+}
+
+/// Returns the time in a serial number of ours. The hash of the key shows that it is one.
+fn stated_time(certificate: &X509Certificate<'_>) -> Option<Timestamp> {
+    // DER drops the leading zeros of a time near 1970.
+    let raw = certificate.raw_serial();
+    let mut serial = [0; BYTES];
+    serial[BYTES.checked_sub(raw.len())?..].copy_from_slice(raw);
+    let time = Timestamp::from_nanosecond(i64::from_be_bytes(*serial.first_chunk()?).into()).ok()?;
+    (new(&certificate.public_key().subject_public_key.data, time) == serial).then_some(time)
 }
 
 #[cfg(test)]

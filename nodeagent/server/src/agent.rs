@@ -273,8 +273,12 @@ impl NodeAgent {
         if let (true, Credentials::Certificate(identity)) = (rotated, credentials) {
             let certificates = Certificates::new(&context.config, &env, Purpose::Client);
             let client = client.clone();
+            let context = shared();
             tasks.spawn(async move {
+                let renewed = Notify::new();
                 let replace = |identity: &trireme_tls::Identity| {
+                    // The publication shares this task, so it runs only after the certificate is stored.
+                    renewed.notify_one();
                     if let Err(error) =
                         connections.replace_credentials(Credentials::Certificate(identity.clone()))
                     {
@@ -285,7 +289,10 @@ impl NodeAgent {
                     }
                 };
                 let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
-                tasks::supervise("certificate rotation", rotate).await;
+                tokio::join!(
+                    tasks::supervise("certificate rotation", rotate),
+                    node::keep_published(&context, &renewed)
+                );
                 Ok(())
             });
         }

@@ -20,7 +20,6 @@ pub mod private_directory;
 mod simulated;
 
 pub use agent::NodeAgent;
-pub use endpoints::revocations::{REVOCATIONS, RevokedCertificates};
 pub use linux_node::{DATA_ON_HOST, SHARED_IMAGES, run_on_linux};
 pub use node::{Purpose as CertificatePurpose, SandboxReport, harm_of_change};
 pub use nodeagent_core::local_firewall_changes;

@@ -20,7 +20,7 @@ mod transitions;
 
 pub(crate) use access_trial::{try_api_service, try_dns};
 pub use certificates::Purpose;
-pub(crate) use certificates::{Certificates, client_identity};
+pub(crate) use certificates::{Certificates, client_identity, keep_published};
 pub(crate) use disk_trial::try_disks;
 pub use forecast::harm_of_change;
 pub(crate) use host_ports::report_host_ports;

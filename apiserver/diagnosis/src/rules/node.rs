@@ -9,6 +9,7 @@ use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::{Meaning, explain, list, span};
 use jsontree::Value;
+use kuberules::certificates::{NODE_CERTIFICATE, NodeCertificate, REVOCATIONS, RevokedCertificates};
 use kuberules::status::{NETWORK_PLUGIN_FAILS, NODE_OF_ORIGINAL, SILENT_SINCE_RESTORE};
 use kubeview::View;
 use kubeview::core_v1::Node;
@@ -42,6 +43,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
             .or_else(|| unreachable(context, node))
             .or_else(|| all_cordoned(context, node))?,
         "Unknown" if let Some(finding) = left_behind(context, node) => finding,
+        "Unknown" if let Some(finding) = locked_out(context, node) => finding,
         "Unknown" if matches!(unmissed, Some(Unmissed::Answers)) => {
             let cause = format!(
                 "It stopped reporting {} ago, but the machine is up: its agent is stopped, hangs or can't reach the API servers.",
@@ -115,6 +117,39 @@ fn left_behind(context: &Context<'_>, node: &Value) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding::failing("node", cause, &remedy))
+}
+
+/// Examines a silent node whose certificate the servers refuse.
+fn locked_out(context: &Context<'_>, node: &Value) -> Option<Finding> {
+    let name = metadata(node).name();
+    let certificate = NodeCertificate::parse(metadata(node).annotations().get(NODE_CERTIFICATE)?)?;
+    let rejoin =
+        "run `trireme token create` on a server, and `trireme join ADDRESS --token TOKEN` on the machine.";
+    let map = context.find(&kind::CONFIG_MAP.named("kube-system", REVOCATIONS));
+    let revoked = map.and_then(|map| RevokedCertificates::parse(map["data"][REVOCATIONS].as_str()?));
+    let user = format!("system:node:{name}");
+    let expired_for = context.now.duration_since(certificate.expires_at).as_secs();
+    let (fault, remedy) = if revoked
+        .is_some_and(|list| list.revokes(&user, &certificate.serial, certificate.issued_at))
+    {
+        let remedy = format!(
+            "If the machine is to come back, run `trireme leave --keep-volumes` on it. Then {rejoin}"
+        );
+        ("is revoked".to_owned(), remedy)
+    } else if expired_for > 0 && !is_server(node) {
+        let remedy = format!(
+            "Start the machine, which then gets a new one. If it doesn't, as in a hardened cluster, {rejoin} If it is gone \
+             for good, run `trireme remove {name}` on a server."
+        );
+        (format!("expired {} ago", span(expired_for)), remedy)
+    } else {
+        return None;
+    };
+    let cause = format!(
+        "It stopped reporting {} ago, and its certificate {fault}.",
+        silence(context, node)
+    );
+    Some(Finding::failing("node", &cause, &remedy))
 }
 
 /// Whether the Service `kubernetes` leads to the node's machine, if that is known.

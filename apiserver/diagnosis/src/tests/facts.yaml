@@ -95,6 +95,17 @@ a silence that was noticed late:
   Node a: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: 2 ago}]}}
   Lease a: {apiVersion: coordination.k8s.io/v1, metadata: {namespace: kube-node-lease}, spec: {renewTime: 46 ago}}
   problems: ["stopped reporting 46 s ago"]
+a silent node whose certificate has expired:
+  Node a:
+    metadata: {annotations: {trireme.io/certificate: '{"serial": "a1", "issuedAt": "1960-01-01T00:00:00Z", "expiresAt": "1961-01-01T00:00:00Z", "machineID": ""}'}}
+    status: &silent {conditions: [{type: Ready, status: Unknown, lastTransitionTime: 90 ago}]}
+  problems: ["its certificate expired | trireme token create | trireme join ADDRESS --token"]
+a silent node whose certificate is revoked:
+  Node a:
+    metadata: {annotations: {trireme.io/certificate: '{"serial": "a1", "issuedAt": "1960-01-01T00:00:00Z", "expiresAt": "2999-01-01T00:00:00Z", "machineID": ""}'}}
+    status: *silent
+  ConfigMap trireme-revocations: {metadata: {namespace: kube-system}, data: {trireme-revocations: '{"serials": ["a1"], "users": {}}'}}
+  problems: ["its certificate is revoked | trireme leave --keep-volumes"]
 a former server after a restore:
   Node a:
     metadata: {labels: {node-role.kubernetes.io/control-plane: ""}}

@@ -21,7 +21,7 @@ use kubeview::View;
 use kubeview::core_v1::{ConfigMap, Secret};
 use std::sync::Arc;
 use std::time::Duration;
-use trireme_tls::{CertificateAuthority, CertificateRequest, Usage};
+use trireme_tls::{CertificateAuthority, CertificateRequest, Issuance, PeerIdentity, Start, Usage};
 
 const NAMESPACE: &str = "kube-system";
 const SECRET: &str = "front-proxy-ca";
@@ -29,15 +29,16 @@ const CONFIG: &str = "extension-apiserver-authentication";
 const TRUSTED: &str = "requestheader-client-ca-file";
 /// The only common name that aggregated servers accept from a front proxy.
 const CLIENT: &str = "front-proxy-client";
-/// The lifetime of the client certificate. It isn't renewed while the server runs, but each start
-/// issues a new one.
+/// The lifetime of the client certificate. Each start issues a new one.
 const VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
 /// Publishes the front proxy's CA, and issues this server's client certificate if the CA differs
-/// from `in_use`.
+/// from `in_use`, or a wrong clock has left one that isn't valid.
 pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) -> Result<(), ApiError> {
     let ca = FrontProxyCa::load(state).await?;
-    if in_use.as_ref() != Some(&ca) {
+    let own = state.aggregation.identity.read().clone();
+    let own = own.and_then(|own| PeerIdentity::from_pem(&own.cert_pem));
+    if in_use.as_ref() != Some(&ca) || !own.is_some_and(|own| own.is_valid_at(state.now())) {
         issue(state, &ca)?;
         *in_use = Some(ca.clone());
     }
@@ -72,7 +73,11 @@ fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
         usage: Usage::Client,
         validity: VALIDITY,
     };
-    let identity = issuer.issue(&request, state.now()).map_err(ApiError::internal)?;
+    let when = Issuance {
+        start: Start::WithIssuer,
+        ..state.now().into()
+    };
+    let identity = issuer.issue(&request, when).map_err(ApiError::internal)?;
     let own = &state.aggregation.identity;
     *own.write() = Some(Arc::new(identity));
     Ok(())

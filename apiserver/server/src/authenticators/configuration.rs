@@ -103,6 +103,7 @@ pub(crate) struct Authenticators {
     pub webhook: Option<TokenWebhook>,
     pub proxy: Option<super::RequestHeaders>,
     pub anonymous: Anonymous,
+    pub untimely_renewal: crate::UntimelyRenewal,
 }
 
 /// Whether requests without credentials are accepted, as `system:anonymous`.

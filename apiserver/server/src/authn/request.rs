@@ -1,7 +1,7 @@
 //! Authenticates a request. Credentials are tried in upstream's order: a proxy's headers, client certificate,
 //! bearer token.
 
-use super::{bootstrap_token, service_account};
+use super::{bootstrap_token, service_account, untimely};
 use crate::backend::FOR_AGENT;
 use crate::http::{ClientCertificate, Peer};
 use crate::state::State;
@@ -14,7 +14,7 @@ use trireme_tls::PeerIdentity;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 /// Returns the user of a request. A request without credentials is `system:anonymous`.
-/// Beside a certificate that isn't trusted, only a token can name a user.
+/// Beside a certificate that isn't trusted, only a token can name a user, except for a node's [`untimely`] one.
 ///
 /// # Errors
 /// 401 for invalid or revoked credentials, and for missing ones where anonymous requests are disabled.
@@ -60,6 +60,17 @@ pub(crate) async fn authenticate(
             }
             None => Err(ApiError::unauthorized()),
         };
+    }
+    if let Some(certificate) = peer.rejection.as_ref().and_then(|why| why.untimely.as_ref()) {
+        let user = certificate_user(certificate).ok_or_else(ApiError::unauthorized)?;
+        return Box::pin(untimely::authenticate(
+            state,
+            certificate,
+            user,
+            &parts.headers,
+            info,
+        ))
+        .await;
     }
     let has_certificate = peer.rejection.is_some() || peer.proxy.is_some();
     if !has_certificate && state.authenticators.anonymous.accepts(parts.uri.path()) {
@@ -191,6 +202,7 @@ mod tests {
             fingerprint: "00ff".to_owned(),
             serial: "1".to_owned(),
             issued_at: jiff::Timestamp::MIN,
+            valid_from: jiff::Timestamp::MIN,
             expires_at: jiff::Timestamp::MAX,
         })
     }

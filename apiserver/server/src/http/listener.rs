@@ -43,7 +43,7 @@ pub(crate) struct Peer {
     pub remote: SocketAddr,
     pub identity: Option<Arc<PeerIdentity>>,
     /// Why the client's certificate isn't trusted. Then it has no `identity`.
-    pub rejection: Option<Arc<str>>,
+    pub rejection: Option<Arc<trireme_tls::Rejection>>,
     /// Set for an authenticating proxy, which has no `identity` either.
     pub proxy: Option<Arc<PeerIdentity>>,
     /// Closes the connection at once and frees its unsent data.

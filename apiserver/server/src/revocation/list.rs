@@ -33,9 +33,14 @@ impl RevocationList {
     pub const KEY: &str = "/registry/trireme/revocations";
 
     pub fn revokes(&self, certificate: &ClientCertificate) -> bool {
-        let of_user = self.users.get(&certificate.user);
+        let until = self.revoked_until(&certificate.user);
         self.serials.contains_key(&certificate.serial)
-            || of_user.is_some_and(|revocation| certificate.issued_at <= revocation.time)
+            || until.is_some_and(|until| certificate.issued_at <= until)
+    }
+
+    /// Returns the time until which this user's certificates are revoked.
+    pub fn revoked_until(&self, user: &str) -> Option<Timestamp> {
+        self.users.get(user).map(|revocation| revocation.time)
     }
 
     /// Adds a revocation. Of two for the same certificates, the later one counts, because it covers more.

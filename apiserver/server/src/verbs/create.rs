@@ -110,6 +110,7 @@ pub(crate) async fn create_object(
         resource.strategy.prepare_for_create(&mut new);
         resource.strategy.set_timestamps(&mut new, None, &now);
         if resource.gvr.resource == "certificatesigningrequests" {
+            crate::authn::check_signing_request(resource, &new, &writer.user)?;
             name_requester(&mut new, writer);
         }
         let name = tree::name(&new).to_owned();

@@ -44,6 +44,7 @@ mod store;
 mod store_failures;
 mod unknown_outcomes;
 mod unreadable;
+mod untimely;
 mod untrusted_certificates;
 mod views;
 mod waiting;

@@ -5,6 +5,7 @@
 
 mod bucket;
 mod changes;
+mod clocks;
 mod converging;
 mod damage;
 mod day_two;

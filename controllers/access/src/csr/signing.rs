@@ -11,8 +11,11 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use kuberules::certificates::{REVOCATIONS, RevokedCertificates};
 use std::time::Duration;
-use trireme_tls::{CertificateAuthority, Terms, TlsError, Usage};
+use trireme_tls::{CertificateAuthority, Issuance, Terms, TlsError, Usage};
 
 /// The shortest validity that a CSR may request.
 const MIN_VALIDITY: Duration = Duration::from_secs(600);
@@ -29,6 +32,7 @@ pub fn plan(
     request: &CertificateSigningRequest,
     ca: &CertificateAuthority,
     max_validity: Duration,
+    revoked: &RevokedCertificates,
     now: Timestamp,
 ) -> Result<Plan, TlsError> {
     let Some(signer) = Signer::from_spec(&request.spec).filter(|_| status::awaits_signature(request)) else {
@@ -36,7 +40,12 @@ pub fn plan(
     };
     let updated = match signer.check(&request.spec) {
         Ok(content) => {
-            let certificate = ca.sign(&content, terms(signer, &request.spec, max_validity), now)?;
+            let user = content.subject.common_name();
+            let when = Issuance {
+                revoked_until: user.and_then(|user| revoked.users.get(user).copied()),
+                ..now.into()
+            };
+            let certificate = ca.sign(&content, terms(signer, &request.spec, max_validity), when)?;
             let mut issued = request.clone();
             issued.status.get_or_insert_default().certificate = Some(ByteString(certificate.into_bytes()));
             issued
@@ -99,10 +108,35 @@ impl Controller for CsrSigningController {
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            let Some(request) = self.requests.get(key) else {
+            let Some(request) = self
+                .requests
+                .get(key)
+                .filter(|request| status::awaits_signature(request))
+            else {
                 return Ok(Plan::nothing());
             };
-            Ok(plan(&request, &self.ca, self.max_validity, context.now)?)
+            let revoked = revocations(&context.client).await?;
+            Ok(plan(
+                &request,
+                &self.ca,
+                self.max_validity,
+                &revoked,
+                context.now,
+            )?)
         })
     }
+}
+
+/// Reads the revocations. One that a wrong clock has dated in the future would cover a new certificate too.
+async fn revocations(client: &kube::Client) -> Result<RevokedCertificates, kube::Error> {
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), "kube-system");
+    let map = match maps.get_opt(REVOCATIONS).await {
+        // Upstream's roles don't allow this, and its API server revokes nothing.
+        Err(kube::Error::Api(status)) if status.code == 403 => None,
+        map => map?,
+    };
+    Ok(map
+        .as_ref()
+        .and_then(RevokedCertificates::from_config_map)
+        .unwrap_or_default())
 }

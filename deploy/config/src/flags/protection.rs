@@ -8,7 +8,7 @@ pub use audit::LOCAL_AUDIT_DIRECTORY;
 
 use super::reviewers::Reviewers;
 use anyhow::Context as _;
-use apiserver_server::{ApiServer, EncryptionProviders, OidcConfig};
+use apiserver_server::{ApiServer, EncryptionProviders, OidcConfig, UntimelyRenewal};
 use clap::{ArgGroup, Args};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -113,6 +113,15 @@ impl Protection {
     pub fn or_hardened(mut self, hardened: bool) -> Self {
         self.hardened |= hardened;
         self
+    }
+
+    /// Returns which certificates of nodes may ask for a successor although they aren't valid.
+    pub fn untimely_renewal(&self) -> UntimelyRenewal {
+        if self.hardened {
+            UntimelyRenewal::Early
+        } else {
+            UntimelyRenewal::EarlyAndExpired
+        }
     }
 
     /// Validates the flags that name no file.

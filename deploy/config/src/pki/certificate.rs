@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::private_key;
 use jiff::Timestamp;
 use std::net::IpAddr;
+use trireme_tls::{BACKDATING, peer_identity};
 use x509_parser::extensions::GeneralName;
 
 /// The fields of an X.509 certificate that [`super::Pki`] uses.
@@ -11,6 +12,8 @@ pub(super) struct Certificate {
     /// Start of the validity period, in seconds since the Unix epoch.
     pub from: i64,
     pub until: i64,
+    /// The time of issue, which is later than `from` if the certificate is backdated.
+    issued: i64,
     pub names: Vec<String>,
     pub organizations: Vec<String>,
     /// The DER-encoded subject name.
@@ -51,6 +54,7 @@ impl Certificate {
         Ok(Self {
             from,
             until,
+            issued: peer_identity(block.contents()).map_or(from, |identity| identity.issued_at.as_second()),
             names: names.filter_map(name).collect(),
             organizations: certificate
                 .subject()
@@ -63,9 +67,25 @@ impl Certificate {
         })
     }
 
-    /// Whether less than a third of the validity period is left.
+    /// Returns the seconds for which it was issued, without more than the usual backdating.
+    pub fn lifetime(&self) -> i64 {
+        let start = (self.issued - BACKDATING.as_secs()).max(self.from);
+        // One that follows a revocation from the future may state a time of issue after its own end.
+        self.until
+            - if self.issued < self.until {
+                start
+            } else {
+                self.from
+            }
+    }
+
+    pub fn is_early(&self, now: Timestamp) -> bool {
+        now.as_second() < self.from
+    }
+
+    /// Whether less than a third of its lifetime is left, or it isn't valid yet.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        self.until - now.as_second() < (self.until - self.from) / 3
+        self.is_early(now) || self.until - now.as_second() < self.lifetime() / 3
     }
 }
 

@@ -6,6 +6,7 @@ use apiserver_server::{private_key, token_key};
 use pem::Pem;
 use std::path::{Path, PathBuf};
 use trireme_host::files;
+use trireme_tls::PeerIdentity;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate, X509Error};
 
 const COPY: &str = "copy it from another server, or restore a backup with `trireme backup restore --replace`";
@@ -75,9 +76,8 @@ impl Pki {
     /// their form and age.
     pub fn foreign_files(&self) -> Vec<PathBuf> {
         let birth = |name: &str| {
-            let chain = certificates(&files::read(&self.path(name))?)?;
-            let time = parse(&chain[0])?.validity().not_before;
-            anyhow::Ok(time)
+            let authority = PeerIdentity::from_pem(&files::read(&self.path(name))?);
+            anyhow::Ok(authority.context("it has no common name")?.issued_at)
         };
         let is_generated = |key: &str, public: &str, subject: &str| {
             let text = files::read(&self.path(key))?;

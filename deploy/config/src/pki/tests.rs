@@ -171,3 +171,76 @@ fn a_foreign_key_with_one_of_our_names_is_set_aside() {
         assert_eq!(std::fs::read(at(name)).expect("kept"), b"theirs");
     }
 }
+
+/// Returns the certificates that aren't valid at this time.
+fn invalid(pki: &Pki, now: Timestamp) -> Vec<&'static str> {
+    let all = pki.ends().into_iter().chain(pki.authorities());
+    all.filter(|one| !(one.from..one.until).contains(&now))
+        .map(|one| one.name)
+        .collect()
+}
+
+fn renew(pki: &Pki, now: Timestamp) -> Vec<&'static str> {
+    pki.renew(&OF_SERVERS, &Names::from_addresses(&[]), &[], now)
+        .expect("renewed")
+}
+
+#[test]
+fn a_cluster_that_is_founded_ahead_needs_no_repair() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pki = Pki::new(directory.path());
+    let now = Timestamp::now();
+    pki.ensure(&[], &Random::from_os(), now + VALIDITY).expect("made");
+    assert_eq!([invalid(&pki, now), renew(&pki, now)], [[""; 0]; 2]);
+    assert_eq!(pki.ca_for_clients(now).expect("ca"), pki.ca().expect("ca"));
+}
+
+#[test]
+fn after_any_wrong_clock_one_renewal_makes_all_certificates_valid() {
+    let now = Timestamp::now();
+    for wrong in [
+        now + VALIDITY,
+        now + VALIDITY * 20,
+        now - VALIDITY * 2,
+        Timestamp::UNIX_EPOCH,
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pki = Pki::new(directory.path());
+        pki.ensure(&[], &Random::from_os(), now).expect("made");
+        renew(&pki, wrong);
+        assert_eq!(renew(&pki, wrong), [""; 0], "{wrong}");
+        assert!(invalid(&pki, now).iter().all(|name| *name == "admin"), "{wrong}");
+        let later = now + 1.minute();
+        renew(&pki, later);
+        assert_eq!(
+            [invalid(&pki, later), renew(&pki, later)],
+            [[""; 0]; 2],
+            "{wrong}"
+        );
+    }
+}
+
+/// 0.4.0 has backdated its CAs and certificates by only five minutes.
+#[test]
+fn keys_that_start_in_the_future_are_mended() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pki = Pki::new(directory.path());
+    for name in ["ca", "store-ca"] {
+        let key = trireme_tls::generate_key().expect("a key");
+        let mut params = rcgen::CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(2040, 1, 1);
+        let certificate = params.self_signed(&key).expect("a CA");
+        let files = pki.pair(name);
+        std::fs::write(files.cert, certificate.pem()).expect("written");
+        std::fs::write(files.key, key.serialize_pem()).expect("written");
+    }
+    let [now, ahead] =
+        ["2027", "2041"].map(|year| format!("{year}-01-01T00:00:00Z").parse().expect("a time"));
+    pki.ensure(&[], &Random::from_os(), ahead).expect("made");
+    assert_eq!(renew(&pki, now).len(), OF_SERVERS.len());
+    assert_eq!(invalid(&pki, now), ["ca", "store-ca"]);
+    let trusted = pem::parse_many(pki.ca_for_clients(now).expect("ca")).expect("PEM");
+    let (_, copy) = x509_parser::parse_x509_certificate(trusted[1].contents()).expect("a copy");
+    assert!(copy.validity().not_before.timestamp() < now.as_second());
+    assert!(super::is_key_of(&pki.ca_key().expect("a key"), &pem::encode(&trusted[1])).expect("read"));
+}

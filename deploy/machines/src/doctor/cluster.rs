@@ -70,6 +70,13 @@ pub async fn own_node(agent: &Agent) -> Finding {
             format!("{} isn't ready: {reason}", agent.name),
             "`journalctl -u trireme-agent` shows more",
         ),
+        Err(error) if api::is_status(&error, 401) => NODES.error(
+            format!(
+                "{} can't report, because its certificate isn't accepted",
+                agent.name
+            ),
+            "see the check `certificates`",
+        ),
         Err(error) => NODES.error(
             explain(&error),
             "check the servers with `trireme doctor` on one of them",

@@ -1,10 +1,10 @@
 //! Renews certificates before they expire. Components reload the files when they change.
 
 use crate::setup::write_kubeconfig;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use std::time::Duration;
 use support::Env;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
 use trireme_config::pki::Pki;
@@ -12,6 +12,9 @@ use trireme_config::pki::Pki;
 /// Interval between checks of the certificates. It is shorter if certificates are valid for a few
 /// minutes only.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Between checks, the clock is read this often. A step of at least `CLOCK_STEP` causes a check at once.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(2);
+const CLOCK_STEP: SignedDuration = SignedDuration::from_mins(1);
 /// A warning is logged for a certificate that expires within this time, because it should have
 /// been renewed already.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -32,7 +35,19 @@ pub async fn renew(env: &Env, server: &Server) {
                 tracing::warn!(certificate = name, %end, "a certificate expires soon and isn't renewed");
             }
         }
-        sleep(interval).await;
+        let _elapsed = timeout(interval, clock_is_set(env, now)).await;
+    }
+}
+
+/// Completes when the clock makes a step. `last` is its last reading.
+async fn clock_is_set(env: &Env, mut last: Timestamp) {
+    loop {
+        sleep(CLOCK_INTERVAL).await;
+        let now = env.clock.now();
+        if now.duration_since(last).abs() >= CLOCK_STEP {
+            return;
+        }
+        last = now;
     }
 }
 
@@ -67,8 +82,6 @@ pub fn renew_due(server: &Server, now: Timestamp) {
 fn ending(pki: &Pki, now: Timestamp) -> Vec<(&'static str, Timestamp)> {
     let soon = now + EXPIRY_WARNING_PERIOD;
     let mut ends = [pki.ends(), pki.authorities()].concat();
-    ends.retain(|end| {
-        end.until < soon && end.until.duration_since(end.from).unsigned_abs() > EXPIRY_WARNING_PERIOD * 3
-    });
+    ends.retain(|end| end.until < soon && end.lifetime > EXPIRY_WARNING_PERIOD * 3);
     ends.into_iter().map(|end| (end.name, end.until)).collect()
 }

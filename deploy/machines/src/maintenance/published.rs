@@ -5,7 +5,7 @@ use crate::permissions::{self, Publisher, SETTINGS};
 use crate::rotation;
 use crate::rotation::node::{AUTHORITIES, BUNDLE};
 use apiserver_server::RevocationList;
-use nodeagent_server::REVOCATIONS;
+use kuberules::certificates::REVOCATIONS;
 use std::time::Duration;
 use support::Env;
 use trireme_config::flags::Server;

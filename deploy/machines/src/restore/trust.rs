@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use support::Random;
 use trireme_config::pki::{EXTERNAL, VOUCHED, is_key_of};
 use trireme_host::files;
-use trireme_tls::CertificateAuthority;
+use trireme_tls::{CertificateAuthority, peer_identity};
 
 /// The contents of key files, by name.
 pub type Keys = BTreeMap<String, String>;
@@ -47,11 +47,11 @@ pub fn overlaps(one: &Keys, other: &Keys) -> bool {
 pub fn is_later(other: &Keys, keys: &Keys) -> bool {
     // A rotation's bundles are: old; old and new; new and old; new.
     let progress = |keys| {
-        let births = Vec::from_iter(authorities(keys).iter().filter_map(|block| {
-            let (_, certificate) = x509_parser::parse_x509_certificate(block.contents()).ok()?;
-            Some(certificate.validity().not_before.timestamp())
-        }));
-        [births.iter().max(), births.first(), births.iter().min()].map(Option::<&i64>::copied)
+        let births: Vec<Timestamp> = authorities(keys)
+            .iter()
+            .filter_map(|block| Some(peer_identity(block.contents())?.issued_at))
+            .collect();
+        [births.iter().max(), births.first(), births.iter().min()].map(Option::<&Timestamp>::copied)
     };
     progress(other) > progress(keys)
 }

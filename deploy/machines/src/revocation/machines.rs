@@ -1,12 +1,11 @@
 //! Keeps removed machines out: `trireme remove` revokes their certificates.
 
-use super::{NODE_PREFIX, open, stored};
+use super::{NODE_PREFIX, dating, open, stored};
 use crate::cli::revocation::Remove;
 use crate::setup::CONTROL_PLANE;
 use anyhow::{Context as _, ensure};
-use apiserver_server::{Revocation, Revoked};
+use apiserver_server::Revoked;
 use controllers::NODE_RESTORED;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kuberules::status::node_readiness;
@@ -41,7 +40,7 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
         "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
     );
     // Revoke first, because an agent with a valid certificate would register the Node again.
-    revoke_node(&store, name).await?;
+    revoke_node(&store, &client, name).await?;
     crate::cluster_record::refresh(&options.pki).await;
     let deleted = api::delete_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;
@@ -89,12 +88,10 @@ pub fn is_running(node: &Node) -> bool {
 }
 
 /// Revokes a node's certificates that were issued until now.
-pub async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> {
-    let revocation = Revocation {
-        time: Timestamp::now(),
-        reason: "the machine was removed".to_owned(),
-    };
-    stored::add(store, &Revoked::User(format!("{NODE_PREFIX}{name}")), revocation).await?;
+pub async fn revoke_node(store: &StoreClient, client: &kube::Client, name: &str) -> anyhow::Result<()> {
+    let user = format!("{NODE_PREFIX}{name}");
+    let issued = dating::issued_in_cluster(client, &user).await;
+    stored::add(store, &Revoked::User(user), "the machine was removed", &issued).await?;
     println!("the certificates of node {name} are revoked");
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::setup::write_kubeconfig;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, RevocationList, Revoked};
 use jiff::Timestamp;
-use nodeagent_server::{REVOCATIONS, RevokedCertificates};
+use kuberules::certificates::{REVOCATIONS, RevokedCertificates};
 use std::time::Duration;
 use support::Env;
 use trireme_config::flags::Server;
@@ -13,7 +13,7 @@ use trireme_config::machine::admin_conf;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::store::StoreClient;
 use trireme_host::files;
-use trireme_tls::{PeerIdentity, peer_identity};
+use trireme_tls::PeerIdentity;
 
 /// The clients of the API in a server, apart from the administrator.
 const COMPONENTS: [Holder; 3] = [
@@ -23,17 +23,13 @@ const COMPONENTS: [Holder; 3] = [
 ];
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-fn identity(text: &str) -> Option<PeerIdentity> {
-    peer_identity(pem::parse(text).ok()?.contents())
-}
-
 /// Parses the first certificate of a text in PEM.
 pub(super) fn parse(text: &str) -> anyhow::Result<ClientCertificate> {
-    let identity = identity(text).context("failed to read a certificate with a common name")?;
+    let identity = PeerIdentity::from_pem(text).context("failed to read a certificate with a common name")?;
     Ok((&identity).into())
 }
 
-fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate> {
+pub(super) fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate> {
     let file = pki.identity_files(holder).cert;
     parse(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
 }
@@ -66,15 +62,16 @@ pub(super) fn replace_revoked(server: &Server, list: &RevocationList) -> anyhow:
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
     let mut revoked = Vec::new();
     for holder in COMPONENTS.into_iter().chain([Holder::Admin]) {
-        if list.revokes(&certificate_of(&pki, holder)?) {
+        let certificate = certificate_of(&pki, holder)?;
+        if list.revokes(&certificate) {
+            let issuer = pki
+                .clone()
+                .after_revocation(list.revoked_until(&certificate.user));
+            let issued = issuer.issue_anew(&[holder], &server.names()?, Timestamp::now())?;
+            tracing::info!(?issued, "replaced a revoked certificate");
             revoked.push(holder);
         }
     }
-    if revoked.is_empty() {
-        return Ok(false);
-    }
-    let issued = pki.issue_anew(&revoked, &server.names()?, Timestamp::now())?;
-    tracing::info!(?issued, "replaced revoked certificates");
     let has_admin = revoked.contains(&Holder::Admin) && admin_conf(&server.keys.pki).exists();
     if has_admin {
         write_kubeconfig(&server.keys.pki, server)?;
@@ -156,7 +153,8 @@ mod tests {
 
         let mut list = RevocationList::default();
         let revocation = Revocation {
-            time: Timestamp::now(),
+            // The clock was ahead.
+            time: Timestamp::now() + Duration::from_hours(24 * 400),
             reason: String::new(),
         };
         list.add(&Revoked::User(ADMIN.to_owned()), revocation);

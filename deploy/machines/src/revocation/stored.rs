@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use apiserver_server::{Revocation, RevocationList, Revoked};
+use jiff::Timestamp;
 use trireme_config::store::StoreClient;
 
 /// Returns the list and its revision.
@@ -34,10 +35,21 @@ pub async fn change(
     }
 }
 
+/// Adds a revocation. `issued` has the known times of issue of a user's certificates.
 pub async fn add(
     store: &StoreClient,
     revoked: &Revoked,
-    revocation: Revocation,
+    reason: &str,
+    issued: &[Timestamp],
 ) -> anyhow::Result<RevocationList> {
-    change(store, |list| list.add(revoked, revocation.clone())).await
+    let now = Timestamp::now();
+    change(store, |list| {
+        let time = match revoked {
+            Revoked::User(user) => super::dating::time(now, list.revoked_until(user), issued),
+            Revoked::Serial(_) => now,
+        };
+        let reason = reason.to_owned();
+        list.add(revoked, Revocation { time, reason });
+    })
+    .await
 }

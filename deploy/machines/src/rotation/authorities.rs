@@ -148,10 +148,11 @@ impl Keys {
         random: &Random,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
-        let api = Pair {
-            old: Key::read(directory, "ca.crt", "ca.key").context("the CA's key is missing")?,
-            new: Key::authority("kubernetes", random, now)?,
-        };
+        let old = Key::read(directory, "ca.crt", "ca.key").context("the CA's key is missing")?;
+        // A restore keeps the younger of two CAs, and the old one may come from a clock that was ahead.
+        let after_old = old.as_authority()?.created_at() + std::time::Duration::from_secs(1);
+        let new = Key::authority("kubernetes", random, now.max(after_old))?;
+        let api = Pair { old, new };
         let pair = trireme_tls::generate_key()?;
         let vouched = api
             .old

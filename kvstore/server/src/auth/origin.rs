@@ -63,6 +63,7 @@ mod tests {
             fingerprint: String::new(),
             serial: String::new(),
             issued_at: jiff::Timestamp::MIN,
+            valid_from: jiff::Timestamp::MIN,
             expires_at: jiff::Timestamp::MAX,
         }));
         assert!(Origin::from_request(&request).certificate.is_some());

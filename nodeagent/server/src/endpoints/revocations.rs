@@ -4,28 +4,16 @@
 //! presents a certificate. While no API server responds, the last known list applies, so an administrator can
 //! still reach the node.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use kuberules::certificates::{REVOCATIONS, RevokedCertificates};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use trireme_tls::PeerIdentity;
 
-/// The name of the ConfigMap in `kube-system`, and of its key.
-pub const REVOCATIONS: &str = "trireme-revocations";
 const TTL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The content of the ConfigMap, as JSON.
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct RevokedCertificates {
-    pub serials: BTreeSet<String>,
-    /// A user's certificates are revoked if they were issued until this time.
-    pub users: BTreeMap<String, Timestamp>,
-}
 
 #[derive(Default)]
 pub(super) struct Revocations(Mutex<(RevokedCertificates, Option<Instant>)>);
@@ -39,8 +27,7 @@ impl Revocations {
             }
             *read_at = Some(Instant::now());
         }
-        let until = list.users.get(&identity.common_name);
-        list.serials.contains(&identity.serial) || until.is_some_and(|until| identity.issued_at <= *until)
+        list.revokes(&identity.common_name, &identity.serial, identity.issued_at)
     }
 }
 
@@ -48,5 +35,5 @@ impl Revocations {
 async fn read(client: &kube::Client) -> Option<RevokedCertificates> {
     let maps = Api::<ConfigMap>::namespaced(client.clone(), "kube-system");
     let map = timeout(TIMEOUT, maps.get(REVOCATIONS)).await.ok()?.ok()?;
-    serde_json::from_str(map.data?.get(REVOCATIONS)?).ok()
+    RevokedCertificates::from_config_map(&map)
 }

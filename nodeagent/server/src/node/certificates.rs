@@ -4,9 +4,16 @@
 //! starts at a random point between 70 and 90 % of a certificate's life, or at once when the cluster has a
 //! new CA. A damaged file is replaced only when the cluster has issued a new certificate.
 //!
-//! The wall clock may be wrong for a while, so decisions that depend on it are checked again later.
+//! The wall clock may be wrong for a while, so decisions that depend on it are checked again later. A
+//! certificate that has expired or isn't valid yet is still used to ask for its successor.
 
-use anyhow::{Context as _, bail};
+mod publication;
+mod timing;
+
+pub(crate) use publication::{annotation, keep_published};
+
+use self::timing::{Validity, time_of_servers, validity};
+use anyhow::{Context as _, bail, ensure};
 use disk::CheckpointError;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -38,7 +45,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// The delay doubles before each request.
 const INITIAL_REISSUE_BACKOFF: Duration = Duration::from_secs(2);
 /// How often the wall clock is checked while waiting for the renewal time.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The two certificates of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,12 +134,6 @@ pub(crate) struct Certificates {
     env: Env,
 }
 
-/// The validity period of a certificate.
-struct Validity {
-    from: Timestamp,
-    until: Timestamp,
-}
-
 impl Certificates {
     pub fn new(config: &NodeAgentConfig, env: &Env, purpose: Purpose) -> Self {
         Self {
@@ -179,7 +180,7 @@ impl Certificates {
         match self.read() {
             Err(error) => error.to_string(),
             Ok(Some((_, valid))) => format!(
-                "its certificate expired at {}, and the clock says {}",
+                "its certificate expired at {}, and the clock says {}; if the servers don't renew it, run `trireme join` with a new token",
                 valid.until,
                 self.env.clock.now()
             ),
@@ -218,6 +219,16 @@ impl Certificates {
             .name
             .context("the API server returned a CSR without a name")?;
         let cert_pem = wait_for_certificate(&requests, &name).await?;
+        // A signer whose clock is ahead must not cost the node a certificate that works.
+        if let Some(valid) = validity(&cert_pem).filter(|valid| self.env.clock.now() < valid.from) {
+            ensure!(
+                time_of_servers(client)
+                    .await
+                    .is_none_or(|time| valid.from <= time),
+                "the new certificate is valid only from {}; check the servers' clocks",
+                valid.from
+            );
+        }
         let identity = Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
@@ -275,7 +286,7 @@ impl Certificates {
         let is_current =
             |current: &Identity| self.is_from_current_ca(current) && !is_outdated(&current.cert_pem);
         if let Some(current) = current.filter(is_current) {
-            self.until_due(&current).await;
+            self.until_due(client, &current).await;
         }
         loop {
             match self.request(client, &mut use_it).await {
@@ -283,12 +294,12 @@ impl Certificates {
                     tracing::info!(purpose = ?self.purpose, "received a new certificate");
                     let started = Instant::now();
                     if self.is_from_current_ca(&identity) {
-                        self.until_due(&identity).await;
+                        self.until_due(client, &identity).await;
                     } else {
                         // The certificate isn't from the current CA: some servers still use the previous CA,
                         // or an external signer issued it. Request another one after a growing delay.
                         again *= 2;
-                        let _elapsed = timeout(again, self.until_due(&identity)).await;
+                        let _elapsed = timeout(again, self.until_due(client, &identity)).await;
                     }
                     if started.elapsed() >= INITIAL_REISSUE_BACKOFF {
                         backoff.reset();
@@ -313,22 +324,35 @@ impl Certificates {
     }
 
     /// Waits until the certificate is due for renewal.
-    async fn until_due(&self, identity: &Identity) {
+    async fn until_due(&self, client: &Client, identity: &Identity) {
         let Some(valid) = validity(&identity.cert_pem) else {
             return;
         };
         let life = valid.until.duration_since(valid.from);
         let share = 0.7 + 0.2 * (self.env.random.below(0..1000) as f64 / 1000.0);
         let at = valid.from.checked_add(life.mul_f64(share)).unwrap_or(valid.until);
-        let left = || Duration::try_from(at.duration_since(self.env.clock.now())).unwrap_or_default();
-        while !left().is_zero() {
-            sleep(left().min(CLOCK_CHECK_INTERVAL)).await;
+        let mut has_asked = false;
+        loop {
+            let now = self.env.clock.now();
+            if now >= at {
+                return;
+            }
+            // This machine's clock may be behind, as after a long time without power.
+            if (!has_asked || now < valid.from)
+                && let Some(of_servers) = time_of_servers(client).await
+            {
+                if valid.is_unusable(now, of_servers) {
+                    return;
+                }
+                has_asked = true;
+            }
+            sleep(at.duration_since(now).unsigned_abs().min(CLOCK_CHECK_INTERVAL)).await;
         }
     }
 }
 
-/// The node's identity for the API server: from the configuration, from an earlier run, or requested with the
-/// bootstrap token.
+/// The node's identity for the API server: from the configuration, from an earlier run, or requested with an
+/// expired certificate or the bootstrap token.
 pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyhow::Result<Identity> {
     if let Some(identity) = &config.identity {
         return Ok(identity.clone());
@@ -337,24 +361,33 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
     if let Some(identity) = certificates.load() {
         return Ok(identity);
     }
-    let Some(token) = &config.bootstrap_token else {
-        bail!(
-            "node {} has no token to join with: {}",
-            config.node_name,
-            certificates.missing_reason()
-        );
-    };
-    let client = kubeclient::client(env, &config.api_client(Credentials::Token(token.clone())))?;
+    let expired = certificates.read().ok().flatten();
+    let expired = expired.map(|(identity, _)| Credentials::Certificate(identity));
+    let token = config.bootstrap_token.clone().map(Credentials::Token);
+    // The token comes first, because a server refuses it at once, while a CSR may wait for its approval.
+    let clients: Vec<Client> = token
+        .into_iter()
+        .chain(expired)
+        .map(|credentials| kubeclient::client(env, &config.api_client(credentials)))
+        .collect::<Result<_, _>>()?;
+    ensure!(
+        !clients.is_empty(),
+        "node {} has no token to join with: {}",
+        config.node_name,
+        certificates.missing_reason()
+    );
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, env.random.fork());
     loop {
-        match certificates.request(&client, |_| ()).await {
-            Ok(identity) => return Ok(identity),
-            Err(error) => {
-                let why = certificates.missing_reason();
-                tracing::warn!(error = %format!("{error:#}"), "the node cannot join yet; {why}");
-                sleep(backoff.delay()).await;
+        let mut errors = Vec::new();
+        for client in &clients {
+            match certificates.request(client, |_| ()).await {
+                Ok(identity) => return Ok(identity),
+                Err(error) => errors.push(format!("{error:#}")),
             }
         }
+        let why = certificates.missing_reason();
+        tracing::warn!(error = %errors.join("; "), "the node cannot join yet; {why}");
+        sleep(backoff.delay()).await;
         // The stored certificate may only have seemed expired because the clock was ahead.
         if let Some(identity) = certificates.load() {
             return Ok(identity);
@@ -457,16 +490,6 @@ fn names_address(cert_pem: &str, address: IpAddr) -> bool {
         Some(names.contains(&GeneralName::IPAddress(&octets)))
     };
     names().unwrap_or(false)
-}
-
-fn validity(cert_pem: &str) -> Option<Validity> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(cert_pem.as_bytes()).ok()?;
-    let certificate = pem.parse_x509().ok()?;
-    let valid = certificate.validity();
-    Some(Validity {
-        from: Timestamp::from_second(valid.not_before.timestamp()).ok()?,
-        until: Timestamp::from_second(valid.not_after.timestamp()).ok()?,
-    })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::status;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
+use kuberules::certificates::NODE_CERTIFICATE;
 use nodeagent_core::folder_volumes::VOLUMES_DIRECTORY;
 use nodeagent_server_runtime::context::Context;
 use serde_json::{Value, json};
@@ -119,6 +120,7 @@ async fn annotations(context: &Context) -> BTreeMap<String, String> {
         ),
         (HOST_PORTS.to_owned(), used_ports(context).await),
     ]);
+    all.extend(super::certificates::annotation(context).map(|text| (NODE_CERTIFICATE.to_owned(), text)));
     if context.config.has_cloud_provider {
         all.insert(PROVIDED_ADDRESS.to_owned(), context.config.node_ip.to_string());
     }

@@ -4,13 +4,15 @@ use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::testing::now;
 use jiff::SignedDuration;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestStatus};
+use kuberules::certificates::RevokedCertificates;
 use serde_json::json;
 use std::time::Duration;
 use trireme_tls::{CertificateAuthority, TlsError, peer_identity};
 use x509_parser::parse_x509_certificate;
 
 const HOUR: Duration = Duration::from_secs(3600);
-const CA_SECONDS: i64 = 3650 * 86_400;
+/// The clock of these tests is in 1970, so the ten years of their CA count from 2026.
+const CA_SECONDS: i64 = 1_767_225_600 + 3650 * 86_400 - 600;
 
 fn ca() -> CertificateAuthority {
     CertificateAuthority::generate("test", now()).unwrap()
@@ -21,7 +23,7 @@ fn status_after_approval(
     longest: Duration,
 ) -> CertificateSigningRequestStatus {
     let approved = with(request, conditions(&["Approved"]));
-    let plan = plan(&approved, &ca(), longest, now()).unwrap();
+    let plan = plan(&approved, &ca(), longest, &RevokedCertificates::default(), now()).unwrap();
     let [Action::UpdateStatus(body)] = &plan.actions[..] else {
         panic!("{plan:?}")
     };
@@ -54,7 +56,14 @@ fn only_open_approved_requests_of_built_in_signers_are_signed() {
         json!({"spec": {"signerName": "example.com/other"}}),
     ] {
         assert_eq!(
-            plan(&with(&approved, over), &ca(), HOUR, now()).unwrap(),
+            plan(
+                &with(&approved, over),
+                &ca(),
+                HOUR,
+                &RevokedCertificates::default(),
+                now()
+            )
+            .unwrap(),
             Plan::nothing()
         );
     }
@@ -118,7 +127,23 @@ fn an_expired_ca_signs_nothing() {
         &approved,
         &ca(),
         HOUR,
+        &RevokedCertificates::default(),
         now() + SignedDuration::from_secs(CA_SECONDS),
     );
     std::assert_matches!(outcome, Err(TlsError::CaExpired));
+}
+
+#[test]
+fn a_revocation_from_the_future_spares_a_new_certificate() {
+    let mut revoked = RevokedCertificates::default();
+    revoked.users.insert("bob".to_owned(), now() + HOUR * 9000);
+    let approved = with(&request(CLIENT, "/CN=bob", ""), conditions(&["Approved"]));
+    let plan = plan(&approved, &ca(), HOUR, &revoked, now()).unwrap();
+    let [Action::UpdateStatus(body)] = &plan.actions[..] else {
+        panic!("{plan:?}")
+    };
+    let status: CertificateSigningRequestStatus =
+        serde_json::from_value(body.value["status"].clone()).unwrap();
+    let issued = peer_identity(pem::parse(status.certificate.unwrap().0).unwrap().contents()).unwrap();
+    assert!(issued.is_valid_at(now()) && !revoked.revokes("bob", &issued.serial, issued.issued_at));
 }

@@ -46,8 +46,8 @@ async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
     clock.set(BEHIND);
     client_identity(&config, &env).await.expect("the kept one");
     clock.set(AHEAD);
-    let error = client_identity(&config, &env).await.expect_err("expired");
-    assert!(error.to_string().contains("the clock says 5000"), "{error}");
+    let reason = Certificates::new(&config, &env, Purpose::Client).missing_reason();
+    assert!(reason.contains("the clock says 5000"), "{reason}");
     // A server that accepts no connection, so that the token is of no use.
     let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     config.api_servers = vec![server.local_addr().expect("an address").to_string()];
@@ -66,11 +66,42 @@ async fn the_time_of_renewal_follows_the_clock() {
     let (config, env, clock) = node(&dir, Purpose::Client);
     let certificates = Certificates::new(&config, &env, Purpose::Client);
     let identity = certificates.load().expect("the kept one");
-    let mut due = std::pin::pin!(certificates.until_due(&identity));
+    let client = signing_client("");
+    let mut due = std::pin::pin!(certificates.until_due(&client, &identity));
     let hour = Duration::from_secs(3600);
     assert!(tokio::time::timeout(hour, due.as_mut()).await.is_err());
     clock.set("4000-01-01T00:00:00Z");
     assert!(tokio::time::timeout(hour, due).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_servers_clock_decides_whether_a_certificate_is_unusable() {
+    for (of_node, of_servers, is_due) in [
+        (RIGHT, RIGHT, false),
+        (BEHIND, RIGHT, false),
+        (RIGHT, BEHIND, false),
+        (BEHIND, BEHIND, true),
+        (RIGHT, AHEAD, true),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (config, env, clock) = node(&dir, Purpose::Client);
+        clock.set(of_node);
+        let printer = jiff::fmt::rfc2822::DateTimePrinter::new();
+        let date = printer.timestamp_to_rfc9110_string(&of_servers.parse().expect("a time"));
+        let date = date.expect("a date");
+        let refuse = move |_| {
+            let response = http::Response::builder().status(401).header("date", &date);
+            std::future::ready(response.body(kube::client::Body::empty()))
+        };
+        let client = kube::Client::new(tower::service_fn(refuse), "default");
+        let certificates = Certificates::new(&config, &env, Purpose::Client);
+        let identity = certificates.load().expect("the kept one");
+        let due = tokio::time::timeout(
+            Duration::from_secs(60),
+            certificates.until_due(&client, &identity),
+        );
+        assert_eq!(due.await.is_ok(), is_due, "{of_node} {of_servers}");
+    }
 }
 
 #[test]
