@@ -26,6 +26,7 @@ mod references;
 mod related;
 mod report;
 mod rules;
+pub mod size;
 mod source;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@
 //!
 //! - `quorum`, `store`, `unreadable`: A write or a read through a member fails; an alarm; a member's disk or
 //!   quota is full; a stored value can't be decoded.
+//! - `size`: The control plane has fewer machines than its topology says, or its store is moving.
 //! - `leader`, `apiserver`: The scheduler or the controllers have no working leader; an API server is gone.
 //! - `node`, `unreachable`: A node is silent, not ready or under pressure; the API server can't connect to
 //!   it.

@@ -12,8 +12,10 @@ mod machine;
 mod probe;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod verdict;
 
 pub use machine::{MACHINES, Machine, host};
 pub use probe::{Observation, observe};
+pub use topology::{Move, Size, StoreKind, TOPOLOGY, Topology};
 pub use verdict::{MemberHealth, Quorum, StoreHealth, evaluate, majority};

@@ -33,7 +33,8 @@ pub(super) struct Plane {
 
 /// What is wrong with the store. It is also for programs that query the members themselves.
 pub fn store_problems(health: &StoreHealth) -> Vec<Problem> {
-    Vec::from_iter(for_store(health).map(|finding| finding.problem))
+    let findings = for_store(health).into_iter().chain(health.size_finding());
+    findings.map(|finding| finding.problem).collect()
 }
 
 fn for_store(health: &StoreHealth) -> Option<Finding> {
@@ -116,6 +117,7 @@ impl Plane {
             let (health, failures) = futures::future::join(self.store(state), probing).await;
             found.extend(plane::authenticators(&failures).filter(|_| !is_about_objects));
             found.extend(for_store(&health));
+            found.extend(health.size_finding().filter(|_| !is_about_objects));
             found.extend(absent_api_servers(state, &health).into_iter().flatten());
         }
         // Without a quorum, no leader can renew its Lease.
@@ -161,7 +163,11 @@ impl Plane {
             return health.clone();
         }
         let health = evaluate(&observe(state.store.members(), |_| None).await);
-        let life = for_store(&health).map_or(HEALTHY_TTL, |_| Duration::ZERO);
+        let life = if store_problems(&health).is_empty() {
+            HEALTHY_TTL
+        } else {
+            Duration::ZERO
+        };
         *last = Some((Instant::now() + life, health.clone()));
         health
     }
@@ -206,6 +212,7 @@ mod tests {
                 quorum: Quorum::Kept { spare: 0 },
                 alarms: Vec::new(),
                 machines: Vec::new(),
+                topology: None,
             };
             assert_eq!(store_problems(&health).len(), problems, "{id}");
         }

@@ -1,6 +1,7 @@
 //! Queries all members of the store concurrently and checks whether they make progress.
 
 use super::machine::{MACHINES, Machine};
+use super::topology::{TOPOLOGY, Topology};
 use crate::store::own_error;
 use futures::TryFutureExt as _;
 use futures::future::join_all;
@@ -64,6 +65,7 @@ pub(super) struct MemberReport {
     /// The members and machines in the member's local state, which is readable without a quorum.
     pub members: Vec<Member>,
     pub machines: Vec<Machine>,
+    pub topology: Option<Topology>,
 }
 
 impl Observation {
@@ -191,13 +193,15 @@ async fn local_report(channel: &Channel, complaint: &mut Option<String>) -> Resu
     let mut cluster = ClusterClient::new(channel.clone());
     let listing = cluster.member_list(MemberListRequest { linearizable: false });
     let asking = status(channel).inspect_ok(|status| *complaint = own_error(status).cloned());
-    let (status, listed, machines) = tokio::join!(asking, listing, machines(channel));
+    let (status, listed, machines, topology) =
+        tokio::join!(asking, listing, machines(channel), topology(channel));
     Ok(MemberReport {
         status: status?,
         has_read: false,
         has_written: false,
         members: listed?.into_inner().members,
         machines: machines?,
+        topology: topology?,
     })
 }
 
@@ -270,6 +274,19 @@ async fn machines(channel: &Channel) -> Result<Vec<Machine>, Status> {
         .iter()
         .filter_map(|kv| serde_json::from_slice(&kv.value).ok());
     Ok(records.collect())
+}
+
+async fn topology(channel: &Channel) -> Result<Option<Topology>, Status> {
+    let request = RangeRequest {
+        key: TOPOLOGY.into(),
+        serializable: true,
+        ..RangeRequest::default()
+    };
+    let found = KvClient::new(channel.clone()).range(request).await?.into_inner();
+    Ok(found
+        .kvs
+        .first()
+        .and_then(|kv| serde_json::from_slice(&kv.value).ok()))
 }
 
 /// Makes a write that needs a quorum to commit, but changes nothing.

@@ -33,6 +33,7 @@ fn store(size: u64) -> Observation {
             has_written: true,
             members: (1..=size).map(listed).collect(),
             machines: Vec::new(),
+            topology: None,
         }),
     };
     Observation {
@@ -212,4 +213,44 @@ async fn a_member_whose_connection_has_died_is_judged_by_a_new_one() {
     let observation = observe(vec![("member".to_owned(), channel)], |_| None).await;
     let error = observation.endpoints[0].report.as_ref().expect_err("no report");
     assert!(error.to_string().contains("refused anew"), "{error}");
+}
+
+/// A stacked store of `size` servers, of which the cluster wants three.
+fn stated(size: u64) -> Observation {
+    let mut observation = store(size);
+    let server = |id| Machine {
+        address: format!("10.0.0.{id}"),
+        api: Some(format!("10.0.0.{id}:6443")),
+        member: true,
+        ..Machine::default()
+    };
+    for report in reports(&mut observation) {
+        report.machines = (1..=size).map(server).collect();
+        report.topology = serde_json::from_str(r#"{"store":"stacked","servers":3,"store_machines":0}"#).ok();
+    }
+    observation
+}
+
+#[test]
+fn a_cluster_that_has_lost_a_server_is_below_its_size() {
+    let cause = |size| Some(evaluate(&stated(size)).size_finding()?.problem.cause);
+    assert_eq!(cause(3), None);
+    assert_eq!(
+        cause(2).unwrap(),
+        "The cluster is below its size: it has 2 of 3 servers."
+    );
+}
+
+#[test]
+fn a_member_that_has_never_started_has_a_vote_only_in_etcd() {
+    for (mut observation, spare) in [(stated(3), 1), (store(3), 0)] {
+        for report in reports(&mut observation) {
+            report.members.push(Member {
+                id: 4,
+                peer_ur_ls: vec!["https://10.0.0.4:2380".to_owned()],
+                ..Member::default()
+            });
+        }
+        assert_eq!(evaluate(&observation).quorum, Quorum::Kept { spare });
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::machine::{Machine, host};
 use super::probe::{Endpoint, MemberReport, Observation, addresses};
+use super::topology::Topology;
 use crate::store::own_error;
 use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,9 @@ pub struct StoreHealth {
     pub alarms: Vec<String>,
     /// The servers and store machines of the cluster, including dead ones.
     pub machines: Vec<Machine>,
+    /// What the cluster is meant to consist of, if its servers have recorded that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topology: Option<Topology>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,15 +98,22 @@ pub fn evaluate(observation: &Observation) -> StoreHealth {
         alarms: alarms.collect::<BTreeSet<_>>().into_iter().collect(),
         members,
         machines,
+        topology: newest.and_then(|report| report.topology),
     }
 }
 
 fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
+    // In etcd, a member votes from the moment that it is added. In our store, it first has to catch up.
+    let is_own_store = observation.newest().is_some_and(|report| {
+        report.topology.is_some() && report.machines.iter().any(|machine| machine.member)
+    });
+    let is_joining =
+        |member: &MemberHealth| is_own_store && member.endpoint.is_none() && member.name.is_empty();
     // Voters are counted by ID, because a member may have several endpoints.
     let voters = |wanted: fn(Option<bool>) -> bool| {
         let voters = members
             .iter()
-            .filter(|member| member.peer.is_some() && !member.learner);
+            .filter(|member| member.peer.is_some() && !member.learner && !is_joining(member));
         let ids = voters
             .filter(|member| wanted(member.healthy))
             .map(|member| &member.id);
