@@ -6,7 +6,7 @@ use trireme_host::runtime::{self, single_threaded};
 use trireme_kubeadm::export::export;
 use trireme_kubeadm::import::import;
 use trireme_local::cluster::Cluster;
-use trireme_local::{access, apply, upgrade};
+use trireme_local::{access, apply, store, upgrade};
 use trireme_machines::chosen::{self, Cluster as Which};
 use trireme_machines::cli::Output;
 use trireme_machines::cli::operations::{Backup, Command};
@@ -30,6 +30,7 @@ pub fn run(mut command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Keys(options) => keys::run(&options, None),
         Command::Remove(options) => single_threaded()?.block_on(servers::remove_machine(&options)),
+        Command::Store(command) => single_threaded()?.block_on(store::run(&command)),
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }

@@ -147,10 +147,12 @@ const RULES: &[Rule] = {
         Rule(Operations, Named(&["e2e"]), &[
             "boundaries::", "chaos::", "console::", "database::", "twin::", "_can_be_followed", "restart::everything_",
             "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
+            "topologies::the_store_moves_",
         ]),
         Rule(Operations, Named(&["machines"]), &[
             "changes::", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
+            "topology::",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),
         Rule(Verdicts, Named(&["verdicts"]), ALL),

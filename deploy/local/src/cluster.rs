@@ -21,11 +21,13 @@ mod resolver;
 mod simulators;
 mod single_node;
 mod snapshots;
+mod store_move;
 
 pub use crate::profile::CONTROL_PLANE;
 pub use images::remove_images;
 pub use removal::remove_node;
 pub use single_node::{start_node, stop_node};
+pub(crate) use store_move::move_store;
 
 pub(crate) use command_line::{UPSTREAM_NODE_TIMINGS, UPSTREAM_SERVER_TIMINGS};
 

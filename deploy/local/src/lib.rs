@@ -26,6 +26,7 @@ mod service;
 pub mod simulated;
 mod snapshot;
 mod snapshot_store;
+pub mod store;
 mod twin;
 pub mod upgrade;
 mod zstd;

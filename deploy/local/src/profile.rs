@@ -38,6 +38,7 @@ use std::path::Path;
 use trireme_config::flags::Cni;
 use trireme_host::files;
 use trireme_machines::cli::DEFAULT_PROFILE;
+use trireme_machines::topology::StoreKind;
 
 /// The format version of profiles with a single-process control plane, as the first release wrote them.
 const BESIDE_SWITCH: u32 = 1;
@@ -137,6 +138,17 @@ impl Topology {
 
     pub fn has_external_store(self) -> bool {
         matches!(self, Self::SingleExternal | Self::HaExternal)
+    }
+
+    /// Returns the topology after the store has moved to `to`.
+    pub fn with_store(self, to: StoreKind) -> Self {
+        match (to, self) {
+            (StoreKind::Stacked, Self::SingleExternal) => Self::Single,
+            (StoreKind::Stacked, Self::HaExternal) => Self::HaStacked,
+            (StoreKind::External, Self::AllInOne | Self::Single) => Self::SingleExternal,
+            (StoreKind::External, Self::HaStacked) => Self::HaExternal,
+            _ => self,
+        }
     }
 }
 

@@ -15,7 +15,8 @@ use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
 use crate::{
-    address, duplicate_name, integrity, maintenance, rotation, server_data, servers, setup, unfinished,
+    address, duplicate_name, integrity, maintenance, rotation, server_data, servers, setup, topology,
+    unfinished,
 };
 use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
@@ -296,7 +297,7 @@ async fn own_member(
     let Err(error) = running.await else {
         return Ok(());
     };
-    if !is_removed(&error) || !maintenance::moved(&server)? {
+    if !is_removed(&error) || !topology::follow::moved(&server)? {
         return Err(error);
     }
     tracing::info!("the store has moved to dedicated machines: this server continues without a member");

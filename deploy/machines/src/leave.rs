@@ -294,7 +294,7 @@ impl Leaving {
             }
         }
         if let Some(server) = &self.server {
-            records::withdraw(&self.env, server).await;
+            crate::topology::note_departure(&self.env, server).await;
         }
     }
 

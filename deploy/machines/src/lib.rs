@@ -49,6 +49,7 @@ mod stranded_claims;
 pub mod systemd;
 pub mod token;
 pub mod tokens;
+pub mod topology;
 mod turn;
 pub mod unfinished;
 pub mod upgrade;

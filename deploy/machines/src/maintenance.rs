@@ -6,7 +6,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{cluster_record, convergence, images, records, revocation, rotation};
+use crate::{cluster_record, convergence, images, records, revocation, rotation, topology};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +14,6 @@ use trireme_config::api;
 use trireme_config::flags::Server;
 
 pub use certificates::renew_due;
-pub use store::moved;
 
 /// The name under which these tasks are supervised. After a panic, only the task that panicked is restarted.
 const UNIT: &str = "background task";
@@ -23,7 +22,7 @@ const UNIT: &str = "background task";
 ///
 /// # Errors
 /// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been
-/// rotated, or for new settings.
+/// rotated, for new settings, or to take a member of the store.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {
@@ -56,5 +55,6 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         ended = all => ended,
         anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
         anew = supervise(UNIT, || convergence::server::follow(&env, &server)) => Err(anew.into()),
+        anew = supervise(UNIT, || topology::follow::follow(&env, &server)) => Err(anew.into()),
     }
 }

@@ -22,8 +22,9 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::cluster_record;
 use crate::desired::rollout::Rollout;
-use apiserver_server::store_health::Quorum;
+use apiserver_server::store_health::{Quorum, Size, Topology};
 use diagnosis_core::Report;
+use diagnosis_core::size::SIZE;
 use futures::future::{BoxFuture, maybe_done};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
@@ -55,6 +56,8 @@ pub struct Overview {
     /// The store members, sorted by name.
     pub store: Vec<StoreMember>,
     pub quorum: Quorum,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topology: Option<Shape>,
     /// The store's alarms, such as `NOSPACE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
@@ -116,6 +119,16 @@ pub enum ApiUnavailable {
     NoQuorum,
     #[error("no API server answers")]
     NoServer,
+}
+
+/// What the cluster is meant to consist of, and what it has.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Shape {
+    #[serde(flatten)]
+    pub wanted: Topology,
+    /// The machines that belong to the cluster, dead or alive.
+    pub present: Size,
+    pub below_size: bool,
 }
 
 /// An API server or a node.
@@ -245,6 +258,14 @@ impl Overview {
             if let Some(health) = health {
                 overview.store = store::members(&health);
                 overview.diagnosis.problems = apiserver_server::store_problems(&health);
+                let mut problems = overview.diagnosis.problems.iter();
+                let below_size =
+                    problems.any(|problem| problem.rule == SIZE && diagnosis::fails_cluster(problem));
+                overview.topology = health.topology.map(|wanted| Shape {
+                    wanted,
+                    present: Size::of(&health.machines),
+                    below_size,
+                });
                 (overview.quorum, overview.alarms) = (health.quorum, health.alarms);
             }
             let ready = overview.servers.iter().find(|server| server.healthy);

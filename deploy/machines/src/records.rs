@@ -6,7 +6,8 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
-use trireme_config::members::{self, KnownMember};
+use trireme_config::machine::{Part, config, moving};
+use trireme_config::saved::read_server;
 use trireme_config::store::{StoreClient, UPGRADES};
 
 /// The key that an API server writes to claim a store. Machine records are written only once this key exists.
@@ -38,6 +39,11 @@ pub async fn keep(env: &Env, server: &Server) {
     }
 }
 
+/// Updates this machine's record now.
+pub async fn refresh(env: &Env, server: &Server) -> anyhow::Result<()> {
+    update(env, server, &mut None).await
+}
+
 async fn update(env: &Env, server: &Server, store: &mut Option<StoreClient>) -> anyhow::Result<()> {
     let store = match store {
         Some(store) => store,
@@ -63,12 +69,11 @@ async fn update(env: &Env, server: &Server, store: &mut Option<StoreClient>) -> 
 }
 
 fn record(server: &Server) -> anyhow::Result<Machine> {
-    // After the store migrates to dedicated machines, the server keeps running without a member.
-    let own = server.peer_url();
-    let known = members::known(&server.keys.pki)?;
-    let has_moved = known.iter().any(KnownMember::is_dedicated)
-        && !server.store_only
-        && !known.iter().any(|member| member.peer_urls.contains(&own));
+    // A server that gives up its member keeps running. It changes its file before it removes the marker.
+    let pki = &server.keys.pki;
+    let has_moved = moving(pki).exists()
+        || server.file.config.as_deref() == Some(&config(pki, Part::Server))
+            && !read_server(pki)?.external.urls.is_empty();
     Ok(Machine {
         name: server.name.clone(),
         address: server.address.to_string(),
@@ -87,7 +92,7 @@ pub async fn all(store: &StoreClient) -> anyhow::Result<Vec<Machine>> {
     Ok(found.into_iter().map(|note| note.content).collect())
 }
 
-/// Returns the records of the machines that still belong to the cluster. `leave` and `reset-quorum` remove
+/// Returns the records of the machines that still belong to the cluster. `reset-quorum` removes
 /// store members, but not their records.
 pub async fn current(store: &StoreClient) -> anyhow::Result<Vec<Machine>> {
     // The records are read first, because a member is added before its machine writes one.
@@ -110,21 +115,6 @@ pub async fn remove(store: &StoreClient, address: &str) -> anyhow::Result<()> {
     store.remove(&format!("{REPORTS}{address}"), false).await?;
     store.remove(&format!("{UPGRADES}{address}"), false).await?;
     store.remove(&format!("{MACHINES}{address}"), false).await
-}
-
-/// Removes this machine's record after it has stopped. Does nothing if the machine has a store member,
-/// because such a machine leaves the cluster by removing its member.
-pub async fn withdraw(env: &Env, server: &Server) {
-    if server.external.urls.is_empty() {
-        return;
-    }
-    let removing = async { remove(&StoreClient::new(env, server)?, &server.address.to_string()).await };
-    if let Err(error) = removing.await {
-        println!(
-            "  the cluster still counts this server ({error:#}); `trireme remove --server {}` on another one removes it",
-            server.name
-        );
-    }
 }
 
 #[cfg(test)]

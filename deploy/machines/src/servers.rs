@@ -4,10 +4,10 @@ use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::cli::revocation::Remove;
 use crate::overview::{self, Overview};
-use crate::records;
 use crate::revocation::{self, is_running, revoke_node, wait_for_readiness};
 use crate::setup::CONTROL_PLANE;
-use crate::turn::health;
+use crate::turn::{Purpose, Turn, health};
+use crate::{records, topology};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Machine, Quorum, host};
 use k8s_openapi::api::core::v1::Node;
@@ -272,6 +272,9 @@ pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow:
         }
         (None, _) => bail!("several servers are called `{name}`; name one by its address"),
     };
+    // A cluster that has no topology yet gets one that still counts this machine. A damaged one must not
+    // keep a lost server in the cluster.
+    let wanted = topology::Record::read(&env, server).await.ok();
     let has_node = owns_node(name, &machines, &records::current(&notes).await?);
     if let (Some(store), Some(member)) = (&store, member) {
         ensure!(members.len() > 1, "{name} has the only copy of the data");
@@ -296,12 +299,31 @@ pub(crate) async fn remove(name: &str, server: &Server, admin: &Path) -> anyhow:
         println!("node {name} is removed");
         crate::stranded_claims::report(&client, name).await;
     }
+    // A move of the store would otherwise wait until the turn of a server that died in its step has expired.
+    let lost = Server {
+        name: name.to_owned(),
+        ..server.clone()
+    };
+    if wanted
+        .as_ref()
+        .is_some_and(|wanted| wanted.topology.moving.is_some())
+    {
+        Turn::among_servers(&env, &lost, Purpose::StoreMove)
+            .release()
+            .await?;
+    }
     // The record goes last, because a repeated command finds the server only through it.
     for machine in &machines {
         records::remove(&notes, &machine.address).await?;
     }
     if member.is_none() {
         println!("{name} is no longer a server of the cluster");
+    }
+    if let Some(wanted) = wanted {
+        println!(
+            "the cluster's size stays {}: join a replacement, or run `trireme store shrink`",
+            wanted.topology.size
+        );
     }
     println!(
         "{name} may still have the keys of the cluster's authorities: unless you erase its disk, replace them with \

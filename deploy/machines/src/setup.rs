@@ -141,6 +141,11 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     // The list from the time of joining has this member without a name, so it isn't found at another address.
     let has_moved = saved.map_or(!known.is_empty(), |member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {
+        // The server may give up its member meanwhile, because the store moves.
+        let saved = trireme_config::saved::saved_server(&server.keys.pki)?;
+        if saved.is_some_and(|saved| !saved.external.urls.is_empty()) {
+            return Ok(());
+        }
         // After an address change, ask the other members too.
         // They can't reach this machine's member at its new address yet, so that member has no quorum.
         let store = if has_moved { &all } else { &itself };

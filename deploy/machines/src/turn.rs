@@ -40,7 +40,7 @@ pub enum Purpose<'a> {
     Rotation(&'a str),
     Settings,
     Restart,
-    /// Its member leaves a store that moves to dedicated machines.
+    /// It adds or removes a member of a store that moves.
     StoreMove,
 }
 
@@ -178,6 +178,12 @@ impl<'a> Turn<'a> {
     pub async fn is_taken(&self) -> anyhow::Result<bool> {
         let found = self.backend.read().await?;
         Ok(found.is_some_and(|(record, _)| record.is_taken((self.now)())))
+    }
+
+    /// Returns who has the turn, and for what.
+    pub async fn holder(&self) -> anyhow::Result<Option<String>> {
+        let found = self.backend.read().await?;
+        Ok(found.and_then(|(record, _)| record.holder((self.now)())))
     }
 
     /// Whether this candidate has the turn.

@@ -37,7 +37,7 @@ const SERVER: &str = "server";
 #[rustfmt::skip]
 const NOUNS: &[&str] = &[
     "profile", "node", "snapshot", "fault", "chaos", "image", "addons", "server", "token", "backup", "keys",
-    "kubeadm", "debug",
+    "kubeadm", "debug", "store",
 ];
 
 /// Returns the tree that help pages, completions and the manual show.

@@ -112,6 +112,26 @@ fn a_server_is_deleted_unless_it_is_needed(world: &World) {
 }
 
 #[test]
+fn the_store_moves_to_machines_of_its_own_and_back() {
+    let world = World::topology("moving", "single", &["--nodes", "1"]);
+    world.kubectl(&["create", "configmap", "before"]);
+    for (to, store_machines) in [("external", 1), ("stacked", 0)] {
+        println!("{}", world.trireme(&["store", "move", "--to", to]));
+        let cluster = &world.status()["cluster"];
+        assert_eq!(cluster["topology"]["store"], to, "{cluster}");
+        assert_eq!(
+            cluster["topology"]["present"]["store_machines"], store_machines,
+            "{cluster}"
+        );
+        assert_eq!(cluster["store"].as_array().map(Vec::len), Some(1), "{cluster}");
+    }
+    world.trireme(&["stop"]);
+    world.trireme(&["start"]);
+    world.kubectl(&["get", "configmap", "before"]);
+    a_pod_answers(&world);
+}
+
+#[test]
 fn three_servers_use_a_store_on_machines_of_its_own() {
     let world = World::topology("external", "ha-external", &["--nodes", "1"]);
     a_pod_answers(&world);

@@ -75,6 +75,7 @@ fn the_store_moves_to_machines_of_its_own() {
     let mut store = lan.machine(2);
     store.start(&format!("join {} --store --token {token}", server.address));
     store.says("ready", 1);
+    let moving = server.spawn("move", &format!("{} store move --to external", server.program()));
     // The only server switches to the new member, and its own one leaves. No write fails.
     let mut written = 0;
     wait("the server continues without a member", || {
@@ -85,6 +86,7 @@ fn the_store_moves_to_machines_of_its_own() {
         continues.then_some(()).ok_or(log)
     });
     tell("the store has moved after", began);
+    drop(moving);
     server.kubectl("create configmap after");
     let members = server.trireme("server list");
     let of_server = |line: &&str| line.starts_with(server.name());
@@ -123,5 +125,17 @@ fn the_store_moves_to_machines_of_its_own() {
         "{members}"
     );
     server.trireme(&format!("server remove {name}"));
-    status_says(&server, &[], 0, &["API servers: 1 of 1 ready"]);
+    status_says(
+        &server,
+        &[],
+        4,
+        &["API servers: 1 of 1 ready", "it has 1 of 2 servers"],
+    );
+    server.trireme("store shrink");
+    status_says(
+        &server,
+        &[],
+        0,
+        &["topology: external, with 1 server and 1 store machine"],
+    );
 }

@@ -25,6 +25,7 @@ mod sequences;
 mod shipping;
 mod stacked;
 mod systemd;
+mod topology;
 #[cfg(feature = "vm")]
 mod vm;
 mod writer;

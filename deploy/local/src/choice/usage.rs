@@ -15,7 +15,7 @@ const COMMANDS: &[(Usage, &[&str])] = &[
     (Usage::Machine, &[
         "keys", "server", "remove", "backup schedule", "backup key", "init", "join", "leave", "restore", "import",
     ]),
-    (Usage::Store, &["backup", "export", "apply"]),
+    (Usage::Store, &["backup", "export", "apply", "store"]),
     (Usage::Switch, &["up", "start", "update-context", "kubectl"]),
 ];
 

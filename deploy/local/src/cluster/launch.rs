@@ -10,7 +10,7 @@
 use super::command_line::{self, Start};
 use super::outage::Outage;
 use super::{Cluster, START_TIMEOUT};
-use crate::profile::{Machine, Role};
+use crate::profile::{Machine, Role, Topology};
 use crate::{context, machine, sandbox};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Node;
@@ -19,7 +19,6 @@ use std::process::Command;
 use std::time::Duration;
 use trireme_config::api;
 use trireme_config::flags::LOCAL_AUDIT_DIRECTORY;
-use trireme_config::members::{KnownMember, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::read_server;
 use trireme_host::files;
@@ -28,8 +27,10 @@ use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::cli::{LOCAL_CLUSTER, NO_TOKENS};
 use trireme_machines::integrity;
+use trireme_machines::overview::Overview;
 use trireme_machines::permissions::publish_cluster_info;
 use trireme_machines::setup::{CONTROL_PLANE, PENDING};
+use trireme_machines::topology::{self, StoreKind};
 
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
@@ -144,16 +145,14 @@ impl Cluster {
         };
         // First migrate the store to its dedicated machines, so that servers that join later
         // don't get a store member.
-        if let Some((&one, others)) = joining(Role::Store).split_first() {
+        self.join_store_machines(steps, &joining(Role::Store)).await?;
+        if self.lacks_external_store(first)? {
             let moving = async {
-                // Join one store machine first. The server's own member then leaves, and the other machines
-                // join the new member.
-                self.join(&[one]).await?;
-                self.wait_for_store(&[one], 1).await?;
+                let connect = || self.access();
+                topology::command::begin(&connect, StoreKind::External).await?;
+                self.wait_for_move(first).await?;
                 // The server's API is unavailable while it switches to the new members.
-                self.wait_for_server(first).await?;
-                self.join(others).await?;
-                self.wait_for_store(others, self.profile.stores.len()).await
+                self.wait_for_server(first).await
             };
             steps
                 .step("moving the store to separate machines", moving)
@@ -358,29 +357,55 @@ impl Cluster {
         .map_err(|error| self.failed_wait(&format!("server {}", server.name), &error, &[server]))
     }
 
-    /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses
-    /// them. `machines` are those that have just joined.
-    async fn wait_for_store(&self, machines: &[&Machine], wanted: usize) -> anyhow::Result<()> {
+    /// Joins new store machines one after the other, as the store takes no member while another one starts.
+    pub(super) async fn join_store_machines(
+        &self,
+        steps: &Steps,
+        machines: &[&Machine],
+    ) -> anyhow::Result<()> {
+        for &machine in machines {
+            let joining = async {
+                self.join(&[machine]).await?;
+                let address = self.profile.address_of(machine).to_string();
+                api::wait_for(START_TIMEOUT, || async {
+                    self.must_run(&machine.name)?;
+                    let (overview, _) = Overview::for_control_plane(&self.access()?).await;
+                    Ok(overview.is_well(&address))
+                })
+                .await
+                .map_err(|error| self.failed_wait("the store", &error, &[machine]))
+            };
+            steps.step(&format!("joining {}", machine.name), joining).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a cluster that is being created with an external store still has it on its only server.
+    fn lacks_external_store(&self, first: &Machine) -> anyhow::Result<bool> {
+        let profile = &self.profile;
+        Ok(profile.topology.is_some_and(Topology::has_external_store)
+            && profile
+                .servers
+                .iter()
+                .all(|server| server == first || !self.is_made(server))
+            && read_server(&profile.pki())?.external.urls.is_empty())
+    }
+
+    /// Waits until the first server has given up its member.
+    async fn wait_for_move(&self, first: &Machine) -> anyhow::Result<()> {
         api::wait_for(START_TIMEOUT * 2, || async {
-            for machine in machines {
-                self.must_run(&machine.name)?;
-            }
-            let members = self.access()?.members()?;
-            let members = members
-                .context("can't list the store's members, because the cluster has an external store")?;
-            if let Err(reason) = moved(&members, wanted).await {
-                return Ok(Err(reason));
-            }
-            let server = read_server(&self.profile.pki())?;
-            let uses_others = !server.external.urls.is_empty();
-            Ok(uses_others.then_some(()).ok_or(NotMoved::Server))
+            self.must_run(&first.name)?;
+            Ok(match self.lacks_external_store(first)? {
+                true => Err("the server still uses its own member"),
+                false => Ok(()),
+            })
         })
         .await
-        .map_err(|error| self.failed_wait("the store", &error, machines))
+        .map_err(|error| self.failed_wait("the store", &error, &[first]))
     }
 
     /// Whether the machine has been set up, so that it starts without a new token.
-    fn is_made(&self, machine: &Machine) -> bool {
+    pub(super) fn is_made(&self, machine: &Machine) -> bool {
         if !self.profile.is_supervised(machine) {
             // A stopped node always joins again, because its certificate may have expired meanwhile.
             return machine.role == Role::Server || self.processes.find(&machine.name).is_some();
@@ -394,9 +419,12 @@ impl Cluster {
         directory.join(file).exists()
     }
 
-    /// Creates a join token by running `trireme token create` on the first server, as an administrator would.
+    /// Creates a join token by running `trireme token create` on a server, as an administrator would.
     async fn join_token(&self, role: Role) -> anyhow::Result<String> {
-        let server = self.first_server()?;
+        let mut servers = self.profile.all_of(Role::Server);
+        let running =
+            servers.find(|server| self.processes.find(&server.name).is_some() && self.is_made(server));
+        let server = running.context("no server is running")?;
         let mut command = Command::new("nsenter");
         command.args(machine::entrance(&self.profile, server)).arg("--");
         command.arg(&self.program).args(["token", "create"]);
@@ -419,31 +447,4 @@ impl Cluster {
         );
         Ok(text(&output.stdout))
     }
-}
-
-/// Why the store's move to separate machines isn't complete.
-#[derive(Debug, thiserror::Error)]
-enum NotMoved {
-    #[error("{moved} of {total} members are on separate machines")]
-    Members { moved: usize, total: usize },
-    #[error("the server still uses its own member")]
-    Server,
-    #[error("{}", explain(.0))]
-    Unknown(anyhow::Error),
-}
-
-async fn moved(members: &Members, wanted: usize) -> Result<(), NotMoved> {
-    let listed = members.list().await.map_err(NotMoved::Unknown)?;
-    let here: Vec<KnownMember> = listed
-        .iter()
-        .map(KnownMember::from)
-        .filter(KnownMember::is_dedicated)
-        .collect();
-    if here.len() < wanted || here.len() < listed.len() {
-        return Err(NotMoved::Members {
-            moved: here.len(),
-            total: listed.len(),
-        });
-    }
-    Ok(())
 }

@@ -23,6 +23,8 @@ pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     let (_guard, mut cluster) = Cluster::lock(profile_name)?;
     let node = cluster.profile.node(name)?.clone();
     let client = cluster.client()?;
+    // As on other machines, a server that works leaves on purpose, and a dead one is to be replaced.
+    let shrinks = node.role == Role::Server && cluster.processes.find(&node.name).is_some();
     if node.role == Role::Server {
         cluster.remove_server(&client, &node).await?;
     } else {
@@ -41,6 +43,9 @@ pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     cluster.profile.servers.retain(|other| *other != node);
     cluster.profile.save()?;
     println!("node {} is removed", node.name);
+    if shrinks {
+        trireme_machines::topology::command::note_one_server_less(&|| cluster.access()).await?;
+    }
     Ok(())
 }
 

@@ -63,7 +63,7 @@ pub(super) fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
 
 /// Returns the subcommand of a command line. Arguments are left out, because they may be secret.
 fn command(words: &[String]) -> String {
-    let groups = ["chaos", "fault", "image", "node", "profile", "snapshot"];
+    let groups = ["chaos", "fault", "image", "node", "profile", "snapshot", "store"];
     let depth = 1 + usize::from(words.get(1).is_some_and(|word| groups.contains(&word.as_str())));
     let names = words.iter().skip(1).take(depth).map(String::as_str);
     Vec::from_iter(names.take_while(|word| !word.starts_with('-'))).join(" ")

@@ -14,7 +14,7 @@ use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::{cluster_record, integrity, permissions, unfinished};
+use crate::{cluster_record, integrity, permissions, topology, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -135,7 +135,7 @@ async fn restart(
     let mut how_to_join = None;
     let mut then = Some(then);
     let ready = async |since| {
-        get_ready(&env, steps, options, &server, since, &mut how_to_join).await?;
+        get_ready(&env, steps, options, &server, membership, since, &mut how_to_join).await?;
         if let Some(then) = then.take() {
             then().await;
         }
@@ -361,6 +361,7 @@ async fn get_ready(
     steps: &Steps,
     options: &Init,
     server: &Server,
+    membership: &Membership,
     since: Timestamp,
     how_to_join: &mut Option<String>,
 ) -> anyhow::Result<()> {
@@ -368,6 +369,11 @@ async fn get_ready(
         setup::wait_for_member(env, steps, server).await?;
     }
     let client = setup::wait_for_server(env, steps, server).await?;
+    if matches!(membership, Membership::New)
+        && let Some(file) = options.machine.cluster_file()?
+    {
+        topology::declare(env, server, &file).await?;
+    }
     let directories = &options.machine.directories;
     let how_to_join = match how_to_join {
         Some(how) => how,

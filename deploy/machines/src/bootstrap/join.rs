@@ -19,6 +19,7 @@ use crate::ownership::Ownership;
 use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
+use crate::topology::{self, StoreKind};
 use crate::{address, cluster_record, integrity, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use contact::Contact;
@@ -32,6 +33,7 @@ use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, Stor
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
 use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::store::StoreClient;
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -344,11 +346,7 @@ impl<'a> Joining<'a> {
         admin: kube::Client,
         store: &[String],
     ) -> anyhow::Result<Option<Server>> {
-        let mut outside = server.clone();
-        if server.external.is_ours() {
-            outside.external.urls = store.iter().map(|member| format!("https://{member}")).collect();
-        }
-        let record = Record::new(self.env, &outside, admin)?;
+        let record = Record::new(self.env, &from_outside(server, store), admin)?;
         convergence::server::settings_for(&record, server).await
     }
 
@@ -431,14 +429,22 @@ impl<'a> Joining<'a> {
         server
     }
 
-    /// Adds this machine's member to the store and saves the member list. If the store runs on dedicated
-    /// machines, a server gets no member, and this returns the store's client URLs.
+    /// Adds this machine's member to the store and saves the member list. If the cluster's store is
+    /// external, a server gets no member, and this returns the store's client URLs.
     async fn join_store(
         &self,
         pki: &Pki,
         server: &Server,
         endpoints: Vec<String>,
     ) -> anyhow::Result<Vec<String>> {
+        let wanted =
+            topology::stated(&StoreClient::new(self.env, &from_outside(server, &endpoints))?).await?;
+        ensure!(
+            !server.store_only
+                || !wanted.is_some_and(|it| it.store == StoreKind::Stacked && it.moving.is_some()),
+            "the store is moving to the servers, which would remove this machine again; join it afterwards, or run \
+             `trireme store shrink` to end the move"
+        );
         let store = Members::new(self.env, pki, endpoints)?;
         let mut members: Vec<KnownMember> = store.list().await?.iter().map(KnownMember::from).collect();
         let is_other = |member: &&KnownMember| {
@@ -452,7 +458,12 @@ impl<'a> Joining<'a> {
                 other.peer_urls.join(", ")
             );
         }
-        let elsewhere = !server.store_only && members.iter().all(KnownMember::is_dedicated);
+        let is_external = match wanted {
+            Some(wanted) => wanted.store == StoreKind::External,
+            // The servers run an earlier release.
+            None => members.iter().all(KnownMember::is_dedicated),
+        };
+        let elsewhere = !server.store_only && is_external;
         if !elsewhere {
             members = store
                 .ensure(&server.peer_url())
@@ -470,6 +481,18 @@ impl<'a> Joining<'a> {
     }
 }
 
+/// Returns `server` as a client of the members at `endpoints`, while it has no member itself.
+fn from_outside(server: &Server, endpoints: &[String]) -> Server {
+    let mut outside = server.clone();
+    if server.external.is_ours() {
+        outside.external.urls = endpoints
+            .iter()
+            .map(|member| format!("https://{member}"))
+            .collect();
+    }
+    outside
+}
+
 async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp) -> anyhow::Result<()> {
     let directories = &machine.directories;
     let parts = machine.directories.parts();
@@ -484,6 +507,12 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         if !server.store_only {
             admin = Some(setup::wait_for_server(env, steps, &server).await?);
             cluster_record::refresh(&directories.pki).await;
+        }
+        let wanted = topology::note_arrival(env, &server).await;
+        if server.store_only && wanted.is_some_and(|wanted| wanted.store == StoreKind::Stacked) {
+            println!(
+                "  the servers keep their members; `trireme store move --to external` on one of them moves the store"
+            );
         }
     }
     if parts.contains(&Part::Agent) {

@@ -1,6 +1,8 @@
 //! The commands that maintain a cluster.
 
 use crate::cli::{Machine, Output, Target};
+use apiserver_server::store_health::StoreKind;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,6 +34,9 @@ pub enum Command {
     Keys(Keys),
     /// Remove a lost worker, server or store member from the cluster, and revoke its certificates
     Remove(super::revocation::Remove),
+    /// Move the store between the servers and machines of its own, or lower the cluster's size
+    #[command(subcommand)]
+    Store(Store),
     /// Back up a cluster with its keys, or restore it
     #[command(subcommand)]
     Backup(Backup),
@@ -155,6 +160,44 @@ pub struct MakeKeys {
     /// Address of an API server or store member; repeatable
     #[arg(long = "address", required = true)]
     pub addresses: Vec<std::net::IpAddr>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Store {
+    /// Move the store to machines of its own, or back to the servers.
+    ///
+    /// Join the store machines first; a local cluster creates and deletes them itself. The destination needs
+    /// enough machines to tolerate as many failures as the store's former place. On the way back, each server
+    /// restarts in turn.
+    ///
+    /// The servers carry the move out, also if the command is interrupted. Repeat it to follow the move, or
+    /// name the other topology to reverse it. The move pauses while a machine that it needs is down.
+    Move {
+        /// Where the members of the store are to run
+        #[arg(long, value_name = "TOPOLOGY", value_parser = store_kind())]
+        to: StoreKind,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Accept the servers and store machines that the cluster has now as its size.
+    ///
+    /// Use it after `trireme remove --server`, if no machine is to replace the lost one. It removes nothing.
+    /// It also ends an unfinished move of the store where it is.
+    Shrink {
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+fn store_kind() -> impl TypedValueParser<Value = StoreKind> {
+    let values = [
+        PossibleValue::new("external").help("On store machines"),
+        PossibleValue::new("stacked").help("On each server"),
+    ];
+    PossibleValuesParser::new(values).map(|name| match &*name {
+        "external" => StoreKind::External,
+        _ => StoreKind::Stacked,
+    })
 }
 
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use crate::access::Access;
 use crate::overview::{Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;
-use apiserver_server::store_health::host;
+use apiserver_server::store_health::{StoreKind, host};
 use diagnosis_core::{Problem, Severity};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
@@ -17,6 +17,7 @@ use trireme_config::api;
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Agent;
 use trireme_config::kubeconfig::Source;
+use trireme_config::members::DEDICATED;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::explain;
 
@@ -81,7 +82,19 @@ fn evaluate(overview: &Overview) -> Vec<Finding> {
     let report = &overview.diagnosis;
     let mut problems: Vec<Finding> = report.problems.iter().map(finding).collect();
     if overview.store.iter().filter(|member| !member.learner).count() == 2 {
-        problems.push(STORE.warning("it has two members and needs both", "join a third server"));
+        let is_external = match overview.topology {
+            Some(shape) => shape.wanted.store == StoreKind::External,
+            None => overview
+                .store
+                .iter()
+                .all(|member| member.name.starts_with(DEDICATED)),
+        };
+        let repair = match (is_external, overview.servers.len()) {
+            (false, _) => "add a third with `trireme join --server`",
+            (true, ..3) => "add a third with `trireme join --store`",
+            (true, _) => "add a third with `trireme join --store`, or run `trireme store move --to stacked`",
+        };
+        problems.push(STORE.warning("it has two members and needs both", repair));
     }
     problems.extend(
         diagnosis::footer(report, usize::MAX)
@@ -128,7 +141,7 @@ fn evaluate(overview: &Overview) -> Vec<Finding> {
 
 fn finding(problem: &Problem) -> Finding {
     let check = match &*problem.rule {
-        "store" | "quorum" => STORE,
+        "store" | "quorum" | "size" => STORE,
         "apiserver" | "membership" => SERVERS,
         "node" => NODES,
         _ => CLUSTER,

@@ -1,7 +1,7 @@
 //! Formats an overview as text.
 
 use super::regions::{Left, Region};
-use super::{AFTER_REMOVAL, Overview, Part, Section, StoreMember};
+use super::{AFTER_REMOVAL, Overview, Part, Section, Shape, StoreMember};
 use crate::desired::rollout::{self, Progress};
 use apiserver_server::store_health::Quorum;
 use trireme_client::status::problem_lines;
@@ -37,6 +37,7 @@ impl Overview {
         [
             Vec::from_iter(unlisted),
             section(Section::Store, "store", self.store_lines()),
+            Vec::from_iter(self.topology.as_ref().map(topology_line)),
             section(Section::Servers, "API servers", self.server_lines()),
             section(Section::Leaders, "scheduler and controllers", leaders),
             section(Section::Nodes, "nodes", self.node_lines()),
@@ -140,6 +141,17 @@ impl Overview {
             .chain(failing)
             .chain(simulated)
             .collect()
+    }
+}
+
+fn topology_line(shape: &Shape) -> String {
+    let wanted = shape.wanted;
+    let moving = if wanted.moving.is_some() { "moving to " } else { "" };
+    let line = format!("topology: {moving}{}, with {}", wanted.store, wanted.size);
+    match shape.below_size {
+        true if shape.present != wanted.size => format!("{line}; BELOW ITS SIZE, with {}", shape.present),
+        true => format!("{line}; BELOW ITS SIZE"),
+        false => line,
     }
 }
 

@@ -7,7 +7,7 @@
 use crate::desired::files::settings_of;
 use crate::desired::record::STATE;
 use crate::desired::state::State;
-use apiserver_server::store_health::MACHINES;
+use apiserver_server::store_health::{MACHINES, TOPOLOGY};
 use apiserver_server::{Codec, FrontProxyCa, RevocationList};
 use futures::{StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
@@ -40,7 +40,8 @@ const FORMER_CA_KEYS: [&str; 5] = [
     "/registry/configmaps/kube-public/cluster-info",
 ];
 /// With the attachments or the nodes' ids, a CSI driver in a copy would detach the original's disks.
-const ORIGINAL_ONLY_KEYS: [&str; 7] = [
+const ORIGINAL_ONLY_KEYS: [&str; 8] = [
+    TOPOLOGY,
     "/registry/storage.k8s.io/volumeattachments",
     "/registry/storage.k8s.io/csinodes",
     crate::records::REPORTS,
@@ -72,6 +73,15 @@ impl Amendment {
             store
                 .write(STATE, &state.content.for_copy(settings_of(server)?.0))
                 .await?;
+        }
+        // The servers replace a record that can't be read.
+        match store.read(TOPOLOGY).await {
+            Ok(Some(saved)) => {
+                store
+                    .write(TOPOLOGY, &crate::topology::restored(saved.content))
+                    .await?
+            }
+            _ => store.remove(TOPOLOGY, false).await?,
         }
         let record = &self.record;
         store.write(identity::KEY, &record.identity).await?;

@@ -231,7 +231,7 @@ impl Target {
     ) -> anyhow::Result<Server> {
         if !saved.external.urls.is_empty() {
             remarks.push(
-                "the store now runs on this server; `trireme join --store` moves it to other machines"
+                "the store now runs on this server; `trireme store move --to external` moves it to other machines"
                     .to_owned(),
             );
         }

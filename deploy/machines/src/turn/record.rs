@@ -52,6 +52,10 @@ impl Record {
         !self.over && (now..now + MAX_SECONDS_AHEAD).contains(&self.until)
     }
 
+    pub fn holder(self, now: i64) -> Option<String> {
+        self.is_taken(now).then_some(self.holder)
+    }
+
     pub fn is_held_by(&self, attempt: &Attempt, now: i64) -> bool {
         self.is_taken(now) && self.holder == attempt.machine
     }

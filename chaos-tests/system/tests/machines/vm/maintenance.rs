@@ -237,6 +237,8 @@ fn remove_server(page: &Page, server: &Machine, gone: &str) -> anyhow::Result<()
     })?;
     page.fail_on(server, &["trireme status"], "", "= 4")?;
     page.type_on(server, &["trireme remove --server NAME"], gone)?;
+    page.fail_on(server, &["trireme status"], "", "= 4")?;
+    page.type_on(server, &["trireme store shrink"], "")?;
     wait_for_health(server)?;
     let output = page.type_on(server, &["trireme server list"], "")?;
     ensure!(expect_row(&output, &[gone]).is_err(), "{gone} is still listed");

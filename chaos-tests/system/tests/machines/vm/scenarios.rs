@@ -241,10 +241,8 @@ fn expect_encryption(network: &Network, workload: &Workload, a: &Machine, b: &Ma
 #[test]
 fn store() -> anyhow::Result<()> {
     let report = &mut Report::default();
-    let commands = pages::commands(OPERATIONS, "An external store");
-    let (on_etcd, on_own): (Vec<Typed>, Vec<Typed>) = commands
-        .into_iter()
-        .partition(|typed| typed.command.contains("trireme init"));
+    let on_etcd = pages::commands(OPERATIONS, "An external store");
+    let on_own = pages::commands(OPERATIONS, "Moving the store");
     let (network, machines) = boot("store", &["m1", "t1"])?;
     let before = install(&machines)?;
     let server = &machines[0];
