@@ -55,7 +55,8 @@ impl Record {
             let machines = records::current(&store).await?;
             // Machines record themselves only after an API server has claimed the store, as must this record.
             ensure!(!machines.is_empty(), "no server has used the store yet");
-            let members = match server.external.is_ours() {
+            // A store that somebody runs by hand has no such record, even if it has the cluster's certificates.
+            let members = match machines.iter().any(|machine| machine.member) {
                 true => server.store_members(env)?.list().await?,
                 false => Vec::new(),
             };

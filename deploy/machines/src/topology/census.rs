@@ -24,6 +24,7 @@ pub struct Member {
     /// A member that has never started goes by its address.
     pub name: String,
     pub address: String,
+    pub has_started: bool,
     /// Whether it votes and makes progress.
     pub works: bool,
 }
@@ -68,6 +69,7 @@ impl Census {
                 census.releases.extend(seen.release.clone());
                 census.members.push(Member {
                     id: member.id,
+                    has_started: !member.client_ur_ls.is_empty(),
                     name: if member.name.is_empty() {
                         address.clone()
                     } else {

@@ -13,6 +13,7 @@ use crate::turn::{Purpose, Turn, health};
 use anyhow::{Context as _, bail, ensure};
 use kvstore_server::MemberError;
 use serde_json::Value;
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{sleep, timeout};
@@ -86,7 +87,10 @@ impl Follower<'_> {
         };
         if is_held && self.server.external.urls.is_empty() {
             let ready = async {
-                while health::is_ready(self.env, self.server).await.is_err() {
+                // The turn may instead be one in which this server was killed while its member left.
+                let has_member =
+                    || read_server(&self.server.keys.pki).is_ok_and(|it| it.external.urls.is_empty());
+                while has_member() && health::is_ready(self.env, self.server).await.is_err() {
                     sleep(MOVING_POLL_INTERVAL).await;
                 }
                 sleep(STABLE_PERIOD).await;
@@ -144,7 +148,7 @@ impl Follower<'_> {
             Step::Remove(member) if member.is_dedicated() => {
                 self.retire(&record, member).await.map(|()| None)
             }
-            Step::Remove(member) => self.give_up(member).await.map(|()| None),
+            Step::Remove(member) => self.give_up(member).await,
             Step::Finish => Ok(None),
         }
     }
@@ -205,7 +209,7 @@ impl Follower<'_> {
         Ok(Restart)
     }
 
-    async fn give_up(&self, own: &Member) -> anyhow::Result<()> {
+    async fn give_up(&self, own: &Member) -> anyhow::Result<Option<Restart>> {
         let (env, server) = (self.env, self.server);
         tracing::info!("the store moves to its own machines, so this server's member leaves it");
         let store = server.store_members(env)?;
@@ -215,7 +219,13 @@ impl Follower<'_> {
         files::write(&moving(&server.keys.pki), b"", files::PUBLIC)?;
         // A machine whose record has a member would leave the cluster with it.
         records::refresh(env, server).await?;
-        store.remove(own.id).await
+        if !own.has_started {
+            // Such a member wouldn't notice its removal. So the server restarts without it, and then removes
+            // it. The marker stays, and says that its files may be deleted.
+            configure_without_member(&server.keys.pki)?;
+            return Ok(Some(Restart));
+        }
+        store.remove(own.id).await.map(|()| None)
     }
 
     async fn retire(&self, record: &Record, member: &Member) -> anyhow::Result<()> {
@@ -291,17 +301,21 @@ pub fn moved(server: &Server) -> anyhow::Result<bool> {
         return Ok(false);
     }
     if Local::for_process(pki, Part::Server, &server.file).is_some() {
-        let dedicated = members::known(pki)?.into_iter().filter(KnownMember::is_dedicated);
-        let external = ExternalStore {
-            urls: dedicated.flat_map(|member| member.client_urls).collect(),
-            ..ExternalStore::default()
-        };
-        let next = Server {
-            external,
-            ..read_server(pki)?
-        };
-        write_config(pki, Part::Server, &next)?;
+        configure_without_member(pki)?;
     }
     files::remove(&marker)?;
     Ok(true)
+}
+
+fn configure_without_member(pki: &Path) -> anyhow::Result<()> {
+    let dedicated = members::known(pki)?.into_iter().filter(KnownMember::is_dedicated);
+    let external = ExternalStore {
+        urls: dedicated.flat_map(|member| member.client_urls).collect(),
+        ..ExternalStore::default()
+    };
+    let next = Server {
+        external,
+        ..read_server(pki)?
+    };
+    write_config(pki, Part::Server, &next)
 }

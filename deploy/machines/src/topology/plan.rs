@@ -171,7 +171,14 @@ pub fn next(to: StoreKind, order: Move, census: &Census) -> Result<Step, Obstacl
     }
     check_destination(to, order.members, census)?;
     // A dead store machine can simply go. A server must see its member leave, or it wouldn't start again.
-    let may_go = |member: &&Member| to == StoreKind::Stacked && member.is_dedicated();
+    // So it has to work itself, even to take back a member that has never started.
+    let may_go = |member: &&Member| match to {
+        StoreKind::Stacked => member.is_dedicated(),
+        StoreKind::External => {
+            let mut working = census.servers.iter().filter(|server| server.works);
+            !member.has_started && working.any(|server| server.address == member.address)
+        }
+    };
     if let Some(member) = down().find(|member| !may_go(member)) {
         return Err(waits_for(member));
     }

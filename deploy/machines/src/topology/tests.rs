@@ -16,6 +16,7 @@ fn census(machines: &str) -> Census {
             id,
             name,
             address: id.to_string(),
+            has_started: true,
             works,
         };
         match letter.to_ascii_lowercase() {
@@ -53,6 +54,7 @@ fn take(census: &mut Census, step: Step) {
             id: 100 + census.members.len() as u64,
             name: server.name,
             address: server.address,
+            has_started: true,
             works: true,
         }),
         Step::Remove(member) => census.members.retain(|other| *other != member),
@@ -200,6 +202,14 @@ fn a_move_adds_before_it_removes_and_waits_for_the_machines_that_it_needs() {
     assert_eq!(steps("maaTtt", Stacked), "+1 +2 -store/3 -store/5 -store/4");
     assert_eq!(steps("aaaTtt", Stacked), " ?store/3");
     assert_eq!(steps("Aaattt", Stacked), "+1 +2 ?0");
+}
+
+#[test]
+fn a_reversed_move_takes_back_a_member_that_never_starts() {
+    let mut census = census("mmattt");
+    (census.members[0].works, census.members[0].has_started) = (false, false);
+    let step = plan::next(External, Move { members: 3 }, &census);
+    assert_eq!(step, Ok(Step::Remove(census.members[0].clone())));
 }
 
 #[test]
