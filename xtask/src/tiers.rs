@@ -146,11 +146,13 @@ const RULES: &[Rule] = {
         // Each takes minutes, several servers, a browser or a database.
         Rule(Operations, Named(&["e2e"]), &[
             "boundaries::", "chaos::", "console::", "database::", "twin::", "_can_be_followed", "restart::everything_",
-            "store_memory::", "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
+            "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
+            "topologies::the_store_moves_", "store_memory::",
         ]),
         Rule(Operations, Named(&["machines"]), &[
             "changes::", "clocks::slowly_", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
+            "topology::",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),
         Rule(Verdicts, Named(&["verdicts"]), ALL),

@@ -26,6 +26,7 @@ mod sequences;
 mod shipping;
 mod stacked;
 mod systemd;
+mod topology;
 #[cfg(feature = "vm")]
 mod vm;
 mod writer;
