@@ -1,8 +1,8 @@
 //! Decides which writes fit the disk.
 //!
 //! Unlike the quota, the budget raises no alarm and isn't replicated. The member that receives a
-//! write decides, so the state ends as soon as there is space. As the room on the disk shrinks, a
-//! member refuses, in this order:
+//! write decides, so the state ends as soon as there is space. It judges by the disks of a quorum, because a
+//! write needs no more than those. As the room on them shrinks, a member refuses, in this order:
 //!
 //! | room | refused |
 //! |---|---|
@@ -15,7 +15,11 @@
 //!
 //! Below the margin, leases and updates of values up to 4 KiB go on. Updates of larger values that add at
 //! most 4 KiB are rationed, and so are new keys up to 4 KiB with a lease. `Status` reports the budget as
-//! `dbSizeQuota`. One full member of three falls behind when its reserve runs out, and the others go on.
+//! `dbSizeQuota`.
+//!
+//! A member whose own disk is full while a quorum has room is [outgrown](Fullness::Outgrown). It refuses no
+//! write for that, because the same write would reach it through any other member. It reports an error of its
+//! own and leaves the leadership to the others. When its reserve runs out, it falls behind and refuses its clients.
 //!
 //! The reserve holds an eighth of the disk, at most 64 MiB. Once it is used up, the member needs a few free
 //! MiB to start. It doesn't help on a file system that can't preallocate, or if root has used up the blocks
@@ -26,9 +30,10 @@ use kvstore_storage::DiskSpace;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use support::{Bug, InjectedBug};
 use tokio::time::Instant;
 
-/// The gRPC metadata in which a member tells the others its headroom.
+/// The gRPC metadata in which a member tells the others, and callers of `Status`, its own headroom.
 pub const HEADROOM_HEADER: &str = "trireme-headroom";
 
 /// How many times a new value may be on disk: in the log, in the history, as the newest version, and in the
@@ -46,11 +51,24 @@ pub struct Budget {
     /// The cost of the writes that were admitted and have no response yet.
     pending: AtomicU64,
     state: Mutex<State>,
+    injected_bug: InjectedBug,
+}
+
+/// Whether a member's own disk has room for more data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Fullness {
+    #[default]
+    HasRoom,
+    /// It is full, and no quorum has room without it. So the store is full.
+    Full,
+    /// It is full, but a quorum of other members has room. So the store grows on.
+    Outgrown,
 }
 
 #[derive(Default)]
 struct State {
     disk: Option<DiskSpace>,
+    fullness: Fullness,
     /// The limits that follow from the disks of the other members that respond.
     peers: BTreeMap<MemberId, u64>,
     /// How much of the burst was spent, and when.
@@ -66,37 +84,62 @@ impl Drop for Claim<'_> {
     }
 }
 
-impl Default for Budget {
-    fn default() -> Self {
-        Self {
-            limit: AtomicU64::new(u64::MAX),
-            pending: AtomicU64::new(0),
-            state: Mutex::default(),
+impl Fullness {
+    /// The next state of a member with this `disk`, if a quorum can grow by `quorum_headroom`.
+    fn next(self, disk: DiskSpace, quorum_headroom: u64) -> Self {
+        if has_room(headroom(disk), disk, self == Self::HasRoom) {
+            Self::HasRoom
+        } else if has_room(quorum_headroom, disk, self == Self::Outgrown) {
+            Self::Outgrown
+        } else {
+            Self::Full
         }
     }
 }
 
 impl Budget {
+    pub fn new(injected_bug: InjectedBug) -> Self {
+        Self {
+            limit: AtomicU64::new(u64::MAX),
+            pending: AtomicU64::new(0),
+            state: Mutex::default(),
+            injected_bug,
+        }
+    }
+
     /// The size up to which the store may grow.
     pub fn limit(&self) -> Option<u64> {
         Some(self.limit.load(Ordering::Relaxed)).filter(|limit| *limit != u64::MAX)
     }
 
     /// Renews the limit of a store that holds `in_use` bytes.
-    /// Growth must fit this member's disk, and those of enough `other_voters` for a quorum.
+    /// Growth must fit the disks of a quorum of this member and the `other_voters`.
     pub fn renew(&self, disk: Option<DiskSpace>, in_use: u64, cap: Option<u64>, other_voters: &[MemberId]) {
         let mut state = self.state.lock();
+        let own = disk.map_or(u64::MAX, |disk| in_use.saturating_add(headroom(disk)));
+        let others = other_voters.iter().filter_map(|id| state.peers.get(id).copied());
+        let mut limits: Vec<u64> = others.chain([own]).collect();
+        limits.sort_unstable();
+        let majority = other_voters.len().div_ceil(2) + 1;
+        let mut limit = limits[limits.len().saturating_sub(majority)];
+        if self.injected_bug.is(Bug::OwnDiskLimitsAll) {
+            limit = limit.min(own);
+        }
         state.disk = disk;
-        let mut others: Vec<u64> = other_voters
-            .iter()
-            .filter_map(|id| state.peers.get(id).copied())
-            .collect();
-        others.sort_unstable();
-        let quorum = others.into_iter().rev().take(other_voters.len().div_ceil(2));
-        let own = disk.map(|disk| in_use.saturating_add(headroom(disk)));
-        let limit = quorum.chain(own).chain(cap).min().unwrap_or(u64::MAX);
+        if let Some(disk) = disk {
+            state.fullness = state.fullness.next(disk, limit.saturating_sub(in_use));
+        }
         // Clients take a quota of 0 for none.
-        self.limit.store(limit.max(1), Ordering::Relaxed);
+        let limit = limit.min(cap.unwrap_or(u64::MAX)).max(1);
+        self.limit.store(limit, Ordering::Relaxed);
+    }
+
+    pub fn fullness(&self) -> Fullness {
+        self.state.lock().fullness
+    }
+
+    pub fn is_outgrown(&self) -> bool {
+        self.fullness() == Fullness::Outgrown
     }
 
     /// Records the limit that follows from another member's disk; `None` if that member doesn't respond.
@@ -106,6 +149,13 @@ impl Budget {
             Some(limit) => peers.insert(peer, limit),
             None => peers.remove(&peer),
         };
+    }
+
+    /// Whether another member has said that its disk is full, or nearly so.
+    pub fn is_peer_full(&self, peer: MemberId, in_use: u64) -> bool {
+        let state = self.state.lock();
+        let known = state.peers.get(&peer).zip(state.disk);
+        known.is_some_and(|(limit, disk)| !has_room(limit.saturating_sub(in_use), disk, false))
     }
 
     /// The last measurement of the disk.
@@ -122,10 +172,11 @@ impl Budget {
 
     /// Admits a write although the store is full, or refuses it.
     pub fn tolerates(&self, demand: Demand, now: Instant) -> bool {
+        let is_affordable = |eighths| self.is_outgrown() || self.has_eighths_of_reserve(eighths);
         match demand {
             Demand::Growth => false,
-            Demand::Small => self.can_lead(),
-            Demand::Passing(bytes) => self.has_eighths_of_reserve(4) && self.spend(bytes, now),
+            Demand::Small => is_affordable(3),
+            Demand::Passing(bytes) => is_affordable(4) && self.spend(bytes, now),
         }
     }
 
@@ -156,6 +207,11 @@ impl Budget {
     }
 }
 
+/// The two thresholds keep a store at its limit from changing its state all the time.
+fn has_room(headroom: u64, disk: DiskSpace, had_room: bool) -> bool {
+    headroom >= disk.reserve / if had_room { 32 } else { 8 }
+}
+
 /// By how much the stored versions may grow on `disk`.
 pub fn headroom(disk: DiskSpace) -> u64 {
     let margin = disk.reserve * 2 + MAX_COMPACTION_SPACE.min(disk.files / 4);
@@ -180,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_store_that_takes_most_of_its_disk_grows_while_there_is_room() {
-        let budget = Budget::default();
+        let budget = Budget::new(InjectedBug::NONE);
         let in_use = 30_000 * MIB;
         budget.renew(disk(1_040, 9_000), in_use, None, &[]);
         assert_eq!(budget.limit(), Some(in_use + 100 * MIB));
@@ -192,21 +248,54 @@ mod tests {
         assert_eq!(budget.limit(), Some(MIB));
     }
 
+    /// Renews the budget of an empty store. The figures are headrooms in MiB; `None` is a silent member.
+    fn renew(budget: &Budget, own: u64, others: &[Option<u64>]) -> (u64, Fullness) {
+        let ids: Vec<MemberId> = (2..).take(others.len()).map(MemberId).collect();
+        for (id, headroom) in ids.iter().zip(others) {
+            budget.set_peer_limit(*id, headroom.map(|headroom| headroom * MIB));
+        }
+        budget.renew(disk(128 + own * COPIES, 0), 0, None, &ids);
+        (budget.limit().unwrap() / MIB, budget.fullness())
+    }
+
     #[test]
-    fn growth_must_fit_a_quorum() {
-        let budget = Budget::default();
-        let others = [MemberId(2), MemberId(3)];
-        budget.set_peer_limit(others[0], Some(5));
-        for (third, limit) in [(Some(900), 900), (Some(7), 7), (None, 5)] {
-            budget.set_peer_limit(others[1], third);
-            budget.renew(disk(1_000, 0), 0, None, &others);
-            assert_eq!(budget.limit(), Some(limit));
+    fn growth_must_fit_a_quorum_and_no_single_member() {
+        use Fullness::{Full, HasRoom, Outgrown};
+        let cases: [(u64, &[Option<u64>], _); 11] = [
+            (0, &[], (0, Full)),
+            (0, &[Some(900)], (0, Full)),
+            (500, &[Some(0), Some(900)], (500, HasRoom)),
+            (500, &[Some(0), Some(7)], (7, HasRoom)),
+            (500, &[Some(5), None], (5, HasRoom)),
+            (20, &[Some(800), Some(900)], (800, HasRoom)),
+            (0, &[Some(800), Some(900)], (800, Outgrown)),
+            (0, &[None, Some(900)], (0, Full)),
+            (0, &[Some(0), Some(900)], (0, Full)),
+            (0, &[Some(0), Some(700), Some(800), Some(900)], (700, Outgrown)),
+            (0, &[Some(0), None, Some(800), Some(900)], (0, Full)),
+        ];
+        for (own, others, expected) in cases {
+            let budget = Budget::new(InjectedBug::NONE);
+            assert_eq!(renew(&budget, own, others), expected, "{own} {others:?}");
         }
     }
 
     #[test]
+    fn an_outgrown_member_refuses_no_write_and_recovers_only_with_clearly_more_room() {
+        let budget = Budget::new(InjectedBug::NONE);
+        let outgrown = [3, 1, 3, 8].map(|own| {
+            renew(&budget, own, &[Some(900); 2]);
+            assert!(budget.claim(0, 100 * MIB).is_some());
+            budget.is_outgrown()
+        });
+        assert_eq!(outgrown, [false, true, true, false]);
+        budget.renew(disk(0, 0), 0, None, &[MemberId(2), MemberId(3)]);
+        assert!(budget.tolerates(Demand::Small, Instant::now()) && !budget.can_follow());
+    }
+
+    #[test]
     fn large_updates_are_rationed_and_end_before_small_ones() {
-        let budget = Budget::default();
+        let budget = Budget::new(InjectedBug::NONE);
         let now = Instant::now();
         budget.renew(disk(64, 0), 0, None, &[]);
         let passes = |seconds| budget.tolerates(Demand::Passing(3 * MIB), now + Duration::from_secs(seconds));

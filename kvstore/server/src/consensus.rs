@@ -246,7 +246,12 @@ impl Consensus {
                 .collect();
             let mut best = Vec::from_iter(by_log.into_iter().rev().map(|(_, id)| id));
             let lossy = self.contact.links.lock().with(Quality::Lossy);
-            best.sort_by_key(|id| lossy.contains(id));
+            let is_full = |id| {
+                self.store
+                    .budget
+                    .is_peer_full(id, self.store.maintenance.in_use())
+            };
+            best.sort_by_key(|id| (is_full(*id), lossy.contains(id)));
             best
         })
     }

@@ -1,12 +1,13 @@
 //! Measures the disk for the [budget](crate::budget), and frees space when it runs short.
 
-use crate::budget::headroom;
+use crate::budget::{Fullness, headroom};
 use crate::consensus::Consensus;
 use crate::member_error::MemberError;
 use crate::reclaimer::Reclaimer;
+use crate::stall::Cause;
 use crate::store::Store;
 use kvstore_core::MemberId;
-use kvstore_storage::DiskSpace;
+use kvstore_storage::{DiskSpace, SyncStyle};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -30,8 +31,7 @@ pub struct DiskMonitor {
 }
 
 impl DiskMonitor {
-    /// Sets the first budget. Returns the task that renews it, unless the disk is simulated or
-    /// has no known size.
+    /// Sets the first budget. Returns the task that renews it, unless the disk has no known size.
     pub fn start(self, cancel: CancellationToken) -> Option<impl Future<Output = Result<(), MemberError>>> {
         let disk = self.consensus.store().engine().disk_space();
         self.renew(disk);
@@ -59,27 +59,45 @@ impl DiskMonitor {
     }
 
     async fn measure(&self) -> Result<(), MemberError> {
-        let mut was_full = false;
+        let store = self.consensus.store();
+        let mut logged = Fullness::HasRoom;
         loop {
-            let engine = Arc::clone(self.consensus.store().engine());
-            let measuring = spawn_blocking(move || {
-                Arc::clone(&engine).keep_reserve();
-                engine.disk_space()
-            });
-            if let Some(disk) = measuring.await? {
-                self.renew(Some(disk));
-                // The two thresholds keep a store at its limit from flooding the log.
-                let is_full = headroom(disk) < disk.reserve / if was_full { 8 } else { 32 };
-                match (std::mem::replace(&mut was_full, is_full), is_full) {
-                    (false, true) => tracing::warn!(
-                        room = disk.room,
-                        "the store's disk is full, so it refuses to grow: delete keys and compact, or free space"
-                    ),
-                    (true, false) => tracing::info!(room = disk.room, "the store's disk has space again"),
-                    _ => {}
+            let engine = Arc::clone(store.engine());
+            let measured = match engine.sync_style() {
+                // A thread would make a simulation depend on real time.
+                SyncStyle::Simulated(_) => engine.disk_space(),
+                SyncStyle::Thread => {
+                    let measuring = spawn_blocking(move || {
+                        Arc::clone(&engine).keep_reserve();
+                        engine.disk_space()
+                    });
+                    measuring.await?
                 }
+            };
+            if let Some(disk) = measured {
+                self.renew(Some(disk));
+                let fullness = store.budget.fullness();
+                let previous = std::mem::replace(&mut logged, fullness);
+                if previous != fullness {
+                    log(fullness, disk);
+                }
+                self.stand_aside(previous == Fullness::Outgrown);
             }
             sleep(INTERVAL).await;
+        }
+    }
+
+    /// Keeps an outgrown member out of elections, and its clients from waiting for entries that it refuses.
+    fn stand_aside(&self, was_outgrown: bool) {
+        let Store { budget, stalls, .. } = self.consensus.store();
+        let is_outgrown = budget.is_outgrown();
+        stalls.set_refusing(Cause::NoRoom, is_outgrown && !budget.can_follow());
+        let is_stalled = stalls.current().is_some();
+        let mut rule = self.consensus.contact().hand_over.lock();
+        if is_outgrown && !rule.stays_out() {
+            rule.handed_over(Instant::now());
+        } else if was_outgrown && !is_outgrown && !is_stalled {
+            rule.worked();
         }
     }
 
@@ -105,7 +123,8 @@ impl DiskMonitor {
         let mut tried: Option<Instant> = None;
         loop {
             sleep(INTERVAL).await;
-            if self.consensus.store().budget.can_lead()
+            let budget = &self.consensus.store().budget;
+            if budget.can_lead() && !budget.is_outgrown()
                 || tried.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
             {
                 continue;
@@ -123,6 +142,20 @@ impl DiskMonitor {
                 }
             }
         }
+    }
+}
+
+fn log(fullness: Fullness, DiskSpace { room, .. }: DiskSpace) {
+    match fullness {
+        Fullness::HasRoom => tracing::info!(room, "the store's disk has space again"),
+        Fullness::Full => tracing::warn!(
+            room,
+            "the store's disk is full, so it refuses to grow: free space or inodes, or delete keys and compact"
+        ),
+        Fullness::Outgrown => tracing::warn!(
+            room,
+            "this member's disk is full, and the others go on without it: free space or inodes"
+        ),
     }
 }
 

@@ -44,6 +44,7 @@ mod member_error;
 mod member_list;
 mod membership;
 mod metrics;
+mod own_fault;
 mod peers;
 mod quota;
 mod raft;

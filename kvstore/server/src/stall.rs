@@ -104,12 +104,21 @@ impl fmt::Display for Stall {
     }
 }
 
+/// Why a member refuses its clients.
+#[derive(Debug, Clone, Copy)]
+pub enum Cause {
+    Stall,
+    /// It can't store the entries that the others commit.
+    NoRoom,
+}
+
 /// Whether this member is stalled, visible to every request.
 #[derive(Default)]
 pub struct Stalls {
     current: Mutex<Option<Stall>>,
     recent_standstill_ms: AtomicU32,
-    refusing: watch::Sender<bool>,
+    /// For each [`Cause`], whether it holds.
+    refusing: watch::Sender<[bool; 2]>,
     starved: AtomicBool,
 }
 
@@ -141,19 +150,24 @@ impl Stalls {
         self.starved.swap(starved, Ordering::Relaxed)
     }
 
-    /// Whether this member refuses its clients, because it is stalled and others do better.
+    /// Whether this member refuses its clients, because others do better.
     pub fn is_refusing(&self) -> bool {
-        *self.refusing.borrow()
+        self.refusing.borrow().contains(&true)
     }
 
-    pub fn set_refusing(&self, refusing: bool) {
-        self.refusing.send_replace(refusing);
+    pub fn set_refusing(&self, cause: Cause, holds: bool) {
+        self.refusing
+            .send_if_modified(|causes| std::mem::replace(&mut causes[cause as usize], holds) != holds);
     }
 
     /// Returns when this member refuses its clients.
     pub async fn refusing(&self) {
         // This only fails if the sender is dropped, but `self` owns it.
-        let _ = self.refusing.subscribe().wait_for(|refusing| *refusing).await;
+        let _ = self
+            .refusing
+            .subscribe()
+            .wait_for(|causes| causes.contains(&true))
+            .await;
     }
 }
 

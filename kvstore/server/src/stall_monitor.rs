@@ -7,7 +7,7 @@
 use crate::config::{DataDir, MemberConfig};
 use crate::consensus::{Consensus, Inspection};
 use crate::election::{Peak, Voters};
-use crate::stall::{Stall, Work};
+use crate::stall::{Cause, Stall, Work};
 use futures::future::join_all;
 use kvstore_storage::RaftLog;
 use parking_lot::Mutex;
@@ -156,7 +156,7 @@ impl StallMonitor {
             (None, Some(stall)) => tracing::warn!(reason = %stall, "this member is stalled"),
             (Some(_), None) => {
                 tracing::info!("this member works again");
-                store.stalls.set_refusing(false);
+                store.stalls.set_refusing(Cause::Stall, false);
                 self.consensus.contact().hand_over.lock().worked();
             }
             _ => {}
@@ -213,7 +213,7 @@ impl StallMonitor {
                 tracing::warn!(
                     "refusing clients until this member works again, because other members do better"
                 );
-                stalls.set_refusing(true);
+                stalls.set_refusing(Cause::Stall, true);
                 contact.hand_over.lock().handed_over(Instant::now());
             }
             let view = self.consensus.view();

@@ -83,7 +83,7 @@ impl Store {
             awaited_commit: AwaitedCommit::default(),
             alarms: ActiveAlarms::read(&*view)?,
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
-            budget: Budget::default(),
+            budget: Budget::new(injected_bug),
             stalls: Stalls::default(),
             retention: Arc::default(),
             checkpoints: Checkpoints::default(),

@@ -15,6 +15,7 @@ mod view;
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
 use crate::log_files::LogFiles;
+use crate::room::{DiskSpace, MAX_RESERVE};
 use bytes::Bytes;
 use disk_state::DiskState;
 use files::MemoryFiles;
@@ -100,6 +101,12 @@ impl MemoryDisk {
     /// A write that doesn't fit fails, and so does everything after it until the next boot.
     pub fn limit(&self, capacity: Option<u64>) {
         self.lock().faults.capacity = capacity;
+    }
+
+    /// Sets the room that measurements of the disk report. It limits no write.
+    /// A member measures only a disk that has had this set when the member started.
+    pub fn report_room(&self, bytes: u64) {
+        self.lock().room = Some(bytes);
     }
 
     /// Bytes of keys, values and files on the disk, unsynced ones included.
@@ -353,6 +360,16 @@ impl Engine for MemoryEngine {
 
     fn size(&self) -> u64 {
         self.disk.used()
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        let room = self.disk.lock().room?;
+        Some(DiskSpace {
+            room,
+            reserve: MAX_RESERVE,
+            files: self.size(),
+            free_for_log: room,
+        })
     }
 
     fn failure(&self) -> Option<StorageError> {

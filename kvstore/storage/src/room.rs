@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The reserve is an eighth of the disk, up to this size: a flush of all write buffers and a few
 /// files of the log.
-const MAX_RESERVE: u64 = 64 << 20;
+pub const MAX_RESERVE: u64 = 64 << 20;
 /// The reserve leaves this much free, for small files.
 const SLACK: u64 = 1 << 20;
 /// The pause between two attempts to write to a full disk.
@@ -111,7 +111,13 @@ impl Room {
             return Some(0);
         }
         let _unchanging = self.state.lock();
-        self.left_with(self.held())
+        let left = self.left_with(self.held())?;
+        // Open files can still be written, so small updates go on. But the store must not grow.
+        Some(if lacks_inodes(&self.dir) {
+            left.min(self.reserve() * 2)
+        } else {
+            left
+        })
     }
 
     /// Whether writes may need the reserve.
@@ -240,6 +246,12 @@ impl Room {
 pub fn available(dir: &Path) -> Option<u64> {
     let disk = statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Whether only a few more files can be created in `dir`. File systems without a limit report no inodes at all.
+fn lacks_inodes(dir: &Path) -> bool {
+    const MIN_INODES: u64 = 32;
+    statvfs(dir).is_ok_and(|disk| disk.f_files > 0 && disk.f_favail < MIN_INODES)
 }
 
 #[cfg(test)]

@@ -97,6 +97,7 @@ bugs! {
     LostPodDeletedEarly = "lost-pod-deleted-early",
     NamespaceGoesAtOnce = "namespace-goes-at-once",
     NamespaceLeavesObjects = "namespace-leaves-objects",
+    OwnDiskLimitsAll = "own-disk-limits-all",
     ParallelismIgnored = "parallelism-ignored",
     PreviousValueMissing = "previous-value-missing",
     QuotaNotCharged = "quota-not-charged",

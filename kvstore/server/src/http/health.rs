@@ -3,8 +3,8 @@
 //! member can serve clients.
 
 use super::plain;
+use crate::own_fault::OwnFault;
 use crate::services::Shared;
-use crate::stall::Stall;
 use http::{Response, StatusCode};
 use kvstore_core::{ALARM_CORRUPT, ReadError, alarms};
 use serde_json::json;
@@ -37,15 +37,15 @@ fn checks(path: &str) -> Option<(&'static str, &'static [&'static str])> {
     Some((kind, &checks[at..=at]))
 }
 
-/// Why a check failed. The messages are etcd's, except for a stall.
+/// Why a check failed. The messages are etcd's, except for a member's own fault.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error("not supported for learner")]
     Learner,
     #[error("alarm activated: CORRUPT")]
     Corrupt,
-    #[error("{0}")]
-    Stalled(Stall),
+    #[error(transparent)]
+    Own(OwnFault),
     #[error("{}", .0.message())]
     Unconfirmed(Status),
     #[error(transparent)]
@@ -116,8 +116,8 @@ impl<'a> Health<'a> {
         if serializable {
             return None;
         }
-        if let Some(stall) = self.shared.store.stalls.current() {
-            return Some(stall.to_string());
+        if let Some(fault) = OwnFault::of(&self.shared.store) {
+            return Some(fault.to_string());
         }
         if self.shared.consensus.connected_leader().is_none() {
             return Some("RAFT NO LEADER".to_owned());
@@ -167,8 +167,8 @@ impl<'a> Health<'a> {
     }
 
     async fn confirmed(&self) -> Result<(), CheckError> {
-        if let Some(stall) = self.shared.store.stalls.current() {
-            return Err(CheckError::Stalled(stall));
+        if let Some(fault) = OwnFault::of(&self.shared.store) {
+            return Err(CheckError::Own(fault));
         }
         self.shared.barrier.wait().await.map_err(CheckError::Unconfirmed)
     }

@@ -2,6 +2,8 @@
 
 use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
 use crate::background_read;
+use crate::budget::{HEADROOM_HEADER, headroom};
+use crate::own_fault::OwnFault;
 use crate::reply::expect_response;
 use crate::status;
 use kvstore_core::{Command, MemberId, Meta, ReadError, Revision, alarms, hash_kv, state_hash};
@@ -85,7 +87,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         if leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
         }
-        errors.extend(store.stalls.current().map(|stall| stall.to_string()));
+        errors.extend(OwnFault::of(store).map(|fault| fault.to_string()));
         for alarm in alarms(&*self.shared.store.view()).map_err(status::unreadable)? {
             errors.push(format!(
                 "memberID:{} alarm:{} ",
@@ -93,7 +95,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
                 alarm.alarm().as_str_name()
             ));
         }
-        Ok(Response::new(StatusResponse {
+        let mut response = Response::new(StatusResponse {
             header: Some(self.shared.consensus.header(revision)),
             version: ETCD_VERSION.to_owned(),
             db_size: bytes(store.maintenance.file_bytes(&**store.engine())),
@@ -107,7 +109,14 @@ impl maintenance_server::Maintenance for MaintenanceService {
             storage_version: STORAGE_VERSION.to_owned(),
             db_size_quota: bytes(self.shared.quota.limit()),
             downgrade_info: Some(DowngradeInfo::default()),
-        }))
+        });
+        // The quota is the whole store's, so it doesn't tell whose disk is full.
+        if let Some(disk) = store.budget.disk() {
+            response
+                .metadata_mut()
+                .insert(HEADROOM_HEADER, headroom(disk).into());
+        }
+        Ok(response)
     }
 
     /// Returns when the space of all compacted versions is free. Reads and writes continue meanwhile.

@@ -58,6 +58,8 @@ pub struct DiskState {
     pub faults: Faults,
     pub syncs_hang: bool,
     pub applies_hang: bool,
+    /// What measurements report as room, if anything.
+    pub room: Option<u64>,
     /// The number of snapshots that have replaced the state.
     pub promotions: u64,
 }
