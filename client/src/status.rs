@@ -145,6 +145,9 @@ fn failed_checks(response: &str) -> String {
             "etcd" => "can't use the store".to_owned(),
             "shutdown" => "is shutting down".to_owned(),
             "audit-log" => "can't write its audit log, whose disk doesn't respond".to_owned(),
+            "memory" => {
+                "has too little memory for the objects; give it as much as the other servers".to_owned()
+            }
             "stored-objects" => "can't read a stored value; its log names the key".to_owned(),
             "informer-sync" => "is filling its caches".to_owned(),
             "poststarthook/start-up-objects" => "is starting".to_owned(),

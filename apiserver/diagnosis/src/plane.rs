@@ -18,10 +18,12 @@ const START_OR_RESET: &str = "Start the missing members or repair the network; t
     Members that can't be reached from here may be working without this machine. Run `trireme status` on them first: \
     `reset-quorum` here would shut them out and discard their later writes. Only if they are lost for good and stay \
     switched off, run this on one remaining server. It loses the writes that only the others had.";
-const MAKE_ROOM: &str = "Free space on that disk, raise the quota if there is one, or delete objects.";
+const MAKE_ROOM: &str = "Free space or inodes on the disks of the named members; `df -h` and `df -i` show what is short. \
+    If the store's own data fills a disk or its quota, enlarge that or delete objects.";
 
 #[rustfmt::skip]
 const MEMBER_ERRORS: &[Meaning] = &[
+    ("no space or no inodes", " A member's disk is full.", "Free space or inodes on that disk, or enlarge it; `df -h` and `df -i` show what is short. The member then catches up by itself."),
     ("the disk of", " A member's disk is stalled.", "Check that disk with `dmesg` and `iostat`. Repair it, or replace the member."),
     ("mtu", " The network loses large packets.", "Give all links between the servers the same MTU."),
 ];
@@ -85,7 +87,8 @@ pub fn store(store: &Store) -> Option<Finding> {
                        and then join a new machine.";
         Finding::failing("store", &cause, known.map_or(replace, |(_, remedy)| remedy))
     } else if full.is_some() {
-        let cause = "The disk or the quota of a store member is full, so it refuses writes that add data.";
+        let cause =
+            "The disk or the quota of a store member is full, so the store refuses writes that add data.";
         Finding::failing("store", cause, MAKE_ROOM)
     } else {
         return None;

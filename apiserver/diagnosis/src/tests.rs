@@ -339,7 +339,8 @@ fn the_store_is_judged_by_what_was_tried() {
 
 #[test]
 fn a_full_member_is_named_whether_or_not_it_keeps_up() {
-    for error in [None, Some("b: doesn't catch up")] {
+    let outgrown = "b: its disk has no space or no inodes left, and the other members go on without it";
+    for error in [None, Some("b: doesn't catch up"), Some(outgrown)] {
         let store = plane::Store {
             commits: Some(true),
             voters: 3,

@@ -6,6 +6,8 @@
 //!   it were another account.
 //! - Events have their own capacity. So they never keep other objects out.
 //! - Replaced versions stay in the store and in watches for a while, so recent writes have a limit too.
+//! - All servers hold all objects, whichever has admitted them. So a server with less memory than most admits
+//!   what those do, and fails its readiness check once that no longer fits.
 //! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering`
 //!   supplies the figures.
 
@@ -14,10 +16,11 @@ mod tests;
 
 use crate::config::Budgets;
 use crate::ledger::{Accounts, Cost, Ledger};
-use crate::store::Space;
+use crate::store::{MIN_ROOM, Space, StoreError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use support::prometheus::{declare, sample};
 
 /// An account may have this many times the free capacity. Alone, it gets seven eighths.
@@ -44,6 +47,8 @@ const NAMED: usize = 5;
 
 pub(crate) struct Budget {
     settings: Budgets,
+    /// The memory that at least half of the live servers have, but no less than this server's own.
+    shared_memory: AtomicU64,
     ledgers: [Arc<Ledger>; 2],
     recent: Mutex<Recent>,
 }
@@ -77,6 +82,9 @@ pub(crate) enum Refusal {
         "has used up its share of the store; delete objects, or give the store more disk space or a higher --store-quota"
     )]
     Store,
+    /// The account is too small to be the reason.
+    #[error("can't grow, because {}", StoreError::Full)]
+    StoreFull,
     #[error("is written too fast for the server's memory and disk; write less often, or delete objects")]
     Rate,
 }
@@ -113,7 +121,7 @@ impl Refusal {
     fn part(self, cost: Cost) -> u64 {
         match self {
             Self::Memory => cost.memory,
-            Self::Store | Self::Rate => cost.stored,
+            Self::Store | Self::StoreFull | Self::Rate => cost.stored,
         }
     }
 }
@@ -122,6 +130,7 @@ impl Budget {
     pub(crate) fn new(settings: Budgets) -> Self {
         Self {
             settings,
+            shared_memory: AtomicU64::new(settings.memory_bytes),
             ledgers: Default::default(),
             recent: Mutex::default(),
         }
@@ -133,6 +142,22 @@ impl Budget {
 
     pub(crate) fn ledger(&self, pool: Pool) -> &Arc<Ledger> {
         &self.ledgers[pool as usize]
+    }
+
+    /// Records the memory budgets of all live servers.
+    pub(crate) fn set_replicas(&self, mut memories: Vec<u64>) {
+        memories.sort_unstable();
+        let median = memories.get(memories.len() / 2).copied().unwrap_or(0);
+        let shared = median.max(self.settings.memory_bytes);
+        self.shared_memory.store(shared, Ordering::Relaxed);
+    }
+
+    /// Whether the objects leave this server too little memory for requests, while most servers have more.
+    /// Servers of about the same size never say so, because clients would have nowhere to go.
+    pub(crate) fn is_outgrown(&self) -> bool {
+        let affordable = self.settings.memory_bytes / 5 * 4;
+        self.capacity(Pool::Objects, None).memory > affordable
+            && self.ledger(Pool::Objects).read(Accounts::total).memory > affordable
     }
 
     /// Records that the ledger of `pool` covers all that is stored.
@@ -151,7 +176,14 @@ impl Budget {
     pub(crate) fn admit(&self, write: Write<'_>) -> Result<(), Refusal> {
         let mut recent = self.recent.lock();
         let activity = self.decide(&recent, write);
-        let activity = activity.inspect_err(|_| recent.refusals += 1)?;
+        let activity = activity.map_err(|refusal| {
+            recent.refusals += 1;
+            // Another program may have filled the disks. Deleting the account's objects can't help then.
+            let is_blameless = refusal == Refusal::Store
+                && recent.space.is_some_and(|space| space.free() < MIN_ROOM)
+                && self.ledger(write.pool).read(|all| all.cost(write.account)).stored < MIN_ROOM;
+            if is_blameless { Refusal::StoreFull } else { refusal }
+        })?;
         recent.written += write.new.stored;
         recent.by_account[write.pool as usize].insert(write.account.to_owned(), activity);
         Ok(())
@@ -238,7 +270,7 @@ impl Budget {
     /// The rest of the memory is for requests, connections and the store.
     /// The rest of the quota is for old versions.
     fn capacity(&self, pool: Pool, space: Option<Space>) -> Cost {
-        let memory = self.settings.memory_bytes.min(UNLIMITED);
+        let memory = self.shared_memory.load(Ordering::Relaxed).min(UNLIMITED);
         let quota = space.map_or(UNLIMITED, |space| space.quota.min(UNLIMITED));
         let (memory, stored) = match pool {
             Pool::Objects => (memory / 5 * 3, quota - (quota / 2).min(SPARE_BYTES)),

@@ -61,6 +61,18 @@ pub struct StaticUser {
     pub groups: Vec<String>,
 }
 
+impl ApiServerConfig {
+    /// The names and addresses of this machine that the configuration mentions.
+    pub(crate) fn own_hosts(&self) -> Vec<String> {
+        let listening = self
+            .listen
+            .iter()
+            .map(|address| crate::store_health::host(address));
+        let hosts = listening.chain([self.advertise_address.as_str()]);
+        hosts.map(str::to_owned).collect()
+    }
+}
+
 /// The address of the etcd v3 store, and the encryption of its values.
 #[derive(Clone)]
 pub struct StoreConfig {

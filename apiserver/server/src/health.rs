@@ -2,7 +2,8 @@
 //!
 //! `/livez` fails if the store doesn't respond or the caches can't follow it. `/healthz` also fails until the
 //! start-up objects exist, and while the audit log hangs. `/readyz` also fails while the caches for
-//! authorization are filled, while the server stops, and while a stored value is unreadable.
+//! authorization are filled, while the server stops, while a stored value is unreadable, and while the objects
+//! exceed this server's memory budget but not that of the others.
 //!
 //! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their
 //! failures show only at their own paths and in verbose output. Such a check fails on all API servers at
@@ -37,6 +38,8 @@ pub(crate) enum CheckError {
     DamagedRevocations,
     #[error("a stored value is unreadable; the log names its key")]
     UnreadableValue,
+    #[error("the objects exceed this server's memory budget")]
+    Outgrown,
     #[error("shutting down")]
     Stopping,
     #[error("not finished")]
@@ -66,11 +69,12 @@ pub(crate) struct Health {
 const ALL: &[&str] = &["livez", "healthz", "readyz"];
 
 /// The name of each check, and the endpoints that include it.
-const CHECKS: [(&str, &[&str]); 7] = [
+const CHECKS: [(&str, &[&str]); 8] = [
     ("ping", ALL),
     ("etcd", ALL),
     ("informer-sync", &["readyz"]),
     ("stored-objects", &["readyz"]),
+    ("memory", &["readyz"]),
     ("audit-log", &["healthz", "readyz"]),
     ("poststarthook/start-up-objects", &["healthz", "readyz"]),
     ("shutdown", &["readyz"]),
@@ -179,6 +183,15 @@ impl Health {
             "informer-sync" if !self.state.authorizer.is_ready() => Err(CheckError::CachesNotFilled),
             "informer-sync" if self.state.revocations.is_damaged() => Err(CheckError::DamagedRevocations),
             "stored-objects" if self.state.caches.unreadable_count() > 0 => Err(CheckError::UnreadableValue),
+            "memory"
+                if self
+                    .state
+                    .budget
+                    .as_ref()
+                    .is_some_and(|budget| budget.is_outgrown()) =>
+            {
+                Err(CheckError::Outgrown)
+            }
             "audit-log" if self.audit.as_ref().is_some_and(|audit| audit.hangs()) => {
                 Err(CheckError::Audit(Hung))
             }

@@ -482,6 +482,9 @@ impl BoundApiServer {
         background.run("store contact loop", &state.store, |store| async move {
             crate::store::monitor_connectivity(&store).await
         });
+        background.run("store steering loop", &state, |state| async move {
+            crate::store::steer(&state.store, &state.config.own_hosts()).await
+        });
         background.run("compaction loop", &state.store, |store| async move {
             run_compaction(&store).await
         });

@@ -23,7 +23,7 @@ const REFUSALS: &[Meaning] = &[
     ("admission webhook|admissionpolicy", "an admission webhook or policy denies them", "Change the template as the message demands."),
     ("has used up its share", "the namespace has used up its budget", "Delete objects of the resource that takes most of it, or give the servers more memory or disk space."),
     ("is written too fast", "the namespace is written too fast", "The controller tries again. If this lasts, slow down what writes most there, or give the servers more memory or disk space."),
-    ("database space exceeded|--store-quota", "the store is full", "Delete objects, or give the store more disk space."),
+    ("database space exceeded|--store-quota", "the store is full", "Run `trireme status`, and free space on the disks that it names. If the store's own data fills them or its quota, delete objects."),
     ("please try again later", "it is overloaded", "The controller tries again. If this lasts, look for the client that sends most requests."),
     ("exceeded quota", "they exceed a quota", "Raise the namespace's quota, or set lower requests and limits. A rolling update needs room for its surge."),
     ("failed quota", "a quota demands requests or limits that they lack", "Set them in the template, or create a LimitRange with defaults."),

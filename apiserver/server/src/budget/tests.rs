@@ -86,6 +86,39 @@ fn only_the_largest_account_is_refused_however_large_it_is() {
 }
 
 #[test]
+fn a_small_account_is_not_blamed_for_a_full_store() {
+    let budget = counted(1000);
+    budget.tick(Some(Space {
+        used: 50 * MIB,
+        quota: 50 * MIB,
+    }));
+    let _objects = [
+        holding(&budget, "small", 0, 900),
+        holding(&budget, "large", 0, 40 * MIB),
+    ];
+    assert_eq!(budget.admit(creation("small", 1, 1)), Err(Refusal::StoreFull));
+    assert_eq!(budget.admit(creation("large", 1, 1)), Err(Refusal::Store));
+}
+
+#[test]
+fn a_server_with_less_memory_than_most_refuses_nothing_for_them_and_steps_aside() {
+    for (replicas, admitted, is_outgrown) in [
+        (&[100, 1000, 1000][..], Ok(()), true),
+        (&[100, 1000], Ok(()), true),
+        (&[100, 101, 101], Err(Refusal::Memory), false),
+        (&[100, 100, 1000], Err(Refusal::Memory), false),
+        (&[100], Err(Refusal::Memory), false),
+    ] {
+        let budget = counted(100);
+        budget.set_replicas(replicas.iter().map(|memory| memory * MIB).collect());
+        assert!(!budget.is_outgrown());
+        let _objects = holding(&budget, "a", 90 * MIB, 0);
+        let outcome = (budget.admit(creation("a", 1, 1)), budget.is_outgrown());
+        assert_eq!(outcome, (admitted, is_outgrown), "{replicas:?}");
+    }
+}
+
+#[test]
 fn the_updates_of_a_full_account_add_only_a_little() {
     let budget = counted(1000);
     let _objects = holding(&budget, "a", 525 * MIB, 0);

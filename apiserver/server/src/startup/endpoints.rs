@@ -9,16 +9,24 @@ use crate::verbs::change_object;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 const PREFIX: &str = "/registry/masterleases/";
 const LEASE_TTL: Duration = Duration::from_secs(15);
-/// The value of the store key that marks a replica as live.
-/// Earlier releases, which keep the front proxy's CA in a Secret, write `EARLIER_VALUE`.
-const VALUE: &[u8] = br#"{"version":2}"#;
+/// The record of earlier releases, which keep the front proxy's CA in a Secret.
 const EARLIER_VALUE: &[u8] = b"{}";
+
+/// The value of the store key that marks a replica as live.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    version: u32,
+    /// The replica's memory budget in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory: Option<u64>,
+}
 
 /// Whether another live replica keeps the front proxy's CA in a Secret.
 pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
@@ -34,10 +42,15 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
     let (found, _) = state.store.get(&own).await?;
+    let record = Record {
+        version: 2,
+        memory: state.budget.as_ref().map(|budget| budget.settings().memory_bytes),
+    };
+    let value = serde_json::to_vec(&record).map_err(ApiError::internal)?;
     // Renewing a lease writes nothing to the disk.
     let is_renewed = match found
         .as_ref()
-        .filter(|stored| stored.value == VALUE && stored.lease != 0)
+        .filter(|stored| stored.value == value && stored.lease != 0)
     {
         Some(stored) => state.store.renew_lease(stored.lease).await?,
         None => false,
@@ -47,7 +60,7 @@ pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
         // The key may have gone with its lease meanwhile.
         let (found, _) = state.store.get(&own).await?;
         let expected = found.map_or(0, |stored| stored.mod_revision);
-        state.store.put(&own, VALUE, expected, lease).await?;
+        state.store.put(&own, &value, expected, lease).await?;
     }
     reconcile(state).await
 }
@@ -76,6 +89,15 @@ fn own_key(state: &State) -> Option<String> {
 async fn reconcile(state: &State) -> Result<(), ApiError> {
     let end = crate::cache::prefix_end(PREFIX);
     let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?;
+    if let Some(budget) = &state.budget {
+        let records = page
+            .items
+            .iter()
+            .map(|stored| serde_json::from_slice::<Record>(&stored.value));
+        // An unknown budget counts as a small one, so that it raises no other server's.
+        let memories = records.map(|record| record.ok().and_then(|record| record.memory).unwrap_or(0));
+        budget.set_replicas(memories.collect());
+    }
     let mut by_port: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for stored in page.items {
         let key = String::from_utf8_lossy(&stored.key).into_owned();

@@ -3,14 +3,17 @@
 //! - After a failure, the first member that reports a leader is used. Trying the members in turn wouldn't
 //!   work: all of them reject requests during an election, so the search could end at the dead member.
 //! - A member that reports an error of its own, such as a hung disk, is chosen only if no other has a leader.
+//! - Such a member is also left without a failure, and so is a distant one for the own ([`steering`]).
 //! - An endpoint that responds with another cluster's ID ([`super::identity`]) isn't used until that changes.
 //! - The timeouts below are for a fast store. They grow with its measured latency ([`super::connectivity`]).
 //! - The members may change while calls are in flight ([`super::membership`]).
 
 mod calls;
 mod identification;
+mod steering;
 
 pub(super) use calls::RetryPolicy;
+pub(crate) use steering::steer;
 
 use super::identity::Undecided;
 use super::{Codec, Connectivity, own_error};

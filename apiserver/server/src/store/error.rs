@@ -21,7 +21,7 @@ pub(crate) enum StoreError {
     #[error("the value is too large for the store")]
     TooLarge(String),
     #[error(
-        "the store is full (database space exceeded); delete objects, or give the store more disk space or a higher --store-quota"
+        "the store is full (database space exceeded); free space on the disks that `trireme status` names, raise --store-quota, or delete large objects"
     )]
     Full,
     /// No member responded in time. A write with this error wasn't applied.

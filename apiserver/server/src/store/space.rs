@@ -1,13 +1,16 @@
 //! How full the store is, and when that calls for a compaction before its time.
 
 use super::client::revision_of;
-use super::{StoreClient, StoreError};
+use super::endpoints::cluster_of;
+use super::{StoreClient, StoreError, own_error};
 use proto::etcdserverpb::StatusRequest;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A store with less room than this refuses a large ConfigMap, and counts as full.
+pub(crate) const MIN_ROOM: u64 = 1 << 20;
 /// How much history an early compaction keeps for lists in pages and for watches that lag.
 /// The next one follows after half as long.
 const RETENTION: Duration = Duration::from_secs(30);
@@ -44,6 +47,11 @@ impl StoreClient {
                 |channel, _| async move { MaintenanceClient::new(channel).status(StatusRequest {}).await },
             )
             .await?;
+        // Such a member may be behind, and may not know how much room the others have.
+        if status.leader == 0 && cluster_of(status.header.as_ref()) != 0 || own_error(&status).is_some() {
+            let why = "the member can't speak for the whole store";
+            return Err(StoreError::Unavailable(why.to_owned()));
+        }
         let quotas = [u64::try_from(status.db_size_quota).ok(), configured];
         let quota = quotas.into_iter().flatten().filter(|quota| *quota > 0).min();
         let used = u64::try_from(status.db_size_in_use).unwrap_or(0);

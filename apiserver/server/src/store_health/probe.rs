@@ -13,7 +13,7 @@ use proto::etcdserverpb::{
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 /// The timeout of each step in querying a member. A new connection or a read takes about 1.5 s with round
 /// trips of 300 ms and syncs of 200 ms.
@@ -21,6 +21,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for asking a member why it has made no progress.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The gRPC metadata of a status in which a member reports its headroom.
+const HEADROOM_HEADER: &str = "trireme-headroom";
 /// A key that is never written.
 const ABSENT: &str = "/registry/trireme/absent";
 
@@ -57,6 +59,8 @@ pub(super) enum ProbeError {
 pub(super) struct MemberReport {
     /// The member's latest status, read after the linearizable read if that succeeded.
     pub status: StatusResponse,
+    /// By how many bytes the member's own disk lets the store grow. etcd doesn't report it.
+    pub headroom: Option<u64>,
     /// Whether a linearizable read succeeded.
     pub has_read: bool,
     /// Whether a write through this member was committed.
@@ -190,10 +194,13 @@ async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
 async fn local_report(channel: &Channel, complaint: &mut Option<String>) -> Result<MemberReport, Status> {
     let mut cluster = ClusterClient::new(channel.clone());
     let listing = cluster.member_list(MemberListRequest { linearizable: false });
-    let asking = status(channel).inspect_ok(|status| *complaint = own_error(status).cloned());
+    let asking = status(channel).inspect_ok(|status| *complaint = own_error(status.get_ref()).cloned());
     let (status, listed, machines) = tokio::join!(asking, listing, machines(channel));
+    let (metadata, status, _) = status?.into_parts();
+    let headroom = metadata.get(HEADROOM_HEADER);
     Ok(MemberReport {
-        status: status?,
+        status,
+        headroom: headroom.and_then(|value| value.to_str().ok()?.parse().ok()),
         has_read: false,
         has_written: false,
         members: listed?.into_inner().members,
@@ -220,7 +227,7 @@ async fn try_member(channel: &Channel, report: &mut MemberReport, committed: u64
     if tried.is_err()
         && let Ok(Ok(status)) = timeout(REASON_TIMEOUT, status(channel)).await
     {
-        report.status = status;
+        report.status = status.into_inner();
     }
 }
 
@@ -235,7 +242,7 @@ async fn await_progress(channel: &Channel, report: &mut MemberReport, committed:
             async { report.has_written |= lacks_write && write(channel).await.is_ok() },
         );
         if let Ok(status) = status(channel).await {
-            report.status = status;
+            report.status = status.into_inner();
         }
         if !report.lacks_read() && !report.lacks_write() && report.status.raft_applied_index >= committed {
             return;
@@ -252,9 +259,10 @@ async fn read(channel: &Channel) -> Result<(), Status> {
     KvClient::new(channel.clone()).range(request).await.map(drop)
 }
 
-async fn status(channel: &Channel) -> Result<StatusResponse, Status> {
-    let mut client = MaintenanceClient::new(channel.clone());
-    Ok(client.status(StatusRequest {}).await?.into_inner())
+async fn status(channel: &Channel) -> Result<Response<StatusResponse>, Status> {
+    MaintenanceClient::new(channel.clone())
+        .status(StatusRequest {})
+        .await
 }
 
 async fn machines(channel: &Channel) -> Result<Vec<Machine>, Status> {

@@ -29,6 +29,7 @@ fn store(size: u64) -> Observation {
                 raft_applied_index: COMMITTED,
                 ..StatusResponse::default()
             },
+            headroom: None,
             has_read: true,
             has_written: true,
             members: (1..=size).map(listed).collect(),
@@ -193,6 +194,22 @@ fn a_member_without_room_is_full_and_still_counts_for_the_quorum() {
         [true, false, false]
     );
     assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
+}
+
+#[test]
+fn only_the_members_whose_disks_have_stopped_the_store_are_full() {
+    for (headrooms, full) in [([0, 0, 9 << 30], [false, true, true]), ([9 << 30; 3], [true; 3])] {
+        let mut observation = store(3);
+        for (report, headroom) in reports(&mut observation).zip(headrooms) {
+            (report.status.db_size_in_use, report.status.db_size_quota) = (5 << 20, 5 << 20);
+            report.headroom = Some(headroom);
+        }
+        let health = evaluate(&observation);
+        assert_eq!(
+            Vec::from_iter(health.members.iter().map(|member| member.full)),
+            full
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

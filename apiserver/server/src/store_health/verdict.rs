@@ -2,13 +2,10 @@
 
 use super::machine::{Machine, host};
 use super::probe::{Endpoint, MemberReport, Observation, addresses};
-use crate::store::own_error;
+use crate::store::{MIN_ROOM, own_error};
 use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// A member with less room than this refuses a large ConfigMap.
-const MIN_ROOM: i64 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {
@@ -163,12 +160,21 @@ fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observati
         applied: Some(status.raft_applied_index),
         lag,
         bytes: Some(status.db_size),
-        full: status.db_size_quota > 0
-            && status.db_size_quota.saturating_sub(status.db_size_in_use) < MIN_ROOM,
+        full: is_full(report, observation),
         version: Some(status.version.clone()),
         error,
         ..from_member_list(member)
     }
+}
+
+/// A member reports the quota of the whole store, which the disks of other members may have lowered.
+/// It then isn't the one to make room on.
+fn is_full(report: &MemberReport, observation: &Observation) -> bool {
+    let has_full_disk = |report: &MemberReport| report.headroom.is_some_and(|headroom| headroom < MIN_ROOM);
+    let status = &report.status;
+    let free = status.db_size_quota.saturating_sub(status.db_size_in_use);
+    let is_at_quota = status.db_size_quota > 0 && u64::try_from(free).unwrap_or(0) < MIN_ROOM;
+    has_full_disk(report) || is_at_quota && !observation.reports().any(has_full_disk)
 }
 
 /// Returns why a responding member is unhealthy, if it is.

@@ -3,6 +3,7 @@
 use crate::budget::{Pool, Refusal, Write};
 use crate::ledger::{Cost, Extent, is_workload};
 use crate::state::State;
+use crate::store::StoreError;
 use crate::store::layout::resource_of;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, metadata, tree};
@@ -19,7 +20,7 @@ const STATUS_BYTES: u64 = 128 << 10;
 const LEASE_BYTES: u64 = 2 << 10;
 
 /// # Errors
-/// 429 if the object's namespace, or its cluster-scoped resource, has used up its share.
+/// 429 if the object's namespace, or its cluster-scoped resource, has used up its share. 500 if the store is full.
 pub(super) async fn charge(
     state: &State,
     resource: &Resource,
@@ -80,6 +81,11 @@ pub(super) async fn charge(
     let grows = new_cost - write.old.unwrap_or_default() != Cost::default();
     if old.is_some_and(|old| finalizers(new) < finalizers(old)) && (is_component || !grows) {
         return Ok(());
+    }
+    if refusal == Refusal::StoreFull {
+        log_limit::warn!("refused a write: {}", StoreError::Full);
+        // Clients would repeat a 429 until their time is up, and never show the reason.
+        return Err(StoreError::Full.into());
     }
     let subject = match pool {
         _ if !resource.namespaced => format!("the resource {}", resource.gvr.resource),
