@@ -31,6 +31,9 @@ pub enum FaultKind {
     SlowDisk,
     /// A member's disk is full. The member stops, and comes back when there is room.
     FullDisk,
+    /// Another program fills a member's disk, so that at most its reserve is left. The member keeps running.
+    /// No seed draws this kind; it must be requested.
+    FilledDisk,
     /// A member's disk fails. The member stops, and comes back when the disk works again.
     BadDisk,
     /// A machine loses power and comes back only after its node was declared lost.
@@ -182,7 +185,7 @@ impl FaultKind {
     pub(crate) fn is_lasting(self) -> bool {
         matches!(
             self,
-            Self::CutLinks | Self::Bridge | Self::Strand | Self::LoseQuorum
+            Self::CutLinks | Self::Bridge | Self::Strand | Self::LoseQuorum | Self::FilledDisk
         ) || Self::STALLS.contains(&self)
     }
 
@@ -191,7 +194,7 @@ impl FaultKind {
         Self::for_clusters()
             .chain(Self::later_of_clusters())
             .chain(Self::latest_of_clusters())
-            .chain([Self::Unlink, Self::LoseQuorum])
+            .chain([Self::Unlink, Self::LoseQuorum, Self::FilledDisk])
             .chain(Self::PARTIAL)
             .chain(Self::DISK_LOSSES)
             .chain(Self::STALLS)
@@ -227,6 +230,7 @@ impl FaultKind {
                 | Self::BlackHole
                 | Self::SuspendLeader
                 | Self::LoseQuorum
+                | Self::FilledDisk
                 | Self::SlowDisks
                 | Self::HungDisks
                 | Self::SlowSnapshot
@@ -250,6 +254,7 @@ impl fmt::Display for FaultKind {
             Self::LossyNetwork => "lossy-network",
             Self::SlowDisk => "slow-disk",
             Self::FullDisk => "full-disk",
+            Self::FilledDisk => "filled-disk",
             Self::BadDisk => "bad-disk",
             Self::Loss => "loss",
             Self::ClockJump => "clock-jump",

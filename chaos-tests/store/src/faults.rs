@@ -129,6 +129,14 @@ impl Faults {
         run_state: RunState,
         progress: Progress,
     ) -> Self {
+        if weights
+            .get(&FaultKind::FilledDisk)
+            .is_some_and(|weight| *weight > 0)
+        {
+            for disk in targets.disks.values() {
+                disk.report_room(stalls::AMPLE_ROOM);
+            }
+        }
         Self {
             random,
             weights: weights.iter().map(|(kind, weight)| (*kind, *weight)).collect(),
@@ -501,6 +509,7 @@ impl Faults {
             FaultKind::HungSyncs
             | FaultKind::HungApplies
             | FaultKind::HungDisk
+            | FaultKind::FilledDisk
             | FaultKind::BlackHole
             | FaultKind::Suspend
             | FaultKind::SuspendLeader
@@ -664,6 +673,7 @@ impl Faults {
             FaultKind::HungSyncs
             | FaultKind::HungApplies
             | FaultKind::HungDisk
+            | FaultKind::FilledDisk
             | FaultKind::BlackHole
             | FaultKind::Suspend
             | FaultKind::SuspendLeader

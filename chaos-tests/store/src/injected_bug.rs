@@ -411,6 +411,23 @@ pub const CLUSTER_BUGS: &[Bug] = &[
         ],
     ),
     with(
+        code(
+            "own-disk-limits-all",
+            "a member reports the room on its own disk as that of the store",
+        ),
+        &[
+            "--topology",
+            "apart",
+            "--faults",
+            "filled-disk=1",
+            "--trouble-ms",
+            "12000",
+            "--budgets",
+            "--workload",
+            NO_USERS,
+        ],
+    ),
+    with(
         code("garbage-stays", "nothing is deleted with its owner"),
         &["--topology", "single", "--faults", "none"],
     ),

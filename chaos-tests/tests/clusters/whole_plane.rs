@@ -251,3 +251,14 @@ fn invalid_arguments_have_their_own_exit_code() {
         .unwrap();
     assert_eq!(output.status.code(), Some(4));
 }
+
+#[test]
+fn one_filled_disk_stops_no_writes_unless_its_member_speaks_for_all() {
+    let world =
+        format!("--seed 1 --topology apart --faults filled-disk=1 --trouble-ms 12000 --budgets {NO_USERS}");
+    kept(&world);
+    detected(
+        &format!("{world} --sabotage own-disk-limits-all"),
+        "a connected healthy majority makes progress",
+    );
+}

@@ -59,7 +59,7 @@ impl Faults {
             FaultKind::CutLinks | FaultKind::Bridge | FaultKind::Strand => self.lasting_time(),
             FaultKind::Restart | FaultKind::RestartLeader => TIME_TO_STOP,
             FaultKind::LoseQuorum => lock_ttl() + Duration::from_millis(self.random.below(500..3_000)),
-            FaultKind::SlowDisks | FaultKind::HungDisks => self.lasting_time(),
+            FaultKind::SlowDisks | FaultKind::HungDisks | FaultKind::FilledDisk => self.lasting_time(),
             _ if FaultKind::STALLS.contains(&kind) => self.lasting_time(),
             // Clients give up a silent connection after 5 s, and with it the requests that wait
             // in its socket.
@@ -109,7 +109,7 @@ impl Faults {
                 vec![self.one_of(&self.members())]
             }
             FaultKind::LoseQuorum | FaultKind::SlowDisks | FaultKind::HungDisks => self.members(),
-            _ if FaultKind::STALLS.contains(&kind) => {
+            _ if kind == FaultKind::FilledDisk || FaultKind::STALLS.contains(&kind) => {
                 let any = self.one_of(&self.members());
                 let hits_leader = self.random.below(0..2) == 0;
                 vec![self.run_state.leader().filter(|_| hits_leader).unwrap_or(any)]

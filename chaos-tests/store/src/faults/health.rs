@@ -96,7 +96,9 @@ impl Faults {
         }
         for stall in self.stalls.values().flatten() {
             match *stall {
-                Stall::Syncs(host) | Stall::Applies(host) => self.health.impair(host, host, now),
+                Stall::Syncs(host) | Stall::Applies(host) | Stall::Room(host, _) => {
+                    self.health.impair(host, host, now)
+                }
                 Stall::LargePackets(from, to) => self.health.impair(from, to, now),
                 Stall::Clock(host, Rate::Suspended | Rate::Frozen) => {
                     self.health.impair(host, host, now);

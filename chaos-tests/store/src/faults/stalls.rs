@@ -1,15 +1,22 @@
-//! Faults that hold up work without an error: hung disks, dropped large packets and stopped clocks.
+//! Faults that hold up work without an error: hung or filled disks, dropped large packets and stopped clocks.
 //! Also the faults of nodes. They can overlap, so an effect ends only with the last fault that has it.
 
 use super::Faults;
 use crate::fault_kind::FaultKind;
 use crate::monotonic_clocks::Rate;
 
+/// The room on a disk that nothing has filled.
+pub(super) const AMPLE_ROOM: u64 = 50 << 30;
+/// A member's whole reserve, with which it still stores entries.
+const RESERVE: u64 = 64 << 20;
+
 /// An effect of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stall {
     Syncs(&'static str),
     Applies(&'static str),
+    /// The room that is left on the host's disk.
+    Room(&'static str, u64),
     /// From the first host to the second.
     LargePackets(&'static str, &'static str),
     Clock(&'static str, Rate),
@@ -36,6 +43,10 @@ impl Faults {
             FaultKind::HungSyncs | FaultKind::HungDisks => vec![Stall::Syncs(host)],
             FaultKind::HungApplies => vec![Stall::Applies(host)],
             FaultKind::HungDisk => vec![Stall::Syncs(host), Stall::Applies(host)],
+            FaultKind::FilledDisk => {
+                let is_reserve_used_up = self.random.below(0..3) == 0;
+                vec![Stall::Room(host, if is_reserve_used_up { 0 } else { RESERVE })]
+            }
             FaultKind::BlackHole => {
                 let is_mutual = self.random.below(0..2) == 0;
                 let mut stalls = Vec::new();
@@ -63,6 +74,13 @@ impl Faults {
         match stall {
             Stall::Syncs(host) => self.targets.disks[host].hang_syncs(is_active),
             Stall::Applies(host) => self.targets.disks[host].hang_applies(is_active),
+            Stall::Room(host, _) => {
+                let rooms = active().filter_map(|other| match other {
+                    Stall::Room(of, room) if of == host => Some(room),
+                    _ => None,
+                });
+                self.targets.disks[host].report_room(rooms.min().unwrap_or(AMPLE_ROOM));
+            }
             Stall::LargePackets(from, to) => self
                 .targets
                 .network_model
