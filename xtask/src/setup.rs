@@ -64,6 +64,7 @@ const FOR_TESTS: &[Package] = &[
 const APPLICATIONS: &[Package] = &[
     ("chromium", "tests visit the console"),
     ("chromium-driver", "tests visit the console"),
+    ("libfaketime", "tests give servers wrong clocks"),
     ("postgresql", "tests run it as users do, in a StatefulSet"),
 ];
 const FOR_LINTS: &[Package] = &[

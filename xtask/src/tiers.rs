@@ -149,7 +149,7 @@ const RULES: &[Rule] = {
             "several_nodes::simulated::", "topologies::one_server_has_its_store_elsewhere", "topologies::three_servers_use_",
         ]),
         Rule(Operations, Named(&["machines"]), &[
-            "changes::", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
+            "changes::", "converging::", "keeping::", "local_faults::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),

@@ -114,8 +114,8 @@ impl Clients {
     }
 
     /// Starts a client that creates ConfigMaps much faster than kubectl. `curl` posts its standard input.
-    pub fn posting(curl: Command) -> Self {
-        Self::start(1, Duration::from_millis(10), move |name| {
+    pub fn posting(curl: Command, pause: Duration) -> Self {
+        Self::start(1, pause, move |name| {
             let body = serde_json::json!({"metadata": {"name": name}}).to_string();
             let created = output(copy(&curl).stdin(input(body)));
             created.map(drop).map_err(|error| format!("{error:#}"))

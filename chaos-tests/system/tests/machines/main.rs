@@ -14,6 +14,7 @@ mod founding;
 mod keeping;
 mod keys;
 mod layouts;
+mod local_faults;
 mod migration;
 mod migration_steps;
 mod network;

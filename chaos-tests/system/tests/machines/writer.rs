@@ -62,7 +62,7 @@ pub fn under_load(server: &Machine, client: &Machine, change: impl FnOnce()) -> 
         "https://127.0.0.1:6443/api/v1/namespaces/default/configmaps",
     ];
     let (load, mut history) = while_writing(server, client, || {
-        let load = Clients::posting(client.command("curl", &flags));
+        let load = Clients::posting(client.command("curl", &flags), Duration::from_millis(10));
         change();
         // Each wait has its own deadline, because emulated machines are slow.
         while load.history().acknowledged.len() < 500 {
