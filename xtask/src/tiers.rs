@@ -150,7 +150,8 @@ const RULES: &[Rule] = {
             "topologies::the_store_moves_", "store_memory::",
         ]),
         Rule(Operations, Named(&["machines"]), &[
-            "changes::", "clocks::slowly_", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
+            "changes::", "clocks::slowly_", "converging::", "keeping::", "local_faults::",
+            "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
             "topology::",
         ]),
