@@ -52,5 +52,5 @@ pub mod layout {
     };
     pub use crate::log_files::{LogDir, files_in};
     pub use crate::raft_log::{FORMAT, FORMAT_KEY, inspect};
-    pub use crate::room::{Room, available};
+    pub use crate::room::{Room, Shortage, available};
 }

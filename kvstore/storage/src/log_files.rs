@@ -12,7 +12,7 @@
 //! Links aren't followed.
 
 use crate::inventory::{LOG_END, LOG_NEWEST, entries, log_name, log_number};
-use crate::room::Room;
+use crate::room::{Room, Shortage};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
 use std::collections::BTreeMap;
@@ -172,10 +172,7 @@ impl LogDir {
     /// Runs `attempt`, which needs new blocks, until the disk has them.
     fn allocating<T>(&self, attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let room = self.room.as_ref().ok_or(io::ErrorKind::ReadOnlyFilesystem)?;
-        room.wait_for_space(
-            |error: &io::Error| error.kind() == io::ErrorKind::StorageFull,
-            attempt,
-        )
+        room.wait_for_space(Shortage::of, attempt)
     }
 
     /// Records a write, and returns what to fill with zeros after it.

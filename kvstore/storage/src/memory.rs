@@ -57,8 +57,15 @@ impl MemoryDisk {
     /// Simulates a boot: drops unsynced writes and returns a new engine.
     /// `sync_latency` is the duration of a sync in simulated time.
     pub fn open(&self, sync_latency: Duration) -> MemoryEngine {
+        self.lock().files.lose_unsynced();
+        self.reopen(sync_latency)
+    }
+
+    /// Like [`MemoryDisk::open`], for a new process on a machine that has kept running.
+    /// All writes to the Raft log are still readable, whether they are durable or not.
+    pub fn reopen(&self, sync_latency: Duration) -> MemoryEngine {
         let mut disk_state = self.lock();
-        disk_state.lose_unsynced();
+        disk_state.lose_memory();
         disk_state.boot += 1;
         MemoryEngine {
             disk: self.clone(),
@@ -89,6 +96,11 @@ impl MemoryDisk {
     /// Makes every write and sync fail until [`MemoryDisk::heal`].
     pub fn fail(&self) {
         self.lock().faults.failing = true;
+    }
+
+    /// Makes the syncs of the Raft log fail until [`MemoryDisk::heal`]. Its writes still succeed.
+    pub fn fail_syncs(&self) {
+        self.lock().faults.syncs_fail = true;
     }
 
     /// Makes every read fail.

@@ -12,6 +12,7 @@
 //! - The newest file with durable content is recorded with the state before a sync returns.
 //!   A log that has lost some or all of its files is therefore detected.
 //! - After a failed read, write or sync, the log accepts no more changes.
+//! - What a start can read is written again before it counts as durable.
 
 mod compression;
 mod format_v1;
@@ -111,8 +112,8 @@ impl RaftLog {
             .map_err(failed("read the number of the newest Raft log file"))?;
         let ignored = is_v1 || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
         let recorded = recorded.filter(|_| !ignored);
-        let (index, empty) = recovery::scan(&*files, recorded)?;
-        recovery::prepare(&*files, &index, empty)?;
+        let (mut index, empty) = recovery::scan(&*files, recorded)?;
+        recovery::prepare(&*files, &mut index, empty)?;
         let log = Self::new(engine, index, recorded, bug);
         if is_v1 {
             format_v1::convert(&**engine, &log)?;

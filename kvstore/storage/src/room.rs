@@ -8,6 +8,7 @@ use crate::reserve::{self, RESERVE};
 use parking_lot::Mutex;
 use rustix::fs::{FsWord, statfs, statvfs};
 use rustix::process::geteuid;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -35,6 +36,25 @@ pub struct DiskSpace {
     pub files: u64,
     /// The free space in the directory of the log.
     pub free_for_log: u64,
+}
+
+/// Why a write has found no space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    Disk,
+    /// The owner of the files has used up a quota. The file system may still report free space.
+    Quota,
+}
+
+impl Shortage {
+    /// Returns `None` if `error` has another cause.
+    pub fn of(error: &io::Error) -> Option<Self> {
+        match error.kind() {
+            io::ErrorKind::StorageFull => Some(Self::Disk),
+            io::ErrorKind::QuotaExceeded => Some(Self::Quota),
+            _ => None,
+        }
+    }
 }
 
 /// The disk of a data directory.
@@ -137,7 +157,9 @@ impl Room {
         }
         state.is_lent = false;
         let size = self.reserve().min(left.saturating_sub(SLACK));
-        if size >= held + SLACK
+        // Under a quota the disk looks empty, and the reserve would take what a waiting write needs.
+        if self.waiting.load(Ordering::Relaxed) == 0
+            && size >= held + SLACK
             && let Err(error) = reserve::grow(&self.dir, size)
         {
             tracing::debug!(%error, "failed to reserve disk space");
@@ -156,30 +178,31 @@ impl Room {
         outcome
     }
 
-    /// Repeats `attempt`, with the reserve, while it fails because the disk is full.
+    /// Repeats `attempt`, with the reserve, while it fails because the disk or a quota is full.
     /// It must be safe to repeat, which a sync of earlier writes is not.
     pub fn wait_for_space<T, E>(
         &self,
-        is_full: impl Fn(&E) -> bool,
+        shortage: impl Fn(&E) -> Option<Shortage>,
         mut attempt: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
+        let shortage_of = |outcome: &Result<T, E>| outcome.as_ref().err().and_then(&shortage);
         let mut outcome = attempt();
-        if outcome.as_ref().is_err_and(&is_full) {
+        if shortage_of(&outcome).is_some() {
             outcome = self.lend(&mut attempt);
         }
-        if !outcome.as_ref().is_err_and(&is_full) {
+        let Some(cause) = shortage_of(&outcome) else {
             return outcome;
-        }
-        tracing::warn!(path = %self.dir.display(), "the disk is full; the store waits for space");
+        };
+        tracing::warn!(path = %self.dir.display(), ?cause, "the disk is full; the store waits for space");
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let outcome = self.lend(|| {
-            if self.is_tight() {
+            if cause == Shortage::Quota || self.is_tight() {
                 let _alone = self.state.lock();
                 self.release(0);
             }
             let mut seen = 0;
             let mut unattended = 0;
-            while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
+            while shortage_of(&outcome).is_some() && unattended < UNATTENDED_PAUSES {
                 #[allow(
                     clippy::disallowed_methods,
                     reason = "only a real disk gets here, in a blocking call"
@@ -244,7 +267,24 @@ pub fn available(dir: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::Blocks;
+    use super::{Blocks, Room, Shortage, io, reserve};
+
+    #[test]
+    fn a_write_beyond_a_quota_gets_the_reserve_although_the_disk_has_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let room = Room::new(dir.path());
+        reserve::grow(dir.path(), 2 << 20).unwrap();
+        let mut attempts = 0;
+        let written = room.wait_for_space(Shortage::of, || {
+            attempts += 1;
+            if attempts <= 2 {
+                return Err(io::Error::from(rustix::io::Errno::DQUOT));
+            }
+            room.keep(|| false);
+            Ok((room.left(), room.held()))
+        });
+        assert_eq!(written.unwrap(), (Some(0), 0));
+    }
 
     #[test]
     fn the_blocks_of_root_pay_for_the_reserve_and_for_nothing_more() {

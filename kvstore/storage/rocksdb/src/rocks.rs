@@ -22,7 +22,7 @@ pub use options::RocksOptions;
 
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
-use kvstore_storage::layout::{self, DirectoryLock, FAILED, LogDir, Room, endangered_file};
+use kvstore_storage::layout::{self, DirectoryLock, FAILED, LogDir, Room, Shortage, endangered_file};
 use kvstore_storage::{Depth, DiskSpace, Engine, LogFiles, SharedRead, StorageError, SyncStyle};
 use opening::LockedStore;
 use parking_lot::Mutex;
@@ -202,8 +202,10 @@ impl RocksEngine {
         if let Some(reason) = poison().as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
+        // RocksDB takes an exceeded quota for a broken disk and never resumes, so waiting would be in vain.
+        let shortage = |error: &rocksdb::Error| is_disk_full(error).then_some(Shortage::Disk);
         self.room
-            .wait_for_space(is_disk_full, operation)
+            .wait_for_space(shortage, operation)
             .map_err(|error| {
                 let reason = error.to_string();
                 self.poison(name, &reason);

@@ -36,6 +36,7 @@ impl Pending {
 pub struct Faults {
     pub failing: bool,
     pub unreadable: bool,
+    pub syncs_fail: bool,
     pub ignores_syncs: bool,
     pub capacity: Option<u64>,
     pub extra_latency: Duration,
@@ -65,9 +66,14 @@ pub struct DiskState {
 impl DiskState {
     /// Simulates a power failure: unsynced writes are lost.
     pub fn lose_unsynced(&mut self) {
+        self.files.lose_unsynced();
+        self.lose_memory();
+    }
+
+    /// Simulates the end of the process. The log's writes stay in the page cache, but the state's are lost.
+    pub fn lose_memory(&mut self) {
         self.pending.clear();
         self.stage = Spaces::default();
-        self.files.lose_unsynced();
         self.current = self.durable.clone();
         self.bytes = self.current.iter().map(bytes_of).sum();
     }

@@ -1,6 +1,7 @@
 //! The files of the Raft log on the simulated disk.
 //!
 //! A crash keeps arbitrary sectors of the unsynced writes, because a disk may write them in any order.
+//! As on Linux, a failed sync leaves its writes readable, and no later sync stores them.
 
 use super::{DiskError, MemoryDisk};
 use crate::log_files::LogFiles;
@@ -24,8 +25,8 @@ pub struct File {
 
 impl File {
     fn sync(&mut self) {
-        self.durable.clone_from(&self.content);
-        self.unsynced.clear();
+        self.durable.resize(self.content.len(), 0);
+        self.keep(|_| true);
     }
 
     /// Makes some sectors durable: those for which `survives` returns `true`.
@@ -183,9 +184,16 @@ impl LogFiles for MemoryFiles {
     }
 
     fn sync(&self, number: u64) -> io::Result<()> {
-        let ignored = self.disk.lock().faults.ignores_syncs;
+        let (ignored, fails) = {
+            let faults = &self.disk.lock().faults;
+            (faults.ignores_syncs, faults.syncs_fail)
+        };
         self.change(|files| {
             let file = files.get_mut(&number).ok_or_else(|| missing(number))?;
+            if fails {
+                file.unsynced.clear();
+                return Err(io::Error::other(DiskError::Failing));
+            }
             if !ignored {
                 file.sync();
             }

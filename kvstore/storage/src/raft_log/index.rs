@@ -170,8 +170,10 @@ impl Index {
         self.end = 0;
     }
 
-    /// Ends the recovery and marks all frames as written and durable.
-    pub fn complete(&mut self, checksum: u32) {
+    /// Ends the recovery and marks all frames as written and durable. That is true once `tail` has been written
+    /// again, which must precede any change.
+    pub fn complete(&mut self, checksum: u32, tail: Option<Chunk>) {
+        self.waiting.extend(tail);
         self.checksum = checksum;
         self.durable = self.end;
         self.written = self.end();

@@ -29,12 +29,12 @@ impl Inspected {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn open(self, engine: &Arc<dyn Engine>) -> Result<RaftLog, StorageError> {
+    pub fn open(mut self, engine: &Arc<dyn Engine>) -> Result<RaftLog, StorageError> {
         let files = engine.log_files();
         let all = files.list().map_err(failed("list the Raft log files"))?;
         let newest = all.last().map(|(number, _)| *number);
         let empty = newest.filter(|number| *number > self.index.end().file);
-        prepare(&*files, &self.index, empty)?;
+        prepare(&*files, &mut self.index, empty)?;
         let log = RaftLog::new(engine, self.index, self.recorded, LogBug::None);
         log.align_with_state()?;
         Ok(log)

@@ -2,7 +2,7 @@
 
 use super::failed;
 use super::frame::{self, Frame};
-use super::index::Index;
+use super::index::{Chunk, Index};
 use crate::error::StorageError;
 use crate::inventory::LOG_NEWEST;
 use crate::log_files::LogFiles;
@@ -17,16 +17,34 @@ struct Scanned {
     end: usize,
 }
 
+impl Scanned {
+    /// The frames that no later frame shows to have been durable. They are kept in memory until they are
+    /// written again, because the page cache may drop them at any time.
+    fn doubtful_tail(&self) -> Chunk {
+        let durable = self.frames.last().map_or(0, |(at, last)| (last.durable as usize).min(*at));
+        // The padding of the last frame may be missing from a file that is cut short.
+        let end = self.end.min(self.bytes.len());
+        Chunk {
+            file: self.number,
+            creates: None,
+            offset: durable as u64,
+            bytes: self.bytes[durable..end].into(),
+        }
+    }
+}
+
 /// Prepares the files for further writes, after [`scan`] has returned `index` and `empty`.
-pub fn prepare(files: &dyn LogFiles, index: &Index, empty: Option<u64>) -> Result<(), StorageError> {
+pub fn prepare(files: &dyn LogFiles, index: &mut Index, empty: Option<u64>) -> Result<(), StorageError> {
     if let Some(number) = empty {
         files.remove(number).map_err(failed("remove a Raft log file"))?;
     }
-    if !index.files().is_empty() {
-        // If the previous process was killed, its last writes may only be in the page cache.
+    // The last writes of the previous process may only be in the page cache. A sync alone isn't enough: if one
+    // has failed, Linux keeps those pages readable but marks them as clean, and never writes them.
+    for tail in index.take_waiting() {
         files
-            .sync(index.end().file)
-            .map_err(failed("sync the Raft log"))?;
+            .write(tail.file, tail.offset, &tail.bytes)
+            .map_err(failed("write the Raft log"))?;
+        files.sync(tail.file).map_err(failed("sync the Raft log"))?;
     }
     Ok(())
 }
@@ -84,12 +102,12 @@ pub fn scan(files: &dyn LogFiles, expected: Option<u64>) -> Result<(Index, Optio
         }
         before = Some(scanned);
     }
-    if let Some(newest) = before
+    if let Some(newest) = &before
         && frame::is_damaged(&newest.bytes, newest.number, newest.end)
     {
-        return Err(damaged(files, &newest));
+        return Err(damaged(files, newest));
     }
-    index.complete(checksum);
+    index.complete(checksum, before.map(|newest| newest.doubtful_tail()));
     Ok((index, empty))
 }
 

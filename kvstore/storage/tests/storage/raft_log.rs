@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use kvstore_core::{APPLIED_KEY, Batch, Space};
-use kvstore_storage::{Engine, LogBug, MemoryDisk, RaftLog, StorageError, applied};
+use kvstore_storage::{Engine, LogBug, MemoryDisk, MemoryEngine, RaftLog, StorageError, applied};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, FileFailurePersistence, TestCaseError, TestRunner};
 use prost::Message as _;
@@ -28,6 +28,10 @@ enum Step {
     Sync,
     /// Loses what isn't durable, except for a part that this number selects.
     Crash(usize),
+    /// Ends the process, and keeps the page cache.
+    Restart,
+    /// The same, after a sync that has failed.
+    FailedSync,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -41,6 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Write),
         4 => Just(Step::Sync),
         1 => any::<u16>().prop_map(|part| Step::Crash(part.into())),
+        1 => prop_oneof![Just(Step::Restart), Just(Step::FailedSync)],
     ]
 }
 
@@ -171,7 +176,15 @@ impl World {
             }
             Step::Crash(part) => {
                 self.disk.survive(part % (self.disk.unsynced() + 1));
-                return self.reopen();
+                return self.reopen(self.disk.open(Duration::ZERO));
+            }
+            Step::Restart => return self.reopen(self.disk.reopen(Duration::ZERO)),
+            Step::FailedSync => {
+                self.disk.fail_syncs();
+                // It succeeds if there is nothing to sync.
+                let _failed = self.log.sync();
+                self.disk.heal();
+                return self.run(&Step::Restart);
             }
         }
         self.check_readers()
@@ -187,8 +200,8 @@ impl World {
     }
 
     /// The log is as it was after one of the changes, and continues the state.
-    fn reopen(&mut self) -> Result<(), TestCaseError> {
-        self.engine = Arc::new(self.disk.open(Duration::ZERO));
+    fn reopen(&mut self, engine: MemoryEngine) -> Result<(), TestCaseError> {
+        self.engine = Arc::new(engine);
         let opened = RaftLog::open_with(&self.engine, self.bug);
         prop_assert!(opened.is_ok(), "{:?}", opened.err());
         self.log = opened.unwrap();
@@ -241,6 +254,19 @@ fn explore(bug: LogBug, cases: u32) -> Result<(), String> {
 #[test]
 fn it_is_a_prefix_of_its_changes_after_any_crash() {
     explore(LogBug::None, 1_000).unwrap();
+}
+
+#[test]
+fn what_a_restart_reads_after_a_failed_sync_survives_a_power_failure() {
+    let mut world = World::new(LogBug::None);
+    let before = [Step::Append(1, 101), Step::Sync];
+    let failing = [Step::Vote, Step::Append(1, 3_001), Step::FailedSync];
+    let after = [Step::Append(1, 101), Step::Sync, Step::Crash(0)];
+    for step in before.iter().chain(&failing).chain(&after) {
+        world.run(step).unwrap();
+    }
+    assert_eq!(world.log.last().map(|id| id.index), Some(3));
+    assert!(world.log.vote().is_some());
 }
 
 #[test]
