@@ -17,6 +17,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use kvstore_backup_cli::SnapshotStream;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,6 +30,8 @@ use trireme_formats::member::KnownMember;
 use trireme_host::files;
 
 const FORMAT: u32 = 2;
+/// An entry of a tar archive is padded to a multiple of this size.
+const BLOCK: u64 = 512;
 const ABOUT: &str = "backup.json";
 const STORE: &str = "store.snapshot";
 pub const SERVER: &str = "server.yaml";
@@ -37,6 +40,8 @@ const NAMED: &str = "files.json";
 const KEYS: &str = "keys/";
 /// The name under which a backup's `files.json` lists the passphrase file of the backup schedule.
 pub const SCHEDULE: &str = "backup-schedule";
+
+type Archive = tar::Builder<GzEncoder<Sealer<BufWriter<File>>>>;
 
 /// A backup's metadata.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -91,15 +96,37 @@ impl Contents {
         }
     }
 
-    /// Writes the encrypted backup to `out`, and returns the file.
-    pub fn pack(
+    /// Writes the encrypted backup to `out` while its snapshot arrives, and returns the file.
+    /// Errors call it `path`.
+    pub async fn pack(
         &self,
-        mut snapshot: &File,
+        snapshot: SnapshotStream,
         out: File,
+        path: &Path,
         passphrase: &[u8],
-        random: &Random,
     ) -> anyhow::Result<File> {
-        let sealer = Sealer::new(BufWriter::new(out), passphrase, random)?;
+        let length = snapshot.length();
+        let mut archive = self.begin_archive(length, out, passphrase)?;
+        let saved = snapshot.copy_to(archive.get_mut(), path).await?;
+        ensure!(
+            saved.bytes == length,
+            "the store has announced a snapshot of {length} bytes, and sent {}",
+            saved.bytes
+        );
+        end_archive(archive, length)
+    }
+
+    /// Like [`Contents::pack`], for a snapshot in memory.
+    pub fn pack_bytes(&self, snapshot: &[u8], out: File, passphrase: &[u8]) -> anyhow::Result<File> {
+        let length = snapshot.len() as u64;
+        let mut archive = self.begin_archive(length, out, passphrase)?;
+        archive.get_mut().write_all(snapshot)?;
+        end_archive(archive, length)
+    }
+
+    /// Writes all that precedes the bytes of a snapshot of `length`.
+    fn begin_archive(&self, length: u64, out: File, passphrase: &[u8]) -> anyhow::Result<Archive> {
+        let sealer = Sealer::new(BufWriter::new(out), passphrase, &Random::from_os())?;
         let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
         let mut add = |name: &str, content: &[u8]| append(&mut archive, name, content.len() as u64, content);
         // The metadata goes first, so that an earlier release reports the newer format instead of
@@ -114,10 +141,9 @@ impl Contents {
             }
         }
         add(NAMED, &serde_json::to_vec(&self.named)?)?;
-        snapshot.rewind()?;
-        append(&mut archive, STORE, snapshot.metadata()?.len(), snapshot)?;
-        let written = archive.into_inner()?.finish()?.finish()?;
-        Ok(written.into_inner().map_err(|error| error.into_error())?)
+        // The builder can only pull an entry's content from a reader, so it gets the header alone.
+        append(&mut archive, STORE, length, std::io::empty())?;
+        Ok(archive)
     }
 
     /// Decrypts a backup, and writes its store snapshot to `snapshot`.
@@ -204,6 +230,14 @@ fn open(file: &Path, passphrase: &[u8]) -> anyhow::Result<tar::Archive<impl Read
     let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
     let opener = opening().with_context(|| format!("failed to open {}", file.display()))?;
     Ok(tar::Archive::new(GzDecoder::new(opener)))
+}
+
+/// Writes all that follows the bytes of a snapshot of `length`, and returns the file.
+fn end_archive(mut archive: Archive, length: u64) -> anyhow::Result<File> {
+    let mut padding = std::io::repeat(0).take(length.next_multiple_of(BLOCK) - length);
+    std::io::copy(&mut padding, archive.get_mut())?;
+    let written = archive.into_inner()?.finish()?.finish()?;
+    Ok(written.into_inner().map_err(|error| error.into_error())?)
 }
 
 fn append(

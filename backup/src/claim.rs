@@ -222,9 +222,9 @@ mod tests {
         let bucket = open(&mock).await.unwrap();
         let mut contents = Contents::begin();
         contents.about.identity = Some(cluster(1, 10).identity);
-        let file = || tempfile::tempfile().unwrap();
+        let file = tempfile::tempfile().unwrap();
         let sealed = contents
-            .pack(&file(), file(), b"phrase", &Random::from_os())
+            .pack_bytes(&[], file, b"phrase")
             .unwrap();
         bucket.upload(&backup_of(10), &sealed).await.unwrap();
         bucket.put(&backup_of(20), "sealed".into()).await.unwrap();

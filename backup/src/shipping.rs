@@ -16,12 +16,12 @@ use crate::last_backup::remember;
 use crate::layout::{self, Backup};
 use crate::progress::{self, Work};
 use crate::retention;
-use crate::scratch::descriptor_path;
 use crate::settings::Settings;
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use audit::{Audit, Broken};
 use digest_io::IoWrapper;
 use jiff::Timestamp;
+use kvstore_backup_cli::SnapshotStream;
 use repairs::Repairs;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
@@ -29,7 +29,7 @@ use std::io::Seek as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
-use support::Random;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use trireme_formats::identity::Identity;
@@ -60,8 +60,8 @@ pub trait Source: Sync {
     async fn store_id(&self) -> anyhow::Result<u64>;
     /// Returns a free name for temporary files, on a disk with room for a backup.
     async fn spool(&self) -> anyhow::Result<PathBuf>;
-    /// Writes a snapshot with all acknowledged writes to `file`. Errors call that `path`.
-    async fn snapshot(&self, file: &File, path: &Path) -> anyhow::Result<()>;
+    /// Asks for a snapshot with all acknowledged writes.
+    async fn snapshot(&self) -> anyhow::Result<SnapshotStream>;
 }
 
 /// What full backups and changes share while it is this server's turn.
@@ -259,21 +259,18 @@ impl Shipper<'_> {
             is_same && self.source.store_id().await? == self.cluster,
             "the keys or the store have changed"
         );
-        let snapshot = files::nameless(&spool)?;
         let sealed = files::nameless(&spool)?;
-        self.source.snapshot(&snapshot, &spool).await?;
+        let snapshot = self.source.snapshot().await?;
         let time = layout::ceil_to_second(Timestamp::now().as_millisecond());
+        let revision = snapshot.revision().context("the store's member has an earlier release")?.0;
         let passphrase = self.settings.passphrase.clone();
-        let random = Random::from_os();
+        // Compressing and encrypting must not delay the changes, which this task ships too.
         let packing = tokio::task::spawn_blocking(move || {
-            let revision = kvstore_backup_cli::snapshot_status(&descriptor_path(&snapshot))?
-                .revision
-                .0;
-            let sealed = contents.pack(&snapshot, sealed, &passphrase, &random)?;
+            let sealed = Handle::current().block_on(contents.pack(snapshot, sealed, &spool, &passphrase))?;
             Contents::verify(&sealed, &passphrase)?;
-            anyhow::Ok((revision, sha256(&sealed)?, sealed))
+            anyhow::Ok((sha256(&sealed)?, sealed))
         });
-        let (revision, digest, sealed) = packing.await??;
+        let (digest, sealed) = packing.await??;
         // Changes go on from here during the upload, before the store compacts them.
         self.snapshot.store(revision, SeqCst);
         self.needs_full.store(false, SeqCst);

@@ -6,13 +6,12 @@ mod frame;
 
 use crate::Target;
 use bytes::BytesMut;
-use kvstore_backup::{Database, Origin, export, hash_history, import, status};
+use kvstore_backup::{Database, Export, Origin, hash_history, import, status};
 use kvstore_core::{Batch, Command, Overlay, Read, apply};
 use kvstore_storage::{Engine, MemoryDisk, MemoryEngine, RaftLog, StorageError};
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use proto::raftpb::{Entry, LogFrame, LogId, Truncation};
-use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,8 +140,11 @@ fn snapshot(puts: u8) -> Vec<u8> {
         term: 1,
         members: Vec::new(),
     };
-    let (file, _) = export(&*engine.view(), &origin, Cursor::new(Vec::new())).expect("memory works");
-    file.into_inner()
+    let view = engine.view();
+    let mut file = Vec::new();
+    let written = Export::plan(&*view, &origin, || true).and_then(|export| export.write(&mut file));
+    written.expect("memory works");
+    file
 }
 
 struct Restored(MemoryEngine);

@@ -81,7 +81,8 @@ pub(super) async fn write(access: &Access, file: &Path, prefix: &str) -> anyhow:
     let source = files::nameless(&part)?;
     let endpoint = backup::current(access, keys).await?;
     let endpoint = endpoint.context("no member of the store can reach a quorum")?;
-    backup::fetch(access, keys, &endpoint, &source, &part).await?;
+    let snapshot = backup::open_snapshot(access, keys, &endpoint).await?;
+    snapshot.copy_to(&source, &part).await?;
     let fresh = files::with_suffix(file, "new.part");
     let translate = || {
         // A link with this name must not be followed.

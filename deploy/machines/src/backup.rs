@@ -3,7 +3,7 @@
 //! - The file is renamed into place only after it is complete, synced and read back.
 //! - The snapshot comes from a member that can reach a quorum.
 //!   Any other backup needs `--allow-stale` and is marked as stale.
-//! - The unencrypted snapshot is only written to an unlinked file.
+//! - The unencrypted snapshot is never written to a disk.
 //! - The time and path of the last backup are recorded in the cluster.
 
 pub mod commands;
@@ -25,8 +25,7 @@ use crate::quorum;
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
 use jiff::Timestamp;
-use kvstore_backup_cli::ConnectOptions;
-use std::fs::File;
+use kvstore_backup_cli::{ConnectOptions, SnapshotStream};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -124,8 +123,6 @@ pub async fn write(
         Staleness::Allowed => server_files::collect(keys)?,
         Staleness::Refused => proven_contents(access, keys).await?,
     };
-    let unsealed = files::with_suffix(file, "store.part");
-    let snapshot = files::nameless(&unsealed)?;
     let endpoint = match (current(access, keys).await?, staleness) {
         (Some(endpoint), _) => endpoint,
         (None, Staleness::Allowed) => {
@@ -143,21 +140,21 @@ pub async fn write(
     {
         contents.about.identity = stored.identity().await.ok();
     }
-    let fetched = fetch(access, keys, &endpoint, &snapshot, &unsealed).await;
-    fetched.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
+    let snapshot = open_snapshot(access, keys, &endpoint).await;
+    let snapshot = snapshot.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
 
     let fresh = files::with_suffix(file, "new.part");
-    let packing = || -> anyhow::Result<u64> {
+    let packing = async || -> anyhow::Result<u64> {
         // A link with this name must not be followed.
         files::remove(&fresh)?;
         let out = files::create_secret(&fresh)?;
-        let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
+        let out = contents.pack(snapshot, out, &fresh, passphrase).await?;
         out.sync_all()?;
         Contents::verify(&out, passphrase)?;
         disk::rename(&fresh, file)?;
         Ok(out.metadata()?.len())
     };
-    let bytes = packing().with_context(|| format!("failed to write {}", file.display()));
+    let bytes = packing().await.with_context(|| format!("failed to write {}", file.display()));
     if bytes.is_err() {
         // Ignore a cleanup failure, so that the original error is reported.
         let _left = files::remove(&fresh);
@@ -195,7 +192,7 @@ async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Content
     }
 }
 
-/// Checks that a snapshot and a backup fit into `directory`, without taking the room that the store needs.
+/// Checks that a backup fits into `directory`, without taking the room that the store needs.
 async fn ensure_room(access: &Access, directory: &Path) -> anyhow::Result<()> {
     let Some(members) = access.members()? else {
         return Ok(());
@@ -204,9 +201,10 @@ async fn ensure_room(access: &Access, directory: &Path) -> anyhow::Result<()> {
     let size = answers
         .iter()
         .flatten()
-        .map(|status| status.db_size_in_use.unsigned_abs())
+        // A backup has each version once, and compresses better than the store's files.
+        .map(|status| status.db_size.min(status.db_size_in_use).unsigned_abs())
         .max();
-    ensure_free(directory, 3 * size.context("no member of the store answers")?)
+    ensure_free(directory, size.context("no member of the store answers")?)
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
@@ -243,13 +241,8 @@ async fn newest(access: &Access) -> anyhow::Result<String> {
     Ok(newest.context("no member of the store answers")?.1)
 }
 
-pub async fn fetch(
-    access: &Access,
-    keys: &Path,
-    endpoint: &str,
-    file: &File,
-    path: &Path,
-) -> anyhow::Result<()> {
+/// Asks the member at `endpoint` for a snapshot.
+pub async fn open_snapshot(access: &Access, keys: &Path, endpoint: &str) -> anyhow::Result<SnapshotStream> {
     let options = ConnectOptions {
         endpoint: endpoint.to_owned(),
         cacert: Some(keys.join("store-ca.crt")),
@@ -259,6 +252,5 @@ pub async fn fetch(
         )),
         ..ConnectOptions::default()
     };
-    kvstore_backup_cli::save_into(options.client(&access.env).await?, file, path).await?;
-    Ok(())
+    Ok(SnapshotStream::open(options.client(&access.env).await?).await?)
 }

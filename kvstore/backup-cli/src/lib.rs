@@ -25,4 +25,4 @@ pub use repeat::{ELECTION_TIMEOUT, is_transient, repeat_read, repeat_while};
 pub use restore::{RestoreError, RestoreOptions, Restored, restore};
 pub use rewrite::{RewriteError, extend, rewrite};
 pub use run::main;
-pub use save::{SaveError, SaveOptions, Saved, save, save_into};
+pub use save::{SaveError, SaveOptions, Saved, SnapshotStream, save, save_into};

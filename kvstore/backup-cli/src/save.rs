@@ -3,13 +3,14 @@
 
 use crate::client::Client;
 use crate::repeat::repeat_read;
-use proto::etcdserverpb::SnapshotRequest;
+use kvstore_core::Revision;
+use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
-use std::io::Write as _;
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 /// The size of the SHA-256 that the last message of the stream contains.
 const CHECKSUM_BYTES: usize = 32;
@@ -61,43 +62,81 @@ pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveEr
 ///
 /// # Errors
 /// When the request is rejected or the file can't be written. The file is incomplete then.
-pub async fn save_into(client: Client, mut file: &File, path: &Path) -> Result<Saved, SaveError> {
-    let mut write = |bytes: &[u8]| match file.write_all(bytes) {
-        Ok(()) => Ok(bytes.len() as u64),
-        Err(source) => Err(failed(path, source)),
-    };
-    let response = repeat_read(move || {
-        let mut client = client.clone();
-        async move { client.snapshot(SnapshotRequest {}).await }
-    })
-    .await;
-    let mut messages = response.map_err(SaveError::Rejected)?.into_inner();
-    let mut digest = Sha256::new();
-    // Hold back the newest message, because it is the checksum if the stream ends after it.
-    let mut last: Option<(Vec<u8>, u64)> = None;
-    let mut saved = Saved {
-        bytes: 0,
-        version: String::new(),
-    };
-    while let Some(message) = messages.message().await.map_err(SaveError::Broken)? {
-        saved.version = message.version;
-        if let Some((blob, _)) = last.replace((message.blob.to_vec(), message.remaining_bytes)) {
-            digest.update(&blob);
-            saved.bytes += write(&blob)?;
+pub async fn save_into(client: Client, file: &File, path: &Path) -> Result<Saved, SaveError> {
+    SnapshotStream::open(client).await?.copy_to(file, path).await
+}
+
+/// A snapshot that a member has begun to send.
+pub struct SnapshotStream {
+    first: SnapshotResponse,
+    rest: Streaming<SnapshotResponse>,
+}
+
+impl SnapshotStream {
+    /// Asks for a snapshot, and waits for its first bytes.
+    ///
+    /// # Errors
+    /// When the request is rejected or the stream ends.
+    pub async fn open(client: Client) -> Result<Self, SaveError> {
+        let response = repeat_read(move || {
+            let mut client = client.clone();
+            async move { client.snapshot(SnapshotRequest {}).await }
+        })
+        .await;
+        let mut rest = response.map_err(SaveError::Rejected)?.into_inner();
+        // A member sends empty messages while it prepares a large snapshot.
+        while let Some(first) = rest.message().await.map_err(SaveError::Broken)? {
+            if !first.blob.is_empty() {
+                return Ok(Self { first, rest });
+            }
         }
+        Err(SaveError::NoChecksum)
     }
-    let (checksum, remaining) = last.ok_or(SaveError::NoChecksum)?;
-    if remaining > 0 {
-        return Err(SaveError::Short(remaining));
+
+    /// The length that the member has announced for the file, with its checksum.
+    pub fn length(&self) -> u64 {
+        let known = self.first.blob.len() + CHECKSUM_BYTES;
+        self.first.remaining_bytes.saturating_add(known as u64)
     }
-    if checksum.len() != CHECKSUM_BYTES {
-        return Err(SaveError::NoChecksum);
+
+    /// The newest revision with an event, if the member has announced it.
+    pub fn revision(&self) -> Option<Revision> {
+        self.first.header.as_ref().map(|header| Revision(header.revision))
     }
-    if digest.finalize()[..] != checksum[..] {
-        return Err(SaveError::Damaged);
+
+    /// Writes the file to `out`, and checks it meanwhile. `path` is only used in error messages.
+    ///
+    /// # Errors
+    /// When the stream is incomplete or damaged, or `out` can't be written.
+    pub async fn copy_to(mut self, mut out: impl Write, path: &Path) -> Result<Saved, SaveError> {
+        let mut bytes = 0;
+        let mut write = |blob: &[u8]| {
+            bytes += blob.len() as u64;
+            out.write_all(blob).map_err(|source| failed(path, source))
+        };
+        let mut digest = Sha256::new();
+        // Hold back the newest message, because it is the checksum if the stream ends after it.
+        let mut last = self.first;
+        while let Some(message) = self.rest.message().await.map_err(SaveError::Broken)? {
+            digest.update(&last.blob);
+            write(&last.blob)?;
+            last = message;
+        }
+        if last.remaining_bytes > 0 {
+            return Err(SaveError::Short(last.remaining_bytes));
+        }
+        if last.blob.len() != CHECKSUM_BYTES {
+            return Err(SaveError::NoChecksum);
+        }
+        if digest.finalize()[..] != last.blob[..] {
+            return Err(SaveError::Damaged);
+        }
+        write(&last.blob)?;
+        Ok(Saved {
+            bytes,
+            version: last.version,
+        })
     }
-    saved.bytes += write(&checksum)?;
-    Ok(saved)
 }
 
 /// The unfinished file, removed unless it is completed.

@@ -16,4 +16,4 @@ mod reader;
 mod writer;
 
 pub use reader::{Bucket, Database, FormatError, Source};
-pub use writer::{BoltWriter, WriteError};
+pub use writer::{BoltWriter, Layout, WriteError};

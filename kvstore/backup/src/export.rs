@@ -1,13 +1,13 @@
-//! Writes the state to a backup.
+//! Writes the state to a backup, from its first byte to its last, so that it can be sent while it is read.
 
-use crate::bolt::{BoltWriter, WriteError};
+use crate::bolt::{BoltWriter, Layout, WriteError};
 use crate::schema::{self, LeaseMessage, RevisionKey};
 use kvstore_core::{
     MemberId, Read, ReadError, Revision, StoredAuth, StoredEvent, StoredMeta, each_event, each_lease,
 };
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use std::io::{Seek, Write};
+use std::io::{self, Write};
 
 /// The version of etcd's storage layout that is written.
 ///
@@ -22,6 +22,10 @@ pub enum ExportError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Write(#[from] WriteError),
+    #[error("the backup was cancelled")]
+    Cancelled,
+    #[error("the state has read differently the second time")]
+    Unsteady,
 }
 
 /// The origin of a backup. A restore doesn't need it, but it helps when a file is examined.
@@ -42,14 +46,70 @@ pub struct OriginMember {
     pub is_learner: bool,
 }
 
-/// Writes the state in `view` to `out`, without a checksum. Returns the output and the file's length.
-/// The backup has exactly the view's revision.
-///
-/// # Errors
-/// When the store can't be read or `out` can't be written.
-pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Result<(W, u64), ExportError> {
+/// A backup of one view, without a checksum. It has exactly the view's revision.
+pub struct Export<'a> {
+    view: &'a dyn Read,
+    origin: &'a Origin,
+    layout: Layout,
+    revision: Revision,
+}
+
+impl<'a> Export<'a> {
+    /// Reads the whole history to find out where the file's pages will be. `is_wanted` is asked before each
+    /// event, and `false` ends the work.
+    ///
+    /// # Errors
+    /// When the store can't be read, or the backup is no longer wanted.
+    pub fn plan(
+        view: &'a dyn Read,
+        origin: &'a Origin,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, ExportError> {
+        let mut revision = Revision::NONE;
+        let nowhere = BoltWriter::with_layout(io::sink(), Layout::default())?;
+        let layout = fill(nowhere, view, origin, |at| {
+            revision = at;
+            is_wanted().then_some(()).ok_or(ExportError::Cancelled)
+        })?;
+        Ok(Self {
+            view,
+            origin,
+            layout,
+            revision,
+        })
+    }
+
+    /// The length of the file.
+    pub fn length(&self) -> u64 {
+        self.layout.length()
+    }
+
+    /// The newest revision with an event, which [`status`](crate::status()) reports for the file.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Reads the history again, and writes the file to `out`.
+    ///
+    /// # Errors
+    /// When the store can't be read or `out` can't be written.
+    pub fn write(&self, out: impl Write) -> Result<(), ExportError> {
+        let file = BoltWriter::with_layout(out, self.layout)?;
+        if fill(file, self.view, self.origin, |_| Ok(()))? != self.layout {
+            return Err(ExportError::Unsteady);
+        }
+        Ok(())
+    }
+}
+
+/// Adds all buckets to `file`, and returns its layout.
+fn fill(
+    mut file: BoltWriter<impl Write>,
+    view: &dyn Read,
+    origin: &Origin,
+    mut on_event: impl FnMut(Revision) -> Result<(), ExportError>,
+) -> Result<Layout, ExportError> {
     let meta = StoredMeta::read(view)?;
-    let mut file = BoltWriter::new(out)?;
     file.bucket(schema::ALARM)?;
     let mut alarms: Vec<Vec<u8>> = meta.alarms.iter().map(|alarm| alarm.encode_to_vec()).collect();
     alarms.sort_unstable();
@@ -71,6 +131,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
     file.bucket(schema::CLUSTER)?;
     file.bucket(schema::KEY)?;
     each_event(view, |event| {
+        on_event(event.revision)?;
         let (key, value) = record_of(event);
         file.put(&key, &value).map_err(ExportError::from)
     })?;
@@ -91,7 +152,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
     for (key, value) in meta_records(&meta, origin) {
         file.put(key, &value)?;
     }
-    Ok(file.finish()?)
+    Ok(file.finish_pages()?.1)
 }
 
 /// An event as a record of the bucket `key`.

@@ -14,13 +14,14 @@ mod extend;
 mod fingerprint;
 mod hash;
 mod import;
+mod live_keys;
 mod rewrite;
 mod schema;
 mod status;
 
 pub use bolt::{BoltWriter, Database, FormatError, Source, WriteError};
 pub use checksum::{CHECKSUM_BYTES, Checked, ChecksumError, digest_of, verify};
-pub use export::{ExportError, Origin, OriginMember, STORAGE_VERSION, export};
+pub use export::{Export, ExportError, Origin, OriginMember, STORAGE_VERSION};
 pub use extend::{ExtendError, extend};
 pub use hash::{HashHistoryError, HistoryHash, hash_history};
 pub use import::{ImportError, Imported, RevisionBump, Target, import};

@@ -1,12 +1,11 @@
 //! Summarizes a backup like `etcdutl snapshot status` (etcd `etcdutl/snapshot/v3_snapshot.go`).
 
 use crate::bolt::{Database, FormatError, Source};
-use crate::fingerprint::Fingerprint;
+use crate::live_keys::{LiveKeys, MAX_KEYS};
 use crate::schema::{self, RevisionKey};
 use kvstore_core::Revision;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use std::collections::BTreeSet;
 
 /// Why the status of a backup can't be determined.
 #[derive(Debug, thiserror::Error)]
@@ -34,8 +33,20 @@ pub struct BackupStatus {
     pub version: String,
 }
 
-/// Summarizes a backup by reading the whole file. It needs about 20 bytes of memory for each live key.
+/// Summarizes a backup by reading the whole file. It reads it once more for every four million keys, because
+/// it remembers no more than that.
 pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusError> {
+    let mut live = LiveKeys::new(MAX_KEYS);
+    loop {
+        let found = read(database, &mut live)?;
+        if let Some(total_keys) = live.end_pass() {
+            return Ok(BackupStatus { total_keys, ..found });
+        }
+    }
+}
+
+/// Returns all of the status but the number of keys, and passes the events to `live`.
+fn read<S: Source>(database: &Database<S>, live: &mut LiveKeys) -> Result<BackupStatus, StatusError> {
     let mut found = BackupStatus {
         hash: 0,
         revision: Revision::NONE,
@@ -43,7 +54,6 @@ pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusE
         total_size: database.size(),
         version: String::new(),
     };
-    let mut live = BTreeSet::new();
     for bucket in database.buckets()? {
         found.hash = crc32c::crc32c_append(found.hash, &bucket.name);
         let mut entries = database.entries(&bucket);
@@ -59,14 +69,8 @@ pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusE
             let at = RevisionKey::parse(key).ok_or_else(|| StatusError::Revision(key.to_vec()))?;
             let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
             found.revision = at.main;
-            let print = Fingerprint::from_key(&kv.key);
-            if at.tombstone {
-                live.remove(&print);
-            } else {
-                live.insert(print);
-            }
+            live.observe(&kv.key, at.tombstone);
         }
     }
-    found.total_keys = live.len() as u64;
     Ok(found)
 }

@@ -109,7 +109,7 @@ impl Shared {
             reclaimer: Reclaimer::new(Arc::clone(store.engine()), cancel.clone()),
             check_soon: Arc::default(),
             page_counts: Arc::default(),
-            snapshots: Snapshots::new(Arc::clone(&store), &config.data_dir, cancel.clone()),
+            snapshots: Snapshots::new(Arc::clone(&store), cancel.clone()),
             access: Access::new(auth, Arc::clone(&store), barrier.clone()),
             store,
             consensus,

@@ -238,8 +238,7 @@ mod tests {
         let files = [("a", "10.0.0.1"), ("a", "10.0.0.2"), ("b", "10.0.0.1")].map(|(key, address)| {
             let path = directory.path().join(format!("{key}-{address}"));
             let out = std::fs::File::create(&path).expect("a file");
-            let snapshot = tempfile::tempfile().expect("a file");
-            let packed = contents(key, address).pack(&snapshot, out, b"phrase", &support::Random::from_os());
+            let packed = contents(key, address).pack_bytes(b"snapshot", out, b"phrase");
             packed.expect("a backup");
             path
         });

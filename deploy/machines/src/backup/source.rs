@@ -1,12 +1,12 @@
 //! This server as the source of the backups in a bucket.
 
 use super::stored::Stored;
-use super::{current, ensure_room, fetch, server_files, store_id};
+use super::{current, ensure_room, open_snapshot, server_files, store_id};
 use crate::access::Access;
 use crate::desired::files::settings_of;
 use anyhow::Context as _;
-use std::fs::File;
-use std::path::{Path, PathBuf};
+use kvstore_backup_cli::SnapshotStream;
+use std::path::PathBuf;
 use support::Env;
 use tonic::transport::Channel;
 use trireme_backup::archive::Contents;
@@ -18,6 +18,7 @@ use trireme_backup::shipping::{self, Source};
 use trireme_config::api;
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
+use trireme_config::members::host_and_port;
 use trireme_roles::threads;
 
 struct OwnServer(Server);
@@ -85,9 +86,13 @@ impl Source for OwnServer {
         Ok(data.join(".trireme-backup"))
     }
 
-    async fn snapshot(&self, file: &File, path: &Path) -> anyhow::Result<()> {
-        let (access, pki) = (self.access()?, &self.0.keys.pki);
+    async fn snapshot(&self) -> anyhow::Result<SnapshotStream> {
+        let mut access = self.access()?;
+        let pki = &self.0.keys.pki;
+        // The own member is preferred: its snapshot crosses no network, and it has this release.
+        let own = self.0.client_url();
+        access.stores.sort_by_key(|store| store != host_and_port(&own));
         let endpoint = current(&access, pki).await?.context("the store has no quorum")?;
-        fetch(&access, pki, &endpoint, file, path).await
+        open_snapshot(&access, pki, &endpoint).await
     }
 }

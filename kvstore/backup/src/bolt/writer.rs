@@ -1,6 +1,9 @@
 //! Writes a whole file in one pass: leaf pages when they are full, branch pages when their
 //! children are complete, and the meta pages last. Memory holds one page for each level of the
 //! tree, whatever the size of the file.
+//!
+//! The meta pages are at the start of the file, but follow from all its content. An output that can't seek
+//! therefore needs the [`Layout`] of an earlier pass over the same entries.
 
 use super::page::{
     BRANCH, BUCKET, BUCKET_HEADER, ELEMENT, FREELIST, HEADER, LEAF, META, META_RECORD, Meta, PageHeader,
@@ -31,6 +34,44 @@ pub enum WriteError {
     Order(String),
 }
 
+/// What the meta pages say about a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Layout {
+    root: u64,
+    pages: u64,
+}
+
+impl Layout {
+    /// The length of the file.
+    pub fn length(self) -> u64 {
+        self.pages * PAGE_SIZE as u64
+    }
+
+    fn write_meta_pages(self, out: &mut impl Write) -> io::Result<()> {
+        // The second meta page gets the older transaction id, so bbolt overwrites it next.
+        for (id, transaction) in [(0, 2), (1, 1)] {
+            let header = PageHeader {
+                id,
+                flags: META,
+                count: 0,
+                overflow: 0,
+            };
+            let meta = Meta {
+                page_size: PAGE_SIZE as u32,
+                root: self.root,
+                freelist: FREELIST_PAGE,
+                pages: self.pages,
+                transaction,
+            };
+            let mut page = [0; PAGE_SIZE];
+            page[..HEADER].copy_from_slice(&header.encode());
+            page[HEADER..HEADER + META_RECORD].copy_from_slice(&meta.encode());
+            out.write_all(&page)?;
+        }
+        Ok(())
+    }
+}
+
 /// A file under construction. Buckets must be added in the order of their names, and keys in their order.
 pub struct BoltWriter<W> {
     pages: Pages<W>,
@@ -42,7 +83,24 @@ impl<W: Write + Seek> BoltWriter<W> {
     /// Begins a file at the start of `out`.
     pub fn new(mut out: W) -> Result<Self, WriteError> {
         out.seek(SeekFrom::Start(0))?;
-        out.write_all(&[0; 2 * PAGE_SIZE])?;
+        Self::with_layout(out, Layout::default())
+    }
+
+    /// Completes the file. Returns the output, positioned at its end, and the file's length.
+    pub fn finish(self) -> Result<(W, u64), WriteError> {
+        let (mut out, layout) = self.finish_pages()?;
+        out.seek(SeekFrom::Start(0))?;
+        layout.write_meta_pages(&mut out)?;
+        let end = out.seek(SeekFrom::End(0))?;
+        out.flush()?;
+        Ok((out, end))
+    }
+}
+
+impl<W: Write> BoltWriter<W> {
+    /// Begins a file whose meta pages state `layout`.
+    pub(crate) fn with_layout(mut out: W, layout: Layout) -> Result<Self, WriteError> {
+        layout.write_meta_pages(&mut out)?;
         let mut pages = Pages {
             out,
             next: FREELIST_PAGE,
@@ -77,36 +135,12 @@ impl<W: Write + Seek> BoltWriter<W> {
         }
     }
 
-    /// Completes the file. Returns the output, positioned at its end, and the file's length.
-    pub fn finish(mut self) -> Result<(W, u64), WriteError> {
+    /// Writes the remaining pages. Returns the output, and the layout that the file has turned out to have.
+    pub(crate) fn finish_pages(mut self) -> Result<(W, Layout), WriteError> {
         self.end_bucket()?;
         let root = self.root.finish(&mut self.pages)?;
-        let Pages { mut out, next } = self.pages;
-        let mut meta = Meta {
-            page_size: PAGE_SIZE as u32,
-            root,
-            freelist: FREELIST_PAGE,
-            pages: next,
-            transaction: 2,
-        };
-        out.seek(SeekFrom::Start(0))?;
-        for id in 0..2 {
-            let header = PageHeader {
-                id,
-                flags: META,
-                count: 0,
-                overflow: 0,
-            };
-            let mut page = [0; PAGE_SIZE];
-            page[..HEADER].copy_from_slice(&header.encode());
-            page[HEADER..HEADER + META_RECORD].copy_from_slice(&meta.encode());
-            out.write_all(&page)?;
-            // The second meta page gets the older transaction id, so bbolt overwrites it next.
-            meta.transaction = 1;
-        }
-        let end = out.seek(SeekFrom::End(0))?;
-        out.flush()?;
-        Ok((out, end))
+        let Pages { out, next: pages } = self.pages;
+        Ok((out, Layout { root, pages }))
     }
 
     fn end_bucket(&mut self) -> Result<(), WriteError> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvstore_backup::{
-    Database, ImportError, Imported, Origin, OriginMember, RevisionBump, Target, export, hash_history,
+    Database, Export, ExportError, ImportError, Imported, Origin, OriginMember, RevisionBump, Target, hash_history,
     import, status,
 };
 use kvstore_core::{
@@ -60,8 +60,18 @@ impl State {
                 is_learner: false,
             }],
         };
-        let (out, _) = export(&*self.0.view(), &origin, Cursor::new(Vec::new())).expect("exports");
-        out.into_inner()
+        let view = self.0.view();
+        let export = Export::plan(&*view, &origin, || true).expect("plans");
+        let mut file = Vec::new();
+        export.write(&mut file).expect("exports");
+        let found = status(&Database::open(file.clone()).expect("opens")).expect("reads");
+        assert_eq!(export.length(), file.len() as u64);
+        assert_eq!(export.revision(), found.revision);
+        if found.revision > Revision::NONE {
+            let unwanted = Export::plan(&*view, &origin, || false).err();
+            std::assert_matches!(unwanted, Some(ExportError::Cancelled));
+        }
+        file
     }
 
     fn records(&self, space: Space) -> Vec<(Vec<u8>, Vec<u8>)> {

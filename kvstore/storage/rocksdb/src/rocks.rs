@@ -11,6 +11,7 @@ mod log_location;
 mod opening;
 mod options;
 mod reclaim;
+mod scan;
 mod scrub;
 mod side;
 #[cfg(test)]
@@ -39,9 +40,6 @@ use std::sync::{Arc, Once};
 /// The key of the record that says which of the two sets of column families holds the state.
 /// A missing record means the first set. The record isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
-
-/// The read-ahead size of scans.
-const SCAN_READAHEAD: usize = 1 << 20;
 
 /// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
@@ -522,16 +520,7 @@ impl Read for RocksView<'_> {
     }
 
     fn scan(&self, space: Space) -> Box<dyn Cursor + '_> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_readahead_size(SCAN_READAHEAD);
-        Box::new(RocksCursor {
-            engine: self.engine,
-            iterator: self
-                .engine
-                .family(space, self.side)
-                .map(|family| self.snapshot.raw_iterator_cf_opt(family, options)),
-        })
+        Box::new(scan::Scan::new(self, space))
     }
 }
 

@@ -10,3 +10,4 @@ mod kills;
 mod long_requests;
 mod lost_log;
 mod past;
+mod room;
