@@ -223,9 +223,7 @@ mod tests {
         let mut contents = Contents::begin();
         contents.about.identity = Some(cluster(1, 10).identity);
         let file = tempfile::tempfile().unwrap();
-        let sealed = contents
-            .pack_bytes(&[], file, b"phrase")
-            .unwrap();
+        let sealed = contents.pack_bytes(&[], file, b"phrase").unwrap();
         bucket.upload(&backup_of(10), &sealed).await.unwrap();
         bucket.put(&backup_of(20), "sealed".into()).await.unwrap();
         cluster(2, 20).claim(&bucket).await.unwrap();

@@ -262,7 +262,10 @@ impl Shipper<'_> {
         let sealed = files::nameless(&spool)?;
         let snapshot = self.source.snapshot().await?;
         let time = layout::ceil_to_second(Timestamp::now().as_millisecond());
-        let revision = snapshot.revision().context("the store's member has an earlier release")?.0;
+        let revision = snapshot
+            .revision()
+            .context("the store's member has an earlier release")?
+            .0;
         let passphrase = self.settings.passphrase.clone();
         // Compressing and encrypting must not delay the changes, which this task ships too.
         let packing = tokio::task::spawn_blocking(move || {

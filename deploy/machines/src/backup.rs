@@ -141,7 +141,8 @@ pub async fn write(
         contents.about.identity = stored.identity().await.ok();
     }
     let snapshot = open_snapshot(access, keys, &endpoint).await;
-    let snapshot = snapshot.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
+    let snapshot =
+        snapshot.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
 
     let fresh = files::with_suffix(file, "new.part");
     let packing = async || -> anyhow::Result<u64> {
@@ -154,7 +155,9 @@ pub async fn write(
         disk::rename(&fresh, file)?;
         Ok(out.metadata()?.len())
     };
-    let bytes = packing().await.with_context(|| format!("failed to write {}", file.display()));
+    let bytes = packing()
+        .await
+        .with_context(|| format!("failed to write {}", file.display()));
     if bytes.is_err() {
         // Ignore a cleanup failure, so that the original error is reported.
         let _left = files::remove(&fresh);

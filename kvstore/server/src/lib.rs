@@ -51,6 +51,7 @@ mod read_barrier;
 mod received_state;
 mod reclaimer;
 mod recovered;
+mod repair;
 mod reply;
 mod restored;
 mod retention;

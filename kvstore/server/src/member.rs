@@ -26,6 +26,7 @@ use crate::raft::{
     node_in, settings,
 };
 use crate::read_barrier::ReadBarrier;
+use crate::repair::Repair;
 use crate::services::{
     AuthService, ClusterService, ElectionService, IntegrityService, KvService, LeaderService, LearnerGuard,
     LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared, WATCH_PATH, frequent_methods,
@@ -211,7 +212,10 @@ impl OpenMember {
         consensus.learn_addresses();
         self.identity_store.open_changes(changes.clone());
         for_peers.open(&shared);
+        let repair = Repair::new(&self.config, consensus.clone(), self.log.clone());
+        tasks.spawn(Arc::clone(&repair).run(services.clone()));
         gate.open(Inside {
+            repair,
             raft: raft.clone(),
             contact,
             store: Arc::clone(&self.store),

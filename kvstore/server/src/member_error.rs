@@ -36,6 +36,9 @@ pub enum MemberError {
          name and start all of them, or restore a backup"
     )]
     Irreplaceable,
+    /// [`crate::Member::run`] handles this itself.
+    #[error("the member must give up its data to make room for a snapshot")]
+    Superseded(proto::raftpb::LogId),
     #[error("the member has been permanently removed from the cluster")]
     Removed,
 }

@@ -13,6 +13,7 @@ use crate::membership::{
 };
 use crate::peers::Peers;
 use crate::raft::Runtime as Seeded;
+use crate::repair::give_up_data;
 use crate::store::Store;
 use futures::future::BoxFuture;
 use kvstore_core::{ClusterId, MemberId};
@@ -48,8 +49,11 @@ impl Member {
     /// # Errors
     /// When the configuration is contradictory, or the store is in use or damaged.
     pub fn new(config: MemberConfig, env: Env) -> Result<Self, MemberError> {
+        Self::with_ready(config, env, CancellationToken::new())
+    }
+
+    fn with_ready(config: MemberConfig, env: Env, ready: CancellationToken) -> Result<Self, MemberError> {
         check_config(&config, &env)?;
-        let ready = CancellationToken::new();
         let (identity, data) = match &config.data_dir {
             DataDir::Directory(path, backend) => {
                 // A new cluster gives up the other members' copies, so this one must be sound.
@@ -133,7 +137,25 @@ impl Member {
     ///
     /// # Errors
     /// When a listener can't be opened, or the member has to stop because its disk failed.
-    pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, Result<(), MemberError>> {
+    pub fn run(mut self, cancel: CancellationToken) -> BoxFuture<'static, Result<(), MemberError>> {
+        Box::pin(async move {
+            loop {
+                let config = MemberConfig {
+                    force_new_cluster: false,
+                    ..self.config.clone()
+                };
+                let env = self.env.clone();
+                let ready = self.ready();
+                match self.run_once(cancel.clone()).await {
+                    Err(MemberError::Superseded(committed)) => give_up_data(&config, committed).await?,
+                    outcome => return outcome,
+                }
+                self = Self::with_ready(config, env, ready)?;
+            }
+        })
+    }
+
+    fn run_once(self, cancel: CancellationToken) -> BoxFuture<'static, Result<(), MemberError>> {
         let seed = self.env.random.u64();
         Box::pin(Seeded::scope(seed, async move {
             let (listeners, member) = match self.data {

@@ -17,6 +17,7 @@ use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
+use crate::repair::RepairStanding;
 use crate::reply::Reply;
 use crate::retention::Retention;
 use crate::stall::Stalls;
@@ -54,6 +55,7 @@ pub struct Store {
     pub maintenance: MaintenanceState,
     pub budget: Budget,
     pub stalls: Stalls,
+    pub repair: RepairStanding,
     pub retention: Arc<Retention>,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
@@ -85,6 +87,7 @@ impl Store {
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             budget: Budget::default(),
             stalls: Stalls::default(),
+            repair: RepairStanding::default(),
             retention: Arc::default(),
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),

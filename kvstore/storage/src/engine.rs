@@ -100,6 +100,11 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
+    /// The space for the staging area; `None` if it is unknown.
+    fn stage_space(&self) -> Option<DiskSpace> {
+        self.disk_space()
+    }
+
     /// Fills the reserve, or releases it while the engine needs it. This may block. As long as it is called
     /// several times a second, a write to a full disk waits for space and doesn't fail.
     fn keep_reserve(self: Arc<Self>) {}

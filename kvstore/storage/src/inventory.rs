@@ -3,6 +3,7 @@
 use crate::directory::{DirectoryLock, store_directory};
 use crate::error::StorageError;
 use crate::reserve::{self, RESERVE};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, DirEntry};
 use std::io::{self, Read as _};
@@ -26,6 +27,9 @@ pub const LOCK: &str = "LOCK";
 pub const LOG_NEWEST: &str = "RAFT-LOG";
 /// The file that says up to where the log was durable.
 pub const LOG_END: &str = "RAFT-END";
+
+/// What precedes the number in the name of a directory with a store that was set aside.
+const SET_ASIDE: &str = "damaged-";
 
 /// What is added to a name while `disk::write` writes the file, and while RocksDB deletes it.
 const TEMPORARY: [&str; 2] = [".trireme.new", ".trash"];
@@ -129,7 +133,7 @@ pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, Storag
                 .iter()
                 .all(|place| place.join(name).symlink_metadata().is_err())
         };
-        let mut names = (1..u32::MAX).map(|number| format!("damaged-{number}"));
+        let mut names = (1..u32::MAX).map(|number| format!("{SET_ASIDE}{number}"));
         let name = names.find(is_free).ok_or(io::ErrorKind::AlreadyExists)?;
         let aside = dir.join(&name);
         // A file is listed twice if `log` names the default directory.
@@ -156,6 +160,40 @@ pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, Storag
         operation: "move the store's files aside",
         reason: format!("{}: {error}", dir.display()),
     })
+}
+
+/// A store that [`set_store_aside`] has moved.
+#[derive(Debug)]
+pub struct SetAside {
+    pub path: PathBuf,
+    /// The size of its files.
+    pub bytes: u64,
+}
+
+/// The stores that were set aside in `dir`, the latest first.
+///
+/// # Errors
+/// When a directory can't be read.
+pub fn stores_set_aside(dir: &Path) -> io::Result<Vec<SetAside>> {
+    let mut found = BTreeMap::new();
+    for entry in entries(dir)? {
+        let name = entry.file_name();
+        let number = name
+            .to_str()
+            .and_then(|name| digits(name, SET_ASIDE, "")?.parse::<u32>().ok());
+        let path = entry.path();
+        // A link or a mount point leads to another disk, where the files take no room from this store.
+        if let Some(number) = number
+            && entry.file_type()?.is_dir()
+            && !disk::is_mount_point(&path)?
+        {
+            let files = store_files(&path)?;
+            let sizes = files.iter().map(|file| Ok(file.symlink_metadata()?.len()));
+            let bytes = sizes.sum::<io::Result<u64>>()?;
+            found.insert(number, SetAside { path, bytes });
+        }
+    }
+    Ok(found.into_values().rev().collect())
 }
 
 /// A file in `dir` that no store has written, but that RocksDB would take for its own and delete,

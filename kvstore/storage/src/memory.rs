@@ -15,6 +15,7 @@ mod view;
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
 use crate::log_files::LogFiles;
+use crate::room::DiskSpace;
 use bytes::Bytes;
 use disk_state::DiskState;
 use files::MemoryFiles;
@@ -98,6 +99,11 @@ impl MemoryDisk {
         self.lock().faults.failing = true;
     }
 
+    /// Like [`MemoryDisk::fail`], after this number of further operations.
+    pub fn fail_after(&self, operations: usize) {
+        self.lock().faults.fails_after = Some(operations);
+    }
+
     /// Makes the syncs of the Raft log fail until [`MemoryDisk::heal`]. Its writes still succeed.
     pub fn fail_syncs(&self) {
         self.lock().faults.syncs_fail = true;
@@ -112,6 +118,11 @@ impl MemoryDisk {
     /// A write that doesn't fit fails, and so does everything after it until the next boot.
     pub fn limit(&self, capacity: Option<u64>) {
         self.lock().faults.capacity = capacity;
+    }
+
+    /// Limits the room for a snapshot to `bytes`, less the keys and values of the state.
+    pub fn limit_snapshots(&self, bytes: u64) {
+        self.lock().room_for_states = Some(bytes);
     }
 
     /// Bytes of keys, values and files on the disk, unsynced ones included.
@@ -253,7 +264,7 @@ impl MemoryEngine {
         let mut disk_state = self.disk.lock();
         let outcome = if disk_state.boot != self.boot {
             Err(DiskError::Reopened)
-        } else if disk_state.faults.failing {
+        } else if disk_state.faults.fails_next() {
             Err(DiskError::Failing)
         } else {
             operation(&mut disk_state)
@@ -365,6 +376,17 @@ impl Engine for MemoryEngine {
 
     fn size(&self) -> u64 {
         self.disk.used()
+    }
+
+    fn stage_space(&self) -> Option<DiskSpace> {
+        let disk_state = self.disk.lock();
+        let limit = disk_state.room_for_states?;
+        Some(DiskSpace {
+            room: limit.saturating_sub(disk_state.bytes + disk_state.staged_bytes()),
+            reserve: 0,
+            files: disk_state.bytes,
+            free_for_log: u64::MAX,
+        })
     }
 
     fn failure(&self) -> Option<StorageError> {

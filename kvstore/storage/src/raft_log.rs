@@ -17,6 +17,7 @@
 mod compression;
 mod format_v1;
 mod frame;
+mod giving_up;
 mod index;
 mod inspection;
 mod recovery;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvstore_backup::{
-    Database, Export, ExportError, ImportError, Imported, Origin, OriginMember, RevisionBump, Target, hash_history,
-    import, status,
+    Database, Export, ExportError, ImportError, Imported, Origin, OriginMember, RevisionBump, Target,
+    hash_history, import, status,
 };
 use kvstore_core::{
     Batch, Command, KeyRange, MIN_LEASE_TTL, MemberId, Meta, Overlay, PageLimits, Read, ReadError, Revision,

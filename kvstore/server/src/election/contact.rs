@@ -92,6 +92,8 @@ impl Contact {
             MAX_PROMISE_DURATION.max(config.election_timeout)
         });
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
+        let mut voter = Voter::new(term, abstention, now);
+        voter.learn_committed(log.awaited().map(Into::into));
         Self {
             id,
             log,
@@ -108,7 +110,7 @@ impl Contact {
             responses: Notify::new(),
             state: Mutex::new(State {
                 pace: Pace::new(config.election_timeout),
-                voter: Voter::new(term, abstention, now),
+                voter,
                 followers: Followers::new(0, now),
                 probed: BTreeMap::new(),
                 heard: None,

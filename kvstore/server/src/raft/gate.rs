@@ -2,6 +2,7 @@
 
 use super::types::Raft;
 use crate::election::Contact;
+use crate::repair::Repair;
 use crate::status;
 use crate::store::Store;
 use kvstore_core::{ClusterId, MemberId, MemberIds, is_removed_member};
@@ -26,6 +27,7 @@ pub struct Inside {
     pub raft: Raft,
     pub contact: Arc<Contact>,
     pub store: Arc<Store>,
+    pub repair: Arc<Repair>,
     pub ids: MemberIds,
 }
 

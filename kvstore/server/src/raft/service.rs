@@ -304,7 +304,11 @@ impl raft_server::Raft for RaftService {
             .await?
             .ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         let Inside {
-            raft, contact, store, ..
+            raft,
+            contact,
+            store,
+            repair,
+            ..
         } = self.gate.admit(first.vote, first.to)?;
         if let Some(stall) = store
             .stalls
@@ -328,8 +332,7 @@ impl raft_server::Raft for RaftService {
             .map(|leader| MemberId(leader.node));
         Span::current().record("leader", leader.map(field::display));
         let transfer = leader.map(|leader| self.metrics.peers.for_member(leader).receiving_snapshot());
-        let ReceivedSnapshot { vote, meta, state } =
-            self.snapshots.receive(first, chunks, &store.budget).await?;
+        let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks, repair).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
         }

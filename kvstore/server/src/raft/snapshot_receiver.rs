@@ -4,8 +4,8 @@
 //! that is still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the
 //! staging area until Raft has installed or dropped it.
 
-use crate::budget::Budget;
 use crate::received_state::ReceivedState;
+use crate::repair::Repair;
 use kvstore_storage::{Engine, Packing, StagedState, StateDigest, StorageError, SyncStyle};
 use parking_lot::Mutex;
 use proto::raftpb::{SnapshotChunk, SnapshotMeta, Vote};
@@ -41,12 +41,12 @@ impl SnapshotReceiver {
     ///
     /// # Errors
     /// `Aborted` if the stream ends early or a newer snapshot arrives; `DataLoss` if the digest
-    /// doesn't match.
+    /// doesn't match; the errors of [`Repair::admit`] if there is no room.
     pub async fn receive(
         &self,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
-        budget: &Budget,
+        repair: &Repair,
     ) -> Result<ReceivedSnapshot, Status> {
         let broken_off = CancellationToken::new();
         {
@@ -68,11 +68,10 @@ impl SnapshotReceiver {
             let staged =
                 StagedState::begin(Arc::clone(&self.engine), packing).map_err(|error| failed(&error))?;
             let mut state = ReceivedState::new(staged, stage);
+            let admission = repair.admit(&meta).await?;
             let mut next = Some(first);
             while let Some(chunk) = next {
-                if !budget.can_follow() {
-                    return Err(disk_full());
-                }
+                repair.check_room(&admission)?;
                 let digest = chunk.last.then_some(StateDigest {
                     records: chunk.records_total,
                     checksum: chunk.checksum,

@@ -23,6 +23,8 @@ const QUEUE: usize = 2;
 const IN_TRANSIT: usize = 5 << 20;
 /// The minimum time that the receiver gets to make the snapshot durable.
 const MIN_INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a member has refused a snapshot for lack of room.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 
 /// Sends a snapshot of the current state. There is no overall timeout, as long as the connection keeps
 /// accepting chunks.
@@ -79,7 +81,15 @@ async fn transfer(
         let allowed = MIN_INSTALL_TIMEOUT + timeouts.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
         tokio::select! {
             biased;
-            response = &mut call => return Ok(link.ended(response)?.into_inner()),
+            response = &mut call => {
+                if let Err(status) = &response
+                    && status.code() == Code::ResourceExhausted
+                {
+                    log_limit::warn!(error = status.message(), "failed to send a snapshot");
+                    tokio::time::sleep(REFUSAL_PAUSE).await;
+                }
+                return Ok(link.ended(response)?.into_inner());
+            }
             Ok(()) = progress.changed() => {}
             () = tokio::time::sleep(allowed) => {
                 timeouts.ran_out();
@@ -126,6 +136,15 @@ fn snapshot_chunks(
     ReceiverStream::new(receiver)
 }
 
+/// Estimates what the state will take on the receiver's disk. The files here may hold much that is deleted,
+/// but a state has no version more than twice.
+fn size_on_disk(store: &Store) -> u64 {
+    store
+        .engine()
+        .size()
+        .min(store.maintenance.in_use().saturating_mul(5) / 2)
+}
+
 /// Logs a read error. The stream then ends early, so the receiver discards the snapshot.
 fn report(done: Result<(), Stopped>) {
     if let Err(Stopped::Failed(error)) = done {
@@ -162,6 +181,7 @@ fn read(
             id: String::new(),
             format: FORMAT.into(),
             packed: packing == Packing::Packed,
+            size: size_on_disk(store),
         }),
         ..first
     })?;

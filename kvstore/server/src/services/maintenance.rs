@@ -86,6 +86,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             errors.push("etcdserver: no leader".to_owned());
         }
         errors.extend(store.stalls.current().map(|stall| stall.to_string()));
+        errors.extend(store.repair_problem());
         for alarm in alarms(&*self.shared.store.view()).map_err(status::unreadable)? {
             errors.push(format!(
                 "memberID:{} alarm:{} ",

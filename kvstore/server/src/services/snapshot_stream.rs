@@ -198,18 +198,20 @@ impl Write for Blobs<'_> {
             ..message(blob, self.remaining)
         };
         let is_taken = (self.send)(Ok(message));
-        is_taken.then_some(()).ok_or_else(|| io::ErrorKind::BrokenPipe.into())
+        is_taken
+            .then_some(())
+            .ok_or_else(|| io::ErrorKind::BrokenPipe.into())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{IDLE_TIMEOUT, Instant, KEEPALIVE_INTERVAL, message, mpsc, relay};
+    use super::{IDLE_TIMEOUT, Instant, KEEPALIVE_INTERVAL, Message, message, mpsc, relay};
 
     #[tokio::test(start_paused = true)]
     async fn a_client_hears_of_a_slow_first_pass_and_loses_the_view_if_it_stops_reading() {
         let (queue, produced) = mpsc::channel(2);
-        let (client, mut messages) = mpsc::channel(1);
+        let (client, mut messages) = mpsc::channel::<Message>(1);
         let begun = Instant::now();
         let reading = async {
             for _ in 0..3 {

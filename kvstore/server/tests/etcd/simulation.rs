@@ -6,6 +6,7 @@
 
 mod lasting;
 mod membership;
+mod repair;
 mod stalls;
 mod votes;
 
@@ -318,6 +319,19 @@ fn no_read_is_stale_when_a_member_comes_back_within_the_lease() {
     // With the bug injected, the simulation must detect a stale read.
     let mut seeds = 1..=5;
     assert!(seeds.any(|seed| in_a_process_of_its_own("world_of_early_votes", seed) != "None"));
+}
+
+#[test]
+fn world_of_repairs() {
+    if let Ok(seed) = std::env::var(SEED) {
+        repair::run_world(seed.parse().unwrap());
+        println!("\nRESULT repaired");
+    }
+}
+
+#[test]
+fn a_member_gives_up_its_data_for_a_snapshot_only_beside_a_quorum_and_keeps_its_promises() {
+    in_a_process_of_its_own("world_of_repairs", 1);
 }
 
 /// A simulation with one of the lasting conditions. The seed selects which.

@@ -202,16 +202,14 @@ impl RocksEngine {
         }
         // RocksDB takes an exceeded quota for a broken disk and never resumes, so waiting would be in vain.
         let shortage = |error: &rocksdb::Error| is_disk_full(error).then_some(Shortage::Disk);
-        self.room
-            .wait_for_space(shortage, operation)
-            .map_err(|error| {
-                let reason = error.to_string();
-                self.poison(name, &reason);
-                StorageError::Io {
-                    operation: name,
-                    reason,
-                }
-            })
+        self.room.wait_for_space(shortage, operation).map_err(|error| {
+            let reason = error.to_string();
+            self.poison(name, &reason);
+            StorageError::Io {
+                operation: name,
+                reason,
+            }
+        })
     }
 
     fn poison(&self, operation: &'static str, reason: &str) {
@@ -284,6 +282,13 @@ impl Engine for RocksEngine {
         let mut used = Vec::new();
         for space in Space::STATE {
             let family = self.family(space, stage)?;
+            // A compaction would keep, and even copy, all that an older view could see. RocksDB doesn't know
+            // that the views of the state never read this side.
+            if !self.state.is_read(stage) {
+                self.guarded("remove the staging area's files", || {
+                    self.db.delete_file_in_range_cf(family, &[][..], LATE)
+                })?;
+            }
             if !self.is_empty(family) {
                 used.push(family);
             }
@@ -456,6 +461,7 @@ fn without_log() -> WriteOptions {
 struct RocksView<'a> {
     snapshot: SnapshotWithThreadMode<'a, DB>,
     side: Side,
+    _reading: Arc<()>,
     engine: &'a RocksEngine,
 }
 
@@ -465,11 +471,13 @@ impl<'a> RocksView<'a> {
         // was being taken.
         loop {
             let side = engine.state.get();
+            let _reading = engine.state.read(side);
             let snapshot = engine.db.snapshot();
             if side == engine.state.get() {
                 return Self {
                     snapshot,
                     side,
+                    _reading,
                     engine,
                 };
             }

@@ -35,11 +35,22 @@ impl Pending {
 #[derive(Default)]
 pub struct Faults {
     pub failing: bool,
+    /// The number of operations after which the disk is `failing`.
+    pub fails_after: Option<usize>,
     pub unreadable: bool,
     pub syncs_fail: bool,
     pub ignores_syncs: bool,
     pub capacity: Option<u64>,
     pub extra_latency: Duration,
+}
+
+impl Faults {
+    /// Counts an operation, and returns whether it fails.
+    pub fn fails_next(&mut self) -> bool {
+        self.failing |= self.fails_after == Some(0);
+        self.fails_after = self.fails_after.and_then(|left| left.checked_sub(1));
+        self.failing
+    }
 }
 
 #[derive(Default)]
@@ -57,6 +68,8 @@ pub struct DiskState {
     /// The number of simulated boots. An engine that was opened in an earlier boot may not write.
     pub boot: u64,
     pub faults: Faults,
+    /// The most bytes that the state and the staging area can take together.
+    pub room_for_states: Option<u64>,
     pub syncs_hang: bool,
     pub applies_hang: bool,
     /// The number of snapshots that have replaced the state.
@@ -133,6 +146,10 @@ impl DiskState {
         if self.pending.len() > MAX_PENDING && !self.faults.ignores_syncs {
             self.persist(usize::MAX);
         }
+    }
+
+    pub fn staged_bytes(&self) -> u64 {
+        self.stage.iter().map(bytes_of).sum()
     }
 
     fn has_room(&self, batch: &Batch) -> bool {

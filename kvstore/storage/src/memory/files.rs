@@ -101,7 +101,7 @@ impl MemoryFiles {
         if disk_state.boot != self.boot {
             return Err(io::Error::other("the disk was reopened by a later boot"));
         }
-        if disk_state.faults.failing {
+        if disk_state.faults.fails_next() {
             return Err(io::Error::other("simulated failure"));
         }
         change(&mut disk_state.files)

@@ -57,6 +57,8 @@ pub struct Index {
     pub purged: Option<LogId>,
     pub vote: Option<Vote>,
     pub committed: Option<LogId>,
+    /// See [`super::RaftLog::awaited`].
+    pub awaited: Option<LogId>,
     /// Why the log accepts no more changes.
     pub failure: Option<String>,
     /// The locations of all entries, sorted by index.
@@ -91,6 +93,7 @@ impl Index {
         if !fits {
             // A new file repeats the vote and the purge position, because the earlier files will be removed.
             message.vote = self.vote;
+            message.awaited = message.awaited.or(self.awaited);
             message.purged = message.purged.or(self.recorded_purge);
             let length = frame::framed(message.encoded_len()) as u64;
             let file = LogFile {
@@ -132,6 +135,10 @@ impl Index {
 
     /// Updates the index with a frame of `length` bytes at the end of the newest file.
     pub fn apply_frame(&mut self, message: &LogFrame, length: usize) {
+        self.awaited = message.awaited.or(self.awaited);
+        if message.restarts {
+            self.forget_all();
+        }
         if let Some(truncation) = &message.truncation {
             self.forget_after(truncation.last);
         }
@@ -184,6 +191,28 @@ impl Index {
             truncation: Some(Truncation { last }),
             ..LogFrame::default()
         });
+    }
+
+    /// Queues a frame after which the log is that of a new member, but for the vote and `awaited`.
+    pub fn restart(&mut self, awaited: LogId) {
+        // This comes first, so that the frame repeats nothing of the former log.
+        self.forget_all();
+        self.record(LogFrame {
+            restarts: true,
+            awaited: Some(awaited),
+            truncation: Some(Truncation { last: None }),
+            ..LogFrame::default()
+        });
+    }
+
+    fn forget_all(&mut self) {
+        self.forget_after(None);
+        self.purged = None;
+        self.recorded_purge = None;
+        self.committed = None;
+        for file in &mut self.files {
+            file.highest = 0;
+        }
     }
 
     fn forget_after(&mut self, last: Option<LogId>) {

@@ -87,8 +87,9 @@ fn check_ends(files: &dyn LogFiles, index: &Index) -> Result<(), StorageError> {
     let begins_at_purge = index
         .purged
         .is_some_and(|purged| index.first().is_none_or(|first| first <= purged.index + 1));
+    let begins_anew = index.awaited.is_some() && index.purged.is_none() && index.first() <= Some(0);
     match index.files().front() {
-        Some(oldest) if oldest.number > 1 && !begins_at_purge => {
+        Some(oldest) if oldest.number > 1 && !begins_at_purge && !begins_anew => {
             Err(lost(files, oldest.number - 1, "is missing"))
         }
         _ => Ok(()),

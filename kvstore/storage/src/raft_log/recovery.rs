@@ -21,7 +21,10 @@ impl Scanned {
     /// The frames that no later frame shows to have been durable. They are kept in memory until they are
     /// written again, because the page cache may drop them at any time.
     fn doubtful_tail(&self) -> Chunk {
-        let durable = self.frames.last().map_or(0, |(at, last)| (last.durable as usize).min(*at));
+        let durable = self
+            .frames
+            .last()
+            .map_or(0, |(at, last)| (last.durable as usize).min(*at));
         // The padding of the last frame may be missing from a file that is cut short.
         let end = self.end.min(self.bytes.len());
         Chunk {

@@ -270,6 +270,50 @@ fn what_a_restart_reads_after_a_failed_sync_survives_a_power_failure() {
 }
 
 #[test]
+fn a_member_that_gives_up_its_data_keeps_its_promises_wherever_it_is_interrupted() {
+    let committed = LogId { term: 2, index: 50 };
+    let mut outcomes = Vec::new();
+    for operations in 0.. {
+        let mut world = World::new(LogBug::None);
+        world.run(&Step::Vote).unwrap();
+        for _ in 0..6 {
+            for step in [
+                Step::Append(1, 8_999),
+                Step::Apply(1),
+                Step::Flush,
+                Step::Purge(4),
+                Step::Sync,
+            ] {
+                world.run(&step).unwrap();
+            }
+        }
+        let vote = world.log.vote();
+        let last = world.log.last();
+        for (term, index) in [(2, 6), (1, 50), (3, 50)] {
+            assert!(!world.log.clone().give_up_data(LogId { term, index }).unwrap());
+        }
+        world.disk.fail_after(operations);
+        let is_done = world.log.give_up_data(committed).is_ok();
+        world.disk.heal();
+
+        let engine: Arc<dyn Engine> = Arc::new(world.disk.open(Duration::ZERO));
+        kvstore_storage::layout::inspect(&engine).unwrap();
+        let log = RaftLog::open(&engine).unwrap();
+        let state = applied(&*engine.view()).unwrap().log_id;
+        assert_eq!(log.vote(), vote);
+        assert!(log.awaited() == Some(committed) || log.last() == last);
+        assert_eq!(log.last().or(log.purged()), state);
+        outcomes.push((log.awaited().is_some(), state.is_some()));
+        if is_done {
+            assert_eq!(engine.log_files().list().unwrap().len(), 1);
+            break;
+        }
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [(false, true), (true, true), (true, false)]);
+}
+
+#[test]
 fn known_bugs_are_found() {
     for bug in [LogBug::PurgesTooEarly, LogBug::ReusesTooEarly] {
         explore(bug, 1_000).expect_err("finds it");

@@ -275,7 +275,7 @@ fn an_interrupted_creation_is_repeated_beside_foreign_files() {
     );
 }
 
-fn rejoin(seat: &Seat) -> Command {
+pub fn rejoin(seat: &Seat) -> Command {
     let mut command = kvstore();
     command.arg("rejoin").args(seat.command().get_args());
     command

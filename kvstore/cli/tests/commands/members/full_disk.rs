@@ -1,7 +1,8 @@
 //! A full disk is a state that a member leaves by itself.
 
-use super::seat::{Seat, start_all};
-use crate::world::wait;
+use super::damage::rejoin;
+use super::seat::{Seat, outcome, start_all};
+use crate::world::{Member, wait};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::PathBuf;
@@ -184,6 +185,54 @@ fn a_member_without_room_falls_behind_and_catches_up() {
     disk.clear();
     assert!(wait(|| status(&third, "Revision") == revision));
     assert_eq!(member.terminate(), Some(0));
+}
+
+#[test]
+fn a_snapshot_is_saved_from_a_disk_that_has_no_room_for_it() {
+    let disk = Disk::new(160);
+    let [seat] = Seat::cluster(&disk.path);
+    let _member = seat.start();
+    assert!((0..7).all(|number| put(&seat, &format!("large{number}"), LARGE)));
+    wait_for_reserve(&seat);
+    disk.fill();
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("snapshot.db");
+    let file = file.to_str().expect("text");
+    seat.ctl(&["snapshot", "save", file]);
+    let found = seat.ctl(&["snapshot", "status", file, "--write-out=fields"]);
+    assert!(found.contains("\"Revision\" : 8\n"), "{found}");
+}
+
+#[test]
+fn a_member_whose_store_takes_most_of_its_disk_catches_up_and_rejoins() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let disk = Disk::new(160);
+    let mut seats = Seat::cluster(dir.path());
+    seats[2].dir.clone_from(&disk.path);
+    let [first, second, third] = seats;
+    let healthy = [first, second];
+    // These members keep so little of their logs that the third one needs a snapshot after any absence.
+    let _majority = healthy.each_ref().map(|seat| {
+        let mut command = seat.command();
+        command.args(["--snapshot-count=5", "--snapshot-catchup-entries=5"]);
+        Member::start(command)
+    });
+    let member = third.start();
+    assert!((0..40).all(|number| put(&healthy[0], &format!("large{number}"), LARGE)));
+    let has_all = || status(&third, "Revision") == status(&healthy[0], "Revision");
+    assert!(wait(has_all));
+    assert_eq!(member.terminate(), Some(0));
+    let hash = |seat: &Seat| seat.ctl(&["endpoint", "hashkv"]).replace(&seat.client, "");
+
+    assert!((0..30).all(|number| put(&healthy[0], &format!("small{number}"), 10)));
+    let member = third.start();
+    assert!(member.says("gave up the old data"));
+    assert_eq!(hash(&third), hash(&healthy[0]));
+    assert_eq!(member.terminate(), Some(0));
+
+    let _member = outcome(rejoin(&third)).expect("rejoins");
+    assert!(!third.data().join("damaged-1").exists());
+    assert_eq!(hash(&third), hash(&healthy[0]));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! staging area for snapshots.
 
 use kvstore_core::Space;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// One of the two sets of column families for the state's spaces. Other spaces have a single column family.
@@ -55,14 +56,27 @@ pub fn families() -> Vec<(Space, &'static str)> {
 
 /// The side that currently holds the state.
 #[derive(Default)]
-pub struct Current(AtomicBool);
+pub struct Current {
+    side: AtomicBool,
+    /// Each view holds a clone of its side's token.
+    readers: [Arc<()>; 2],
+}
 
 impl Current {
+    /// Marks `side` as being read until the result is dropped.
+    pub fn read(&self, side: Side) -> Arc<()> {
+        Arc::clone(&self.readers[usize::from(side.0)])
+    }
+
+    pub fn is_read(&self, side: Side) -> bool {
+        Arc::strong_count(&self.readers[usize::from(side.0)]) > 1
+    }
+
     pub fn get(&self) -> Side {
-        Side(self.0.load(Ordering::SeqCst))
+        Side(self.side.load(Ordering::SeqCst))
     }
 
     pub fn set(&self, side: Side) {
-        self.0.store(side.0, Ordering::SeqCst);
+        self.side.store(side.0, Ordering::SeqCst);
     }
 }
