@@ -20,6 +20,7 @@ use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
+use crate::repair::RepairStanding;
 use crate::retention::Retention;
 use crate::stall::Stalls;
 use crate::watch::WatchHub;
@@ -45,6 +46,7 @@ pub struct Store {
     pub maintenance: MaintenanceState,
     pub budget: Budget,
     pub stalls: Stalls,
+    pub repair: RepairStanding,
     pub retention: Arc<Retention>,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
@@ -80,6 +82,7 @@ impl Store {
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             budget: Budget::new(injected_bug),
             stalls: Stalls::default(),
+            repair: RepairStanding::default(),
             retention: Arc::default(),
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),

@@ -58,8 +58,15 @@ impl MemoryDisk {
     /// Simulates a boot: drops unsynced writes and returns a new engine.
     /// `sync_latency` is the duration of a sync in simulated time.
     pub fn open(&self, sync_latency: Duration) -> MemoryEngine {
+        self.lock().files.lose_unsynced();
+        self.reopen(sync_latency)
+    }
+
+    /// Like [`MemoryDisk::open`], for a new process on a machine that has kept running.
+    /// All writes to the Raft log are still readable, whether they are durable or not.
+    pub fn reopen(&self, sync_latency: Duration) -> MemoryEngine {
         let mut disk_state = self.lock();
-        disk_state.lose_unsynced();
+        disk_state.lose_memory();
         disk_state.boot += 1;
         MemoryEngine {
             disk: self.clone(),
@@ -92,6 +99,16 @@ impl MemoryDisk {
         self.lock().faults.failing = true;
     }
 
+    /// Like [`MemoryDisk::fail`], after this number of further operations.
+    pub fn fail_after(&self, operations: usize) {
+        self.lock().faults.fails_after = Some(operations);
+    }
+
+    /// Makes the syncs of the Raft log fail until [`MemoryDisk::heal`]. Its writes still succeed.
+    pub fn fail_syncs(&self) {
+        self.lock().faults.syncs_fail = true;
+    }
+
     /// Makes every read fail.
     pub fn fail_reads(&self) {
         self.lock().faults.unreadable = true;
@@ -107,6 +124,11 @@ impl MemoryDisk {
     /// A member measures only a disk that has had this set when the member started.
     pub fn report_room(&self, bytes: u64) {
         self.lock().room = Some(bytes);
+    }
+
+    /// Limits the room for a snapshot to `bytes`, less the keys and values of the state.
+    pub fn limit_snapshots(&self, bytes: u64) {
+        self.lock().room_for_states = Some(bytes);
     }
 
     /// Bytes of keys, values and files on the disk, unsynced ones included.
@@ -248,7 +270,7 @@ impl MemoryEngine {
         let mut disk_state = self.disk.lock();
         let outcome = if disk_state.boot != self.boot {
             Err(DiskError::Reopened)
-        } else if disk_state.faults.failing {
+        } else if disk_state.faults.fails_next() {
             Err(DiskError::Failing)
         } else {
             operation(&mut disk_state)
@@ -369,6 +391,17 @@ impl Engine for MemoryEngine {
             reserve: MAX_RESERVE,
             files: self.size(),
             free_for_log: room,
+        })
+    }
+
+    fn stage_space(&self) -> Option<DiskSpace> {
+        let disk_state = self.disk.lock();
+        let limit = disk_state.room_for_states?;
+        Some(DiskSpace {
+            room: limit.saturating_sub(disk_state.bytes + disk_state.staged_bytes()),
+            reserve: 0,
+            files: disk_state.bytes,
+            free_for_log: u64::MAX,
         })
     }
 

@@ -88,6 +88,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             errors.push("etcdserver: no leader".to_owned());
         }
         errors.extend(OwnFault::of(store).map(|fault| fault.to_string()));
+        errors.extend(store.repair_problem());
         for alarm in alarms(&*self.shared.store.view()).map_err(status::unreadable)? {
             errors.push(format!(
                 "memberID:{} alarm:{} ",

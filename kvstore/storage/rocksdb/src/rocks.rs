@@ -11,6 +11,7 @@ mod log_location;
 mod opening;
 mod options;
 mod reclaim;
+mod scan;
 mod scrub;
 mod side;
 #[cfg(test)]
@@ -22,7 +23,7 @@ pub use options::RocksOptions;
 
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
-use kvstore_storage::layout::{self, DirectoryLock, FAILED, LogDir, Room, endangered_file};
+use kvstore_storage::layout::{self, DirectoryLock, FAILED, LogDir, Room, Shortage, endangered_file};
 use kvstore_storage::{Depth, DiskSpace, Engine, LogFiles, SharedRead, StorageError, SyncStyle};
 use opening::LockedStore;
 use parking_lot::Mutex;
@@ -39,9 +40,6 @@ use std::sync::{Arc, Once};
 /// The key of the record that says which of the two sets of column families holds the state.
 /// A missing record means the first set. The record isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
-
-/// The read-ahead size of scans.
-const SCAN_READAHEAD: usize = 1 << 20;
 
 /// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
@@ -202,16 +200,16 @@ impl RocksEngine {
         if let Some(reason) = poison().as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
-        self.room
-            .wait_for_space(is_disk_full, operation)
-            .map_err(|error| {
-                let reason = error.to_string();
-                self.poison(name, &reason);
-                StorageError::Io {
-                    operation: name,
-                    reason,
-                }
-            })
+        // RocksDB takes an exceeded quota for a broken disk and never resumes, so waiting would be in vain.
+        let shortage = |error: &rocksdb::Error| is_disk_full(error).then_some(Shortage::Disk);
+        self.room.wait_for_space(shortage, operation).map_err(|error| {
+            let reason = error.to_string();
+            self.poison(name, &reason);
+            StorageError::Io {
+                operation: name,
+                reason,
+            }
+        })
     }
 
     fn poison(&self, operation: &'static str, reason: &str) {
@@ -284,6 +282,13 @@ impl Engine for RocksEngine {
         let mut used = Vec::new();
         for space in Space::STATE {
             let family = self.family(space, stage)?;
+            // A compaction would keep, and even copy, all that an older view could see. RocksDB doesn't know
+            // that the views of the state never read this side.
+            if !self.state.is_read(stage) {
+                self.guarded("remove the staging area's files", || {
+                    self.db.delete_file_in_range_cf(family, &[][..], LATE)
+                })?;
+            }
             if !self.is_empty(family) {
                 used.push(family);
             }
@@ -456,6 +461,7 @@ fn without_log() -> WriteOptions {
 struct RocksView<'a> {
     snapshot: SnapshotWithThreadMode<'a, DB>,
     side: Side,
+    _reading: Arc<()>,
     engine: &'a RocksEngine,
 }
 
@@ -465,11 +471,13 @@ impl<'a> RocksView<'a> {
         // was being taken.
         loop {
             let side = engine.state.get();
+            let _reading = engine.state.read(side);
             let snapshot = engine.db.snapshot();
             if side == engine.state.get() {
                 return Self {
                     snapshot,
                     side,
+                    _reading,
                     engine,
                 };
             }
@@ -520,16 +528,7 @@ impl Read for RocksView<'_> {
     }
 
     fn scan(&self, space: Space) -> Box<dyn Cursor + '_> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_readahead_size(SCAN_READAHEAD);
-        Box::new(RocksCursor {
-            engine: self.engine,
-            iterator: self
-                .engine
-                .family(space, self.side)
-                .map(|family| self.snapshot.raw_iterator_cf_opt(family, options)),
-        })
+        Box::new(scan::Scan::new(self, space))
     }
 }
 

@@ -29,12 +29,12 @@ impl Inspected {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn open(self, engine: &Arc<dyn Engine>) -> Result<RaftLog, StorageError> {
+    pub fn open(mut self, engine: &Arc<dyn Engine>) -> Result<RaftLog, StorageError> {
         let files = engine.log_files();
         let all = files.list().map_err(failed("list the Raft log files"))?;
         let newest = all.last().map(|(number, _)| *number);
         let empty = newest.filter(|number| *number > self.index.end().file);
-        prepare(&*files, &self.index, empty)?;
+        prepare(&*files, &mut self.index, empty)?;
         let log = RaftLog::new(engine, self.index, self.recorded, LogBug::None);
         log.align_with_state()?;
         Ok(log)
@@ -87,8 +87,9 @@ fn check_ends(files: &dyn LogFiles, index: &Index) -> Result<(), StorageError> {
     let begins_at_purge = index
         .purged
         .is_some_and(|purged| index.first().is_none_or(|first| first <= purged.index + 1));
+    let begins_anew = index.awaited.is_some() && index.purged.is_none() && index.first() <= Some(0);
     match index.files().front() {
-        Some(oldest) if oldest.number > 1 && !begins_at_purge => {
+        Some(oldest) if oldest.number > 1 && !begins_at_purge && !begins_anew => {
             Err(lost(files, oldest.number - 1, "is missing"))
         }
         _ => Ok(()),
