@@ -1,6 +1,7 @@
 //! Worlds that check when members may bootstrap a store. Members are restored, replaced and lost
 //! until most of their disks are empty while others still have all data. Then nothing may serve
-//! until an operator decides.
+//! until an operator decides. If those with data aren't running, the others may found a twin of the store, which
+//! must stay apart from it.
 //!
 //! One seed determines everything, as in the other worlds; see [`BootstrapWorld`].
 

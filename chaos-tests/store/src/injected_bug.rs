@@ -661,12 +661,16 @@ const BOATS_ALONE: &[&str] = &[
 ];
 
 /// Bugs that the bootstrap simulations must find.
-pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
-    name: "founding-beside-a-cluster",
-    place: Place::Code,
-    what: "members with empty disks bootstrap a store as soon as they have a quorum, even if others have data",
-    arguments: &[],
-}];
+pub const BOOTSTRAP_BUGS: &[Bug] = &[
+    code(
+        "founding-beside-a-cluster",
+        "members with empty disks bootstrap a store as soon as they have a quorum, even if others have data",
+    ),
+    code(
+        "foundings-share-an-identity",
+        "every store that is founded or restored with the same flags has the same id",
+    ),
+];
 
 /// The bug with this name.
 ///

@@ -154,11 +154,10 @@ pub async fn run(command: Command, env: &Env) -> Result<(), CommandError> {
                 mark_compacted: options.mark_compacted,
             })?;
             println!(
-                "restored revision {} into {}: member {} of cluster {}",
+                "restored revision {} into {}: member {} of a new cluster",
                 restored.revision,
                 data_dir.display(),
-                restored.member,
-                restored.cluster
+                restored.member
             );
         }
     }

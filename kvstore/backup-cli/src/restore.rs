@@ -7,7 +7,7 @@ use disk::sync_parent;
 use kvstore_backup::{
     Checked, ChecksumError, Database, FormatError, ImportError, RevisionBump, Target, import, verify,
 };
-use kvstore_core::{Batch, ClusterId, MemberId, Read, Revision};
+use kvstore_core::{Batch, MemberId, Read, Revision};
 use kvstore_server::{BootstrapError, ClusterPeer, bootstrap_restored_cluster};
 use kvstore_storage::{
     Engine, StorageError, UNFINISHED_RESTORE, is_store_entry, remove_store, set_store_aside, store_directory,
@@ -85,7 +85,6 @@ pub struct Restored {
     pub events: u64,
     pub leases: u64,
     pub member: MemberId,
-    pub cluster: ClusterId,
 }
 
 /// Restores a backup. A member that is started on the directory with the same name, initial cluster and token
@@ -126,15 +125,14 @@ fn fill(
         .mark_compacted
         .then_some(RevisionBump(options.bump_revision));
     let imported = import(database, bump, &target)?;
-    let ids = bootstrap_restored_cluster(&target.0, &options.initial_cluster_token, peers, &options.name)?;
+    let member = bootstrap_restored_cluster(&target.0, &options.initial_cluster_token, peers, &options.name)?;
     // The engine has no write-ahead log, so flush it before the restore is marked as finished.
     target.0.sync()?;
     Ok(Restored {
         revision: imported.revision,
         events: imported.events,
         leases: imported.leases,
-        member: ids.member,
-        cluster: ids.cluster,
+        member,
     })
 }
 

@@ -32,21 +32,11 @@ pub async fn publish(
     store: Arc<Store>,
     cancel: CancellationToken,
 ) -> Result<(), MemberError> {
-    let attributes = Attributes {
-        name: config.name,
-        client_urls: config.client_advertise,
-    };
     let known = member_attributes(&*store.view()).map_err(StorageError::from)?;
-    if known.contains(&(id, attributes.clone())) {
+    if known.contains(&(id, attributes(&config))) {
         return Ok(());
     }
-    let command = Command {
-        cluster_member_attr_set: Some(ClusterMemberAttrSetRequest {
-            member_id: id.0,
-            member_attributes: Some(attributes),
-        }),
-        ..Command::default()
-    };
+    let command = publication(id, &config);
     // Once published, the member appears as started in the member list, and operators rely on that.
     // So first wait until the member is a voter. A learner publishes without waiting.
     while !consensus.is_voter(id) && !consensus.is_learner(id) {
@@ -69,6 +59,24 @@ pub async fn publish(
             }
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// The command that stores the name and the client addresses of member `id`.
+pub fn publication(id: MemberId, config: &MemberConfig) -> Command {
+    Command {
+        cluster_member_attr_set: Some(ClusterMemberAttrSetRequest {
+            member_id: id.0,
+            member_attributes: Some(attributes(config)),
+        }),
+        ..Command::default()
+    }
+}
+
+fn attributes(config: &MemberConfig) -> Attributes {
+    Attributes {
+        name: config.name.clone(),
+        client_urls: config.client_advertise.clone(),
     }
 }
 

@@ -12,7 +12,7 @@ pub use inspection::Inspection;
 use crate::election::{Contact, Quality, Voters};
 use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{LocalError, LocalProposals};
-use crate::peers::Peers;
+use crate::peers::{PeerChannel, Peers};
 use crate::raft::{CommandBytes, PeerNode, Raft, Roles, Runtime, TypeConfig, watch_roles};
 use crate::reply::Reply;
 use crate::status;
@@ -518,8 +518,8 @@ fn voters_of(metrics: &RaftMetrics<TypeConfig>) -> Voters<'_> {
     Voters(metrics.membership_config.membership().get_joint_config())
 }
 
-pub type IntegrityClient = raftpb::integrity_client::IntegrityClient<tonic::transport::Channel>;
-pub type LeaderClient = raftpb::leader_client::LeaderClient<tonic::transport::Channel>;
+pub type IntegrityClient = raftpb::integrity_client::IntegrityClient<PeerChannel>;
+pub type LeaderClient = raftpb::leader_client::LeaderClient<PeerChannel>;
 
 /// Converts a rejected command to a gRPC status.
 pub fn done(reply: Reply) -> Result<Response, Status> {

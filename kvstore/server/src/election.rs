@@ -29,4 +29,4 @@ pub use links::{Quality, Sample};
 pub use quorum::Voters;
 pub use rounds::Round;
 pub use samples::Peak;
-pub use voter::Candidate;
+pub use voter::{Candidate, LogEnd};

@@ -1,20 +1,46 @@
 //! Identities: ids of members and clusters, and their record in the data directory.
 //!
-//! Ids are derived, so that the members of a new cluster agree on them without communicating. As in etcd
-//! (`server/etcdserver/api/membership`, `computeMemberID` and `genID`), a member's id follows from its peer
-//! URLs and the token, and the cluster's id from the ids of its first members, but with a different hash
-//! function. Members that are added later get a random id.
+//! As in etcd (`server/etcdserver/api/membership`, `computeMemberID` and `genID`), a first member's id follows
+//! from its peer URLs and the token, but with a different hash function. Members that are added later get a
+//! random id.
+//!
+//! Unlike in etcd, the cluster's id doesn't follow from the flags alone, because the same flags may found a
+//! cluster twice. It also has a random [`Epoch`]. Members address their messages to that id, so those of two
+//! foundings never take part in each other's Raft.
 
 use crate::config::ClusterPeer;
 use bytes::Bytes;
 use kvstore_core::{Batch, ClusterId, MemberId, ReadError, Space};
 use kvstore_storage::{Engine, StorageError};
 use prost::Message as _;
-use proto::raftpb::Identity;
+use proto::raftpb::{Identity, Standing};
 use sha2::{Digest as _, Sha256};
+use support::Random;
 
 const VERSION: u32 = 1;
 const IDENTITY: &[u8] = b"identity";
+
+/// The random number that tells apart the foundings of a cluster with the same flags.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Epoch(pub u64);
+
+impl Epoch {
+    /// The epoch of the clusters that Trireme 0.4 and earlier have founded. They keep their ids, which differ
+    /// from that of every later founding.
+    pub const NONE: Self = Self(0);
+
+    pub fn random(random: &Random) -> Self {
+        Self(random.u64().max(1))
+    }
+
+    /// The id of the cluster that members with the `provisional` id found in this epoch.
+    pub fn cluster_id(self, provisional: ClusterId) -> ClusterId {
+        if self == Self::NONE {
+            return provisional;
+        }
+        ClusterId(hash(&[&provisional.0.to_be_bytes(), &self.0.to_be_bytes()]))
+    }
+}
 
 /// The id of a member of a new cluster. The member's name affects the id only if the member has no peer URL.
 pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> MemberId {
@@ -28,8 +54,8 @@ pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> MemberId {
     MemberId(hash(&[of.as_bytes(), cluster_token.as_bytes()]))
 }
 
-/// The id of a cluster that is bootstrapped by these members.
-pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> ClusterId {
+/// The id by which the members with the same flags recognize each other until they have founded their cluster.
+pub fn provisional_id(cluster_token: &str, initial: &[ClusterPeer]) -> ClusterId {
     let mut ids: Vec<MemberId> = initial
         .iter()
         .map(|peer| member_id(cluster_token, peer))
@@ -37,6 +63,16 @@ pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> ClusterId {
     ids.sort_unstable();
     let bytes: Vec<u8> = ids.into_iter().flat_map(|id| id.0.to_be_bytes()).collect();
     ClusterId(hash(&[&bytes]))
+}
+
+/// The provisional id of restored members. Only those whose states have the same hash found a cluster together.
+pub fn restored_id(provisional: ClusterId, state_hash: u32) -> ClusterId {
+    ClusterId(hash(&[&provisional.0.to_be_bytes(), &state_hash.to_be_bytes()]))
+}
+
+/// Whether a member with this standing has yet to found or join a cluster.
+pub fn is_unattached(standing: Standing) -> bool {
+    matches!(standing, Standing::Fresh | Standing::Restored)
 }
 
 /// The identity stored in the directory, if the directory was ever used.

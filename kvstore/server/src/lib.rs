@@ -61,6 +61,7 @@ mod stall_monitor;
 mod start;
 mod status;
 mod store;
+pub mod survey;
 mod unary;
 mod watch;
 
@@ -68,9 +69,9 @@ pub use config::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
     InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, PeerTls, Serves,
 };
-pub use identity::{cluster_id, member_id};
+pub use identity::member_id;
 pub use kvstore_core::{ClusterId, MemberId, MemberIds, Revision};
-pub use kvstore_storage::{holds_store, is_store_entry, remove_store};
+pub use kvstore_storage::{holds_store, is_store_entry, remove_store, set_store_aside};
 pub use member::runtime;
 pub use member_error::MemberError;
 pub use recovered::{Recovered, RecoveryError, Succession, recover};

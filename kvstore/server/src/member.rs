@@ -13,6 +13,7 @@ use crate::election_driver::Driver;
 use crate::gateway::Gateway;
 use crate::grpc_server::{self, Endpoint, Router};
 use crate::http::{AccessControl, HttpEndpoints};
+use crate::identity::is_unattached;
 use crate::late_service::LateService;
 use crate::leadership;
 use crate::member_error::MemberError;
@@ -141,9 +142,9 @@ impl OpenMember {
                 services.clone(),
             ));
         }
-        if self.identity_store.identity().standing() == Standing::Fresh
-            && self.config.initial_cluster.len() > 1
-        {
+        let stored = self.identity_store.identity();
+        let size = stored.initial.len().max(self.config.initial_cluster.len());
+        if is_unattached(stored.standing()) && size > 1 {
             // Joining may take long. Meanwhile clients must be refused, so that they try another member.
             listeners.0.clear();
         }
@@ -159,6 +160,7 @@ impl OpenMember {
         let cluster = ClusterId(identity.cluster);
         let id = MemberId(identity.member);
         let ids = MemberIds { cluster, member: id };
+        let peers = peers.within(cluster);
         let contact = Arc::new(Contact::new(
             id,
             &self.config,
@@ -387,8 +389,8 @@ impl OpenMember {
     async fn identify(&self, peers: &Peers) -> Result<Identity, MemberError> {
         let identity = self.identity_store.identity();
         match identity.standing() {
-            Standing::Fresh => {
-                bootstrap_or_join(&self.config, peers, &self.identity_store, self.env.injected_bug).await
+            Standing::Fresh | Standing::Restored => {
+                bootstrap_or_join(&self.config, peers, &self.identity_store, &self.env).await
             }
             Standing::Founder | Standing::Admitted => Ok(identity),
             Standing::Removed => Err(MemberError::Removed),
@@ -569,8 +571,9 @@ impl ForPeers {
         let leader = LeaderServer::new(LeaderService::new(shared.clone()))
             .max_decoding_message_size(MAX_PEER_MESSAGE)
             .max_encoding_message_size(MAX_PEER_MESSAGE);
-        self.leader.open(leader);
+        let cluster = shared.consensus.cluster_id;
+        self.leader.open(leader, cluster);
         let integrity = IntegrityServer::new(IntegrityService::new(shared.clone()));
-        self.integrity.open(integrity);
+        self.integrity.open(integrity, cluster);
     }
 }

@@ -8,6 +8,8 @@
 //!   Second, no member that may be alive belongs to a cluster without this member. Otherwise this member asks
 //!   the leader for admission. So a member that lost its data never votes under its old identity, and never
 //!   bootstraps an empty cluster beside one with data.
+//! - Members that aren't running may have data nevertheless. So each founding has its own [epoch], and with it
+//!   its own cluster id. A member accepts nothing from another founding.
 //! - The leader makes one change at a time. A member becomes a voter only when it has caught up, so adding
 //!   one never costs the cluster its quorum.
 //! - The id of a removed member is never used again.
@@ -16,6 +18,7 @@ mod admission;
 mod bootstrap;
 mod change;
 mod changes;
+mod epoch;
 mod identity_store;
 mod joining;
 mod packet_loss;
@@ -29,7 +32,7 @@ mod recovery;
 
 pub use change::Change;
 pub use changes::{Changes, Rules};
-pub use identity_store::{IdentityStore, MembershipService};
+pub use identity_store::{IdentityStore, MembershipService, founder};
 pub use joining::{bootstrap_or_join, check_replaceable, initial_ids};
 pub use packet_loss::avoid_leading_if_lossy;
 pub use peer_urls::parse_peer_urls;

@@ -1,11 +1,14 @@
 //! Connections to the other members, at the addresses recorded in the membership.
 
+mod addressee;
 mod link;
 
+pub use addressee::{PeerChannel, check_addressee};
 pub use link::{CallError, Link};
 
 use crate::config::MemberConfig;
-use kvstore_core::MemberId;
+use addressee::Addressee;
+use kvstore_core::{ClusterId, MemberId};
 use parking_lot::Mutex;
 use proto::raftpb::integrity_client::IntegrityClient;
 use proto::raftpb::leader_client::LeaderClient;
@@ -71,6 +74,7 @@ impl PeerState {
 pub struct Peers {
     env: Env,
     tls: Option<ClientTls>,
+    addressee: Addressee,
     known: Arc<Mutex<BTreeMap<MemberId, PeerState>>>,
 }
 
@@ -79,7 +83,16 @@ impl Peers {
         Self {
             env: env.clone(),
             tls: config.peer_tls.as_ref().map(|tls| tls.client.clone()),
+            addressee: Addressee::default(),
             known: Arc::default(),
+        }
+    }
+
+    /// The same connections, for calls that only members of `cluster` accept.
+    pub fn within(&self, cluster: ClusterId) -> Self {
+        Self {
+            addressee: Addressee(Some(cluster)),
+            ..self.clone()
         }
     }
 
@@ -127,25 +140,30 @@ impl Peers {
     }
 
     /// The shared connection that is used to ask a member for the hash of its data.
-    pub fn integrity(&self, id: MemberId, urls: &[String]) -> IntegrityClient<Channel> {
+    pub fn integrity(&self, id: MemberId, urls: &[String]) -> IntegrityClient<PeerChannel> {
         IntegrityClient::new(self.channel(id, urls))
     }
 
     /// The shared connection for requests to the leader.
-    pub fn leader(&self, id: MemberId, urls: &[String]) -> LeaderClient<Channel> {
+    pub fn leader(&self, id: MemberId, urls: &[String]) -> LeaderClient<PeerChannel> {
         LeaderClient::new(self.channel(id, urls))
             .max_decoding_message_size(MAX_PEER_MESSAGE)
             .max_encoding_message_size(MAX_PEER_MESSAGE)
     }
 
     /// The shared connection for membership requests.
-    pub fn membership(&self, id: MemberId, urls: &[String]) -> MembersClient<Channel> {
+    pub fn membership(&self, id: MemberId, urls: &[String]) -> MembersClient<PeerChannel> {
         MembersClient::new(self.channel(id, urls))
     }
 
     /// A new connection to the member at a peer URL.
-    pub fn membership_at(&self, url: &str) -> MembersClient<Channel> {
-        MembersClient::new(self.connect(&address_of(url)))
+    pub fn membership_at(&self, url: &str) -> MembersClient<PeerChannel> {
+        MembersClient::with_interceptor(self.connect(&address_of(url)), self.addressee)
+    }
+
+    /// Like [`Peers::membership_at`], for Raft's messages.
+    pub fn raft_at(&self, url: &str) -> RaftClient<Channel> {
+        RaftClient::new(self.connect(&address_of(url)))
     }
 
     /// Whether a peer URL refuses connections, which means that the machine is up but no member runs there.
@@ -214,9 +232,9 @@ impl Peers {
         }
     }
 
-    fn channel(&self, id: MemberId, urls: &[String]) -> Channel {
+    fn channel(&self, id: MemberId, urls: &[String]) -> PeerChannel {
         self.learn(id, urls);
-        self.link(id, Lane::Requests).channel
+        PeerChannel::new(self.link(id, Lane::Requests).channel, self.addressee)
     }
 
     fn connect(&self, address: &str) -> Channel {

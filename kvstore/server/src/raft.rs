@@ -3,7 +3,6 @@
 
 mod append_stream;
 mod convert;
-mod first_append;
 mod gate;
 mod heartbeats;
 mod log_cache;
@@ -11,6 +10,7 @@ mod log_purger;
 mod log_store;
 mod network;
 mod roles;
+mod sequence;
 mod service;
 mod settings;
 mod snapshot_receiver;

@@ -11,6 +11,7 @@
 //! - After an interruption, the member doesn't start until the recovery has been repeated.
 
 use crate::applied_state;
+use crate::background_tasks::publication;
 use crate::config::{DataDir, MemberConfig};
 use crate::identity::{load_identity, save_identity};
 use crate::store::{Committed, Store};
@@ -85,6 +86,10 @@ pub fn recover(
     let former = load_identity(&*engine)?.filter(|identity| identity.standing() != Standing::Fresh);
     let former = former.filter(|_| log.last().or(log.purged()).is_some());
     let former = former.ok_or(RecoveryError::Empty)?;
+    let predecessor = raftpb::Predecessor {
+        cluster: former.cluster,
+        last_log: log.last().or(log.purged()),
+    };
     let retired = Identity {
         standing: Standing::Removed.into(),
         ..former.clone()
@@ -130,6 +135,7 @@ pub fn recover(
             remove_member(&mut state, id);
         }
     }
+    publish(&mut state, member, config)?;
     let start = start_alone(&mut state, &log, &node)?;
     let revision = Meta::read(&state)?.revision;
     let batch = state.into_batch();
@@ -153,6 +159,7 @@ pub fn recover(
         cluster: cluster.0,
         member: member.0,
         initial: vec![node],
+        predecessor: Some(predecessor),
         ..Identity::default()
     };
     save_identity(&*engine, &identity)?;
@@ -238,6 +245,12 @@ fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryE
     Ok(())
 }
 
+/// Stores the member's name and client URLs, so that no client gets a member list without an address.
+fn publish(state: &mut Overlay<'_>, member: MemberId, config: &MemberConfig) -> Result<(), RecoveryError> {
+    let applied = kvstore_core::apply(state, &publication(member, config))?;
+    applied.reply.map(drop).map_err(RecoveryError::Rejected)
+}
+
 /// Marks the state as applied up to a new entry after the end of the log, with `node` as the only member.
 /// Returns that entry's id.
 fn start_alone(state: &mut Overlay<'_>, log: &RaftLog, node: &raftpb::Member) -> Result<LogId, ReadError> {
@@ -268,11 +281,11 @@ mod tests {
     use crate::config::{ClusterPeer, DataDir, MemberConfig};
     use crate::identity::load_identity;
     use crate::restored::bootstrap_restored_cluster;
-    use kvstore_core::{Command, MemberIds, Meta, Revision, recovered_at};
+    use kvstore_core::{Command, Meta, Revision, recovered_at};
     use kvstore_storage::{Engine, MemoryDisk, RaftLog};
     use prost::Message as _;
     use proto::etcdserverpb::PutRequest;
-    use proto::raftpb::{Entry, LogId, Standing, entry};
+    use proto::raftpb::{Entry, Identity, LogId, Standing, entry};
     use std::sync::Arc;
     use std::time::Duration;
     use support::Env;
@@ -297,10 +310,10 @@ mod tests {
     }
 
     /// A member of three, with a write in its log that it hasn't applied.
-    fn survivor() -> (MemoryDisk, MemberIds) {
+    fn survivor() -> (MemoryDisk, Identity) {
         let disk = MemoryDisk::new();
         let engine = open(&disk);
-        let founded = bootstrap_restored_cluster(&engine, "t", &config(&disk).initial_cluster, "a").unwrap();
+        bootstrap_restored_cluster(&engine, "t", &config(&disk).initial_cluster, "a").unwrap();
         let command = Command {
             put: Some(put("acknowledged")),
             ..Command::default()
@@ -312,7 +325,7 @@ mod tests {
         };
         log.append([entry]).unwrap();
         log.sync().unwrap();
-        (disk, founded)
+        (disk, load_identity(&*engine).unwrap().unwrap())
     }
 
     fn recovered(disk: &MemoryDisk) -> Recovered {
@@ -323,7 +336,7 @@ mod tests {
     fn a_survivor_keeps_its_whole_log_and_gets_another_identity() {
         let (disk, former) = survivor();
         let new = recovered(&disk);
-        assert!(new.cluster != former.cluster && new.member != former.member);
+        assert!(new.cluster.0 != former.cluster && new.member.0 != former.member);
         assert_eq!(disk.keys(kvstore_core::Space::Live), ["acknowledged", "stamp"]);
         let engine = open(&disk);
         let identity = load_identity(&*engine).unwrap().unwrap();
@@ -331,6 +344,8 @@ mod tests {
             (identity.standing(), identity.cluster),
             (Standing::Founder, new.cluster.0)
         );
+        let published = kvstore_core::member_attributes(&*engine.view()).unwrap();
+        assert_eq!(published[0].1.client_urls, config(&disk).client_advertise);
         let meta = Meta::read(&*engine.view()).unwrap();
         assert_eq!((meta.revision, meta.compacted), (new.revision, new.revision));
         assert_eq!(recovered_at(&*engine.view()).unwrap(), new.revision.0);

@@ -2,11 +2,14 @@
 //!
 //! The state counts as the result of the log's first entry, which doesn't exist any more.
 //! Members that join later therefore receive the state instead of a log that starts from nothing.
+//!
+//! The same backup may be restored twice with the same flags. So the cluster gets its id only when the members
+//! start, and agree on an epoch.
 
 use crate::applied_state;
 use crate::config::ClusterPeer;
-use crate::identity::{cluster_id, member_id, save_identity};
-use kvstore_core::{MemberIds, Overlay, ReadError};
+use crate::identity::{member_id, provisional_id, restored_id, save_identity};
+use kvstore_core::{MemberId, Overlay, ReadError, state_hash};
 use kvstore_storage::{Engine, RaftLog, StorageError};
 use proto::raftpb;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ pub enum BootstrapError {
 }
 
 /// Makes `engine`, which holds a state but no log, the member `name` of a new cluster.
-/// All members in `initial` must be restored from the same state.
+/// All members in `initial` must be restored from the same state. Returns the member's id.
 ///
 /// # Errors
 /// When `initial` doesn't contain `name`, or the disk fails.
@@ -37,15 +40,12 @@ pub fn bootstrap_restored_cluster(
     cluster_token: &str,
     initial: &[ClusterPeer],
     name: &str,
-) -> Result<MemberIds, BootstrapError> {
+) -> Result<MemberId, BootstrapError> {
     let me = initial
         .iter()
         .find(|peer| peer.name == name)
         .ok_or_else(|| BootstrapError::NotNamed(name.to_owned()))?;
-    let member_ids = MemberIds {
-        cluster: cluster_id(cluster_token, initial),
-        member: member_id(cluster_token, me),
-    };
+    let member = member_id(cluster_token, me);
     let mut members: Vec<raftpb::Member> = initial
         .iter()
         .map(|peer| {
@@ -64,13 +64,15 @@ pub fn bootstrap_restored_cluster(
     if members.len() < initial.len() {
         return Err(BootstrapError::SameUrls);
     }
+    // The hash reads the whole state, and a sole member has nobody to compare it with.
+    let hash = match initial {
+        [_] => None,
+        _ => state_hash(&*engine.view(), &mut || true)?,
+    };
     let identity = raftpb::Identity {
-        // The incarnation (the data directory's id) doesn't matter for a restored member, so use
-        // the member id.
-        incarnation: member_ids.member.0,
-        standing: raftpb::Standing::Founder.into(),
-        cluster: member_ids.cluster.0,
-        member: member_ids.member.0,
+        standing: raftpb::Standing::Restored.into(),
+        cluster: restored_id(provisional_id(cluster_token, initial), hash.unwrap_or_default()).0,
+        member: member.0,
         initial: members.clone(),
         ..raftpb::Identity::default()
     };
@@ -100,11 +102,11 @@ pub fn bootstrap_restored_cluster(
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: START.term,
-            node: member_ids.member.0,
+            node: member.0,
         }),
         committed: false,
     })?;
     log.sync()?;
     save_identity(&**engine, &identity)?;
-    Ok(member_ids)
+    Ok(member)
 }

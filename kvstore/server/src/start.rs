@@ -4,12 +4,12 @@
 use crate::access::Settings;
 use crate::applied_state;
 use crate::config::{DataDir, InitialState, ListenerSecurity, MemberConfig};
-use crate::identity::load_identity;
+use crate::identity::{Epoch, is_unattached, load_identity};
 use crate::member::{Listeners, OpenMember, listen};
 use crate::member_error::MemberError;
 use crate::member_list::MemberList;
 use crate::membership::{
-    IdentityStore, check_replaceable, force_new_cluster, initial_ids, newest_membership,
+    IdentityStore, check_replaceable, force_new_cluster, founder, initial_ids, newest_membership,
 };
 use crate::peers::Peers;
 use crate::raft::Runtime as Seeded;
@@ -120,7 +120,7 @@ impl Member {
 
     /// The id of this member's cluster; `None` if it hasn't bootstrapped or joined one yet.
     pub fn cluster(&self) -> Option<ClusterId> {
-        (self.identity.standing() != Standing::Fresh).then_some(ClusterId(self.identity.cluster))
+        (!is_unattached(self.identity.standing())).then_some(ClusterId(self.identity.cluster))
     }
 
     /// A token that is cancelled once the member is ready: it has a leader and has caught up.
@@ -181,7 +181,7 @@ fn check_contents(config: &MemberConfig, contents: &StoreContents) -> Result<Ide
         (Standing::Fresh, Some(log)) => {
             check_no_orphan_log(log).map_err(|error| contents.outdated(&error.to_string()))?
         }
-        (Standing::Founder | Standing::Admitted, Some(log)) => {
+        (Standing::Founder | Standing::Admitted | Standing::Restored, Some(log)) => {
             check_vote(engine, log, InjectedBug::NONE)?;
             if !config.force_new_cluster {
                 check_own_data(config, engine, log, &identity)?;
@@ -239,10 +239,14 @@ fn open(
             check_no_orphan_log(&log)?;
             identity_store.set_bootstrap_ids(initial_ids(&config)?);
         }
-        Standing::Founder | Standing::Admitted => {
+        Standing::Founder | Standing::Admitted | Standing::Restored => {
             check_vote(&**store.engine(), &log, env.injected_bug)?;
             if config.force_new_cluster {
                 force_new_cluster(&**store.engine(), &log, MemberId(identity.member))?;
+                if identity.standing() == Standing::Restored {
+                    let epoch = Epoch::random(&env.random);
+                    identity_store.become_member(founder(identity.clone(), epoch, Vec::new()))?;
+                }
             }
             check_own_data(&config, &**store.engine(), &log, &identity)?;
         }

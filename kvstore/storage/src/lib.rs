@@ -32,7 +32,9 @@ pub use backend::{Backend, Depth, StoreContents, VerifiedStore};
 pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
-pub use inventory::{UNFINISHED_RESTORE, holds_store, is_store_entry, remove_store, set_store_aside};
+pub use inventory::{
+    UNFINISHED_RESTORE, holds_store, is_store_entry, log_files, remove_store, set_store_aside,
+};
 pub use log_files::LogFiles;
 #[cfg(feature = "simulation")]
 pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};

@@ -85,6 +85,7 @@ bugs! {
     FixedRaftDeadlines = "fixed-raft-deadlines",
     FixedTransferDeadline = "fixed-transfer-deadline",
     BootstrapBesideACluster = "founding-beside-a-cluster",
+    FoundingsShareAnIdentity = "foundings-share-an-identity",
     GarbageStays = "garbage-stays",
     HeartbeatsWithoutQuorum = "heartbeats-without-quorum",
     LastEndpointsDropped = "last-endpoints-dropped",

@@ -24,6 +24,12 @@ pub enum Order {
     /// Power failure with the loss of everything on the disk.
     Wipe(&'static str),
     Start(&'static str),
+    /// Power failure, after which the disk isn't mounted, so the data directory is empty.
+    Unmount(&'static str),
+    /// Power failure, after which the disk is mounted again.
+    Mount(&'static str),
+    /// The backup is restored into the empty data directory.
+    Restore(&'static str),
     /// The machine and all others can't reach each other.
     Cut(&'static str),
     /// All messages to and from the machine are delayed, as if its process were stopped.
@@ -34,6 +40,7 @@ pub enum Order {
 
 struct MachineState {
     disk: MemoryDisk,
+    unmounted: Option<MemoryDisk>,
     state: InitialState,
     force_new_cluster: bool,
 }
@@ -49,6 +56,8 @@ pub struct Machines {
     names: &'static [&'static str],
     state: Arc<Mutex<State>>,
     pub is_restored: bool,
+    /// The cluster token with which backups are restored.
+    token: &'static str,
 }
 
 impl Machines {
@@ -60,14 +69,12 @@ impl Machines {
         let seat = |name: &&'static str| {
             let seat = MachineState {
                 disk: MemoryDisk::new(),
+                unmounted: None,
                 state: InitialState::New,
                 force_new_cluster: false,
             };
             if is_restored {
-                let engine: Arc<dyn Engine> = Arc::new(seat.disk.open(Duration::ZERO));
-                bootstrap_restored_cluster(&engine, token, &initial(names), name)
-                    .and_then(|_| Ok(engine.sync()?))
-                    .expect("a working simulated disk");
+                restore(&seat.disk, token, names, name);
             }
             (*name, seat)
         };
@@ -79,6 +86,7 @@ impl Machines {
             names,
             state: Arc::new(Mutex::new(state)),
             is_restored,
+            token,
         }
     }
 
@@ -134,6 +142,15 @@ impl Machines {
                     self.crash(sim, name, random);
                     sim.bounce(name);
                 }
+                Order::Unmount(name) => self.switch_off(sim, name, random, |seat| {
+                    seat.unmounted = Some(std::mem::replace(&mut seat.disk, MemoryDisk::new()));
+                }),
+                Order::Mount(name) => self.switch_off(sim, name, random, |seat| {
+                    seat.disk = seat.unmounted.take().expect("the disk was unmounted");
+                }),
+                Order::Restore(name) => self.switch_off(sim, name, random, |seat| {
+                    restore(&seat.disk, self.token, self.names, name);
+                }),
                 Order::Cut(name) => self.each_other(name, |other| sim.partition(name, other)),
                 Order::Pause(name) => self.each_other(name, |other| sim.hold(name, other)),
                 Order::Mend(name) => self.each_other(name, |other| {
@@ -141,6 +158,20 @@ impl Machines {
                     sim.repair(name, other);
                 }),
             }
+        }
+    }
+
+    /// Cuts a machine's power, and changes it while it is off.
+    fn switch_off(
+        &self,
+        sim: &mut Sim<'_>,
+        name: &str,
+        random: &Random,
+        change: impl FnOnce(&mut MachineState),
+    ) {
+        self.crash(sim, name, random);
+        if let Some(seat) = self.lock().machines.get_mut(name) {
+            change(seat);
         }
     }
 
@@ -158,6 +189,13 @@ impl Machines {
             disk.survive(usize::try_from(random.below(0..unsynced + 1)).unwrap_or(0));
         }
     }
+}
+
+fn restore(disk: &MemoryDisk, token: &str, names: &[&str], name: &str) {
+    let engine: Arc<dyn Engine> = Arc::new(disk.open(Duration::ZERO));
+    bootstrap_restored_cluster(&engine, token, &initial(names), name)
+        .and_then(|_| Ok(engine.sync()?))
+        .expect("a working simulated disk");
 }
 
 fn initial(names: &[&str]) -> Vec<ClusterPeer> {

@@ -1,6 +1,8 @@
 //! The operator of a bootstrap simulation. It writes a value, replaces members, wipes most of them, checks
 //! what they serve, and recovers the store from the survivors.
 
+mod twin;
+
 use super::at_present;
 use super::machines::{Machines, Order};
 use crate::outcome::Violation;
@@ -77,7 +79,11 @@ impl Operator {
             self.note("all members were restored from a backup");
         }
         let mut last = "0".to_owned();
+        self.start_unevenly().await;
         self.write(&last).await?;
+        if self.chance(60) {
+            self.outlast_a_twin(&last).await?;
+        }
         // Members either keep their original flags, or are configured to join after their first start.
         if self.chance(50) {
             self.note("from now on, members are configured to join");
@@ -191,15 +197,39 @@ impl Operator {
         Err(Violation::liveness(promise, at_present("it still isn't")))
     }
 
+    /// Members start at different times, and some crash while they agree on the store's id.
+    async fn start_unevenly(&self) {
+        let late = self.any_of(self.names);
+        self.order(Order::Crash(late));
+        // Restored members found the store at once, and empty ones wait five seconds for the last one.
+        self.pause(if self.machines.is_restored {
+            0..150
+        } else {
+            4_900..5_400
+        })
+        .await;
+        self.order(Order::Start(late));
+        for _ in 0..self.random.below(0..4) {
+            self.pause(0..100).await;
+            self.order(Order::Start(self.any_of(self.names)));
+        }
+    }
+
+    /// Divides the members into a majority and the rest, which has at least one member.
+    fn divide(&self) -> (Vec<&'static str>, Vec<&'static str>) {
+        let mut most = self.names.to_vec();
+        let mut rest = Vec::new();
+        for _ in 0..self.random.below(1..(self.names.len() as u64 - 1) / 2 + 1) {
+            let at = usize::try_from(self.random.below(0..most.len() as u64)).unwrap_or(0);
+            rest.push(most.remove(at));
+        }
+        (most, rest)
+    }
+
     /// Most members lose their disks and are started again, at any time and in any order.
     /// The rest is too few for a quorum, and may be hard to reach for a while. Returns the survivors.
     async fn lose_most(&self) -> Vec<&'static str> {
-        let mut lost = self.names.to_vec();
-        let mut survivors = Vec::new();
-        for _ in 0..self.random.below(1..(self.names.len() as u64 - 1) / 2 + 1) {
-            let at = usize::try_from(self.random.below(0..lost.len() as u64)).unwrap_or(0);
-            survivors.push(lost.remove(at));
-        }
+        let (lost, survivors) = self.divide();
         for &name in &lost {
             self.order(Order::Wipe(name));
         }

@@ -2,6 +2,7 @@
 
 use super::{Consensus, LEADER_POLL_INTERVAL};
 use crate::member_list::MemberList;
+use crate::peers::PeerChannel;
 use crate::raft::{PeerNode, log_id_out};
 use crate::status;
 use futures::FutureExt as _;
@@ -12,7 +13,6 @@ use proto::raftpb::members_client::MembersClient;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
-use tonic::transport::Channel;
 
 /// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Consensus {
     }
 
     /// A client of the membership service of member `id`.
-    pub fn membership_client(&self, id: MemberId) -> MembersClient<Channel> {
+    pub fn membership_client(&self, id: MemberId) -> MembersClient<PeerChannel> {
         let node = self.members().remove(&id).unwrap_or_default();
         self.peers.membership(id, &node.peer_urls)
     }

@@ -104,8 +104,8 @@ impl Consensus {
 
     /// Waits until it is certain that this member was the only leader when the read began.
     ///
-    /// openraft's own ReadIndex isn't used. It treats a follower's response to one append as confirming every
-    /// request that ends at the same log entry, including later requests that the follower hasn't seen.
+    /// openraft's own ReadIndex isn't used, because it waits for heartbeats, and so for the followers' disks. Nor
+    /// does it count the follower that asks, which saves a round trip here.
     async fn confirm(&self, leader: LeaderId, witness: Option<MemberId>) -> Result<(), LocalError> {
         let term = leader.term;
         // Only requests that are sent from now on count. Another leader may have been elected since an

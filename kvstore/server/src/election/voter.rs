@@ -7,6 +7,7 @@
 use kvstore_core::MemberId;
 use proto::raftpb::LogId;
 use std::cmp::Reverse;
+use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,6 +23,12 @@ const DOUBLINGS: u32 = 4;
 pub struct LogEnd {
     term: u64,
     index: u64,
+}
+
+impl fmt::Display for LogEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} of term {}", self.index, self.term)
+    }
 }
 
 impl From<LogId> for LogEnd {

@@ -15,14 +15,20 @@
 //!   unreachable one may be partitioned.
 //!
 //! A member that isn't running may be about to start, or may return with the cluster's data, so
-//! the others wait for it.
+//! the others wait for it, but only for a while: as in etcd, a quorum can start a cluster. If that member has
+//! data after all, the [epoch](super::epoch) keeps the two clusters apart.
+//!
+//! Members that were restored from the same backup also found a cluster. Their operator has decided that it
+//! replaces any other, so they wait only for a quorum of their own kind.
 
+use crate::identity::{Epoch, is_unattached};
 use kvstore_core::{ClusterId, MemberId};
 use proto::raftpb::{DescribeResponse, Founder, Standing};
 
-/// A member with an empty data directory, which may bootstrap a cluster.
+/// A member with an empty or restored data directory, which may bootstrap a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BootstrapCandidate {
+    /// The cluster's provisional id.
     pub cluster: ClusterId,
     pub member: MemberId,
     pub incarnation: u64,
@@ -30,6 +36,32 @@ pub struct BootstrapCandidate {
     pub size: usize,
     /// Whether this member has waited long enough for members that aren't running.
     pub wait_over: bool,
+    pub is_restored: bool,
+}
+
+impl BootstrapCandidate {
+    pub fn as_founder(&self) -> Founder {
+        Founder {
+            member: self.member.0,
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Whether the response comes from a cluster that was founded with this member's flags and initial state.
+    pub fn is_founded_by(&self, response: &DescribeResponse) -> bool {
+        matches!(response.standing(), Standing::Founder | Standing::Admitted)
+            && ClusterId(response.cluster) == Epoch(response.epoch()).cluster_id(self.cluster)
+    }
+
+    fn was_seen_by(&self, response: &DescribeResponse) -> bool {
+        self.is_founded_by(response) && response.founders.contains(&self.as_founder())
+    }
+
+    /// Whether this member may found the cluster together with the one that has responded.
+    pub fn may_found_with(&self, response: &DescribeResponse) -> bool {
+        let is_alike = is_unattached(response.standing()) && ClusterId(response.cluster) == self.cluster;
+        is_alike || self.was_seen_by(response)
+    }
 }
 
 /// The responses of the other members of the initial cluster.
@@ -42,10 +74,10 @@ pub struct Others {
 }
 
 /// What a member with an empty data directory does next.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Bootstrap the cluster. Contains the other members that were seen to be ready.
-    Bootstrap(Vec<Founder>),
+    /// Bootstrap the cluster. Contains the responses of the other members that are ready.
+    Bootstrap(Vec<DescribeResponse>),
     /// The cluster is running: ask its leader for admission, and check again.
     AskAdmission,
     /// Too few members have responded for a quorum.
@@ -58,33 +90,29 @@ pub enum Step {
 
 /// Decides whether to bootstrap, to ask for admission or to wait.
 pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
-    let me = Founder {
-        member: candidate.member.0,
-        incarnation: candidate.incarnation,
-    };
     let responses = &others.responses;
-    let is_fresh = |response: &&DescribeResponse| response.standing() == Standing::Fresh;
-    let has_seen_me = |response: &&DescribeResponse| {
-        ClusterId(response.cluster) == candidate.cluster
-            && response.standing() == Standing::Founder
-            && response.founders.contains(&me)
-    };
+    let ready = responses
+        .iter()
+        .filter(|response| candidate.may_found_with(response));
+    let ready: Vec<DescribeResponse> = ready.cloned().collect();
+    let has_quorum = ready.len() >= candidate.size / 2;
+    if candidate.is_restored {
+        return if has_quorum {
+            Step::Bootstrap(ready)
+        } else if responses.iter().any(|response| candidate.is_founded_by(response)) {
+            Step::AskAdmission
+        } else {
+            Step::Wait
+        };
+    }
+    let has_seen_me = |response: &&DescribeResponse| candidate.was_seen_by(response);
     if responses
         .iter()
-        .any(|response| !is_fresh(&response) && !has_seen_me(&response))
+        .any(|response| response.standing() != Standing::Fresh && !has_seen_me(&response))
     {
         return Step::AskAdmission;
     }
-    let ready = responses
-        .iter()
-        .filter(|response| ClusterId(response.cluster) == candidate.cluster);
-    let ready: Vec<Founder> = ready
-        .map(|response| Founder {
-            member: response.member,
-            incarnation: response.incarnation,
-        })
-        .collect();
-    if ready.len() < candidate.size / 2 {
+    if !has_quorum {
         return Step::Wait;
     }
     // A member that was empty when this cluster was bootstrapped can't belong to another cluster,
@@ -116,6 +144,7 @@ mod tests {
         incarnation: 11,
         size: 3,
         wait_over: true,
+        is_restored: false,
     };
 
     fn response(member: u64, standing: Standing, founders: &[(u64, u64)]) -> DescribeResponse {
@@ -133,12 +162,20 @@ mod tests {
         }
     }
 
+    /// Stands for a bootstrap with these members; see [`by_id`].
     fn found(members: &[u64]) -> Step {
-        let founders = members.iter().map(|member| Founder {
-            member: *member,
-            incarnation: member + 10,
-        });
-        Step::Bootstrap(founders.collect())
+        let ready = members
+            .iter()
+            .map(|member| response(*member, Standing::Fresh, &[]));
+        Step::Bootstrap(ready.collect())
+    }
+
+    /// Reduces the members that are ready to their ids.
+    fn by_id(step: Step) -> Step {
+        match step {
+            Step::Bootstrap(ready) => found(&ready.iter().map(|other| other.member).collect::<Vec<_>>()),
+            other => other,
+        }
     }
 
     /// The step for these responses if no other member may be alive.
@@ -147,7 +184,7 @@ mod tests {
             responses: responses.to_vec(),
             silent: Vec::new(),
         };
-        next_step(candidate, &others)
+        by_id(next_step(candidate, &others))
     }
 
     #[test]
@@ -188,7 +225,7 @@ mod tests {
         let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(next_step(&THREE, &silent(vec![founder])), Step::WaitForSilent);
         let founder = response(2, Standing::Founder, &[(1, 11), (3, 13)]);
-        assert_eq!(next_step(&THREE, &silent(vec![founder])), found(&[2]));
+        assert_eq!(by_id(next_step(&THREE, &silent(vec![founder]))), found(&[2]));
     }
 
     /// Two of three members lose their directories, while the third one was restored, was
@@ -249,6 +286,32 @@ mod tests {
         let mut other = response(2, Standing::Fresh, &[]);
         other.cluster = 8;
         assert_eq!(step(&THREE, &[other]), Step::Wait);
+    }
+
+    #[test]
+    fn restored_members_found_beside_another_cluster_and_join_only_their_own() {
+        let restored = BootstrapCandidate {
+            is_restored: true,
+            wait_over: false,
+            ..THREE
+        };
+        let original = || DescribeResponse {
+            cluster: 8,
+            ..response(3, Standing::Founder, &[])
+        };
+        let alike = response(2, Standing::Restored, &[]);
+        let from_another_backup = DescribeResponse {
+            cluster: 9,
+            ..alike.clone()
+        };
+        let running = DescribeResponse {
+            cluster: Epoch(5).cluster_id(restored.cluster).0,
+            epoch: Some(5),
+            ..response(2, Standing::Founder, &[(3, 13)])
+        };
+        assert_eq!(step(&restored, &[alike, original()]), found(&[2]));
+        assert_eq!(step(&restored, &[from_another_backup, original()]), Step::Wait);
+        assert_eq!(step(&restored, &[running]), Step::AskAdmission);
     }
 
     #[test]

@@ -4,15 +4,16 @@ use super::change::Change;
 use super::changes::Changes;
 use super::reachability::MissedProbes;
 use crate::budget::{HEADROOM_HEADER, headroom};
-use crate::identity::{load_identity, save_identity};
+use crate::identity::{Epoch, load_identity, save_identity};
+use crate::peers::check_addressee;
 use crate::raft::node_out;
 use crate::status;
-use kvstore_core::{MemberId, MemberIds, is_removed_member, recovered_at};
+use kvstore_core::{ClusterId, MemberId, MemberIds, is_removed_member, recovered_at};
 use kvstore_storage::{Engine, StorageError};
 use parking_lot::Mutex;
 use proto::raftpb::{
-    AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
-    Standing, members_server,
+    AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Founder,
+    Identity, Standing, members_server,
 };
 use std::sync::{Arc, OnceLock};
 use support::Random;
@@ -29,14 +30,14 @@ pub struct IdentityStore {
 
 impl IdentityStore {
     /// Loads the identity from the data directory.
-    /// An empty directory gets a random id, called its incarnation.
+    /// An empty or restored directory gets a random id, called its incarnation.
     pub fn open(engine: Arc<dyn Engine>, random: &Random) -> Result<Self, StorageError> {
         let identity = match load_identity(&*engine)? {
-            Some(identity) => identity,
-            None => {
+            Some(identity) if identity.incarnation != 0 => identity,
+            stored => {
                 let fresh = Identity {
                     incarnation: random.u64().max(1),
-                    ..Identity::default()
+                    ..stored.unwrap_or_default()
                 };
                 // Store the incarnation before other members see it, so that it survives a restart.
                 save_identity(&*engine, &fresh)?;
@@ -55,11 +56,20 @@ impl IdentityStore {
         self.identity.lock().clone()
     }
 
-    /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
+    /// Sets the provisional ids of a member with an empty directory. They follow from its flags at each start.
     pub fn set_bootstrap_ids(&self, ids: MemberIds) {
         let mut identity = self.identity.lock();
         identity.cluster = ids.cluster.0;
         identity.member = ids.member.0;
+    }
+
+    /// Durably offers to found the cluster in `epoch`, together with `founders`.
+    pub fn pledge(&self, epoch: Epoch, founders: Vec<Founder>) -> Result<(), StorageError> {
+        self.become_member(Identity {
+            epoch: epoch.0,
+            founders,
+            ..self.identity()
+        })
     }
 
     /// Stores a new identity durably.
@@ -85,10 +95,12 @@ impl IdentityStore {
         let _ = self.changes.set(changes);
     }
 
-    fn changes(&self) -> Result<&Changes, Status> {
-        self.changes
-            .get()
-            .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))
+    /// The membership that `request` may change.
+    fn changes<T>(&self, request: &Request<T>) -> Result<&Changes, Status> {
+        let changes = self.changes.get();
+        let changes = changes.ok_or_else(|| Status::unavailable("this member doesn't take part yet"))?;
+        check_addressee(request.metadata().as_ref(), changes.consensus().cluster_id)?;
+        Ok(changes)
     }
 
     fn describe(&self, from: MemberId) -> Result<DescribeResponse, Status> {
@@ -99,6 +111,8 @@ impl IdentityStore {
             incarnation: identity.incarnation,
             standing: identity.standing,
             founders: identity.founders,
+            epoch: Some(identity.epoch),
+            predecessor: identity.predecessor,
             recovered_at: recovered_at(&*self.engine.view()).map_err(status::unreadable)?,
             ..DescribeResponse::default()
         };
@@ -112,6 +126,17 @@ impl IdentityStore {
                 is_removed_member(&*consensus.store().view(), from).map_err(status::unreadable)?;
         }
         Ok(response)
+    }
+}
+
+/// The identity with which the member `unattached` founds its cluster in `epoch`.
+pub fn founder(unattached: Identity, epoch: Epoch, founders: Vec<Founder>) -> Identity {
+    Identity {
+        standing: Standing::Founder.into(),
+        cluster: epoch.cluster_id(ClusterId(unattached.cluster)).0,
+        epoch: epoch.0,
+        founders,
+        ..unattached
     }
 }
 
@@ -146,7 +171,7 @@ impl members_server::Members for MembershipService {
     }
 
     async fn admit(&self, request: Request<AdmitRequest>) -> Result<Response<AdmitResponse>, Status> {
-        let changes = self.identity_store.changes()?;
+        let changes = self.identity_store.changes(&request)?;
         let consensus = changes.consensus();
         let admitted = consensus.bounded(changes.admit(request.get_ref())).await?;
         Ok(Response::new(match admitted {
@@ -154,6 +179,7 @@ impl members_server::Members for MembershipService {
                 refusal: String::new(),
                 cluster: consensus.cluster_id.0,
                 member: member.0,
+                epoch: self.identity_store.identity().epoch,
             },
             Err(rejection) => AdmitResponse {
                 refusal: rejection.to_string(),
@@ -163,7 +189,7 @@ impl members_server::Members for MembershipService {
     }
 
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
-        let changes = self.identity_store.changes()?;
+        let changes = self.identity_store.changes(&request)?;
         let request = request.into_inner();
         let repeated = request.repeated;
         let change = Change::requested(request).ok_or_else(|| {

@@ -1,11 +1,12 @@
-//! How a member with an empty data directory gets its identity: it bootstraps a cluster with the other
-//! initial members, or is admitted to a running one.
+//! How a member with an empty or restored data directory gets its identity: it bootstraps a cluster with the
+//! other initial members, or is admitted to a running one.
 
 use super::bootstrap::{BootstrapCandidate, Others, Step, next_step};
-use super::identity_store::IdentityStore;
+use super::epoch::{Choice, choose};
+use super::identity_store::{IdentityStore, founder};
 use super::peer_urls::parse_peer_urls;
 use crate::config::{ClusterPeer, InitialState, MemberConfig};
-use crate::identity::{cluster_id, member_id};
+use crate::identity::{Epoch, member_id, provisional_id};
 use crate::member_error::MemberError;
 use crate::peers::Peers;
 use futures::future::join_all;
@@ -15,7 +16,7 @@ use proto::raftpb::{
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
-use support::{Bug, InjectedBug};
+use support::{Bug, Env};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -34,6 +35,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// This member and its initial cluster, as configured.
 struct LocalMember {
+    /// The cluster's provisional id.
     cluster: ClusterId,
     /// The id that this member gets if it bootstraps the cluster.
     member: MemberId,
@@ -89,7 +91,7 @@ impl LocalMember {
             return reject("a cluster of several members needs a peer listener".to_owned());
         }
         Ok(Self {
-            cluster: cluster_id(&config.cluster_token, &config.initial_cluster),
+            cluster: provisional_id(&config.cluster_token, &config.initial_cluster),
             member: MemberId(myself.id),
             name: name.clone(),
             peer_urls: myself.peer_urls.clone(),
@@ -97,22 +99,26 @@ impl LocalMember {
         })
     }
 
+    /// A restored member has its initial cluster from the restore, and not from its own flags.
+    fn restored(identity: &Identity) -> Self {
+        let myself = identity
+            .initial
+            .iter()
+            .find(|member| member.id == identity.member);
+        let myself = myself.cloned().unwrap_or_default();
+        Self {
+            cluster: ClusterId(identity.cluster),
+            member: MemberId(identity.member),
+            name: myself.name,
+            peer_urls: myself.peer_urls,
+            initial: identity.initial.clone(),
+        }
+    }
+
     fn others(&self) -> impl Iterator<Item = &Member> {
         self.initial
             .iter()
             .filter(|member| MemberId(member.id) != self.member)
-    }
-
-    fn founder(&self, founders: Vec<Founder>, incarnation: u64) -> Identity {
-        Identity {
-            incarnation,
-            standing: Standing::Founder.into(),
-            cluster: self.cluster.0,
-            member: self.member.0,
-            initial: self.initial.clone(),
-            founders,
-            ..Identity::default()
-        }
     }
 }
 
@@ -122,18 +128,20 @@ fn same_urls(urls: &[String], sorted: &[String]) -> bool {
     urls == sorted
 }
 
-/// Validates the initial cluster. Returns the cluster id and the member id that a bootstrap would use.
+/// Validates the initial cluster. Returns the provisional ids of the cluster and the member.
 ///
 /// # Errors
 /// When the configuration contradicts itself.
 pub fn initial_ids(config: &MemberConfig) -> Result<MemberIds, MemberError> {
+    // The others must not count on a member that will never found a cluster with them.
+    let may_found = config.initial_state == InitialState::New;
     LocalMember::from_config(config).map(|local| MemberIds {
-        cluster: local.cluster,
+        cluster: if may_found { local.cluster } else { ClusterId::NONE },
         member: local.member,
     })
 }
 
-/// Bootstraps or joins a cluster with an empty data directory.
+/// Bootstraps or joins a cluster with an empty or restored data directory.
 /// Returns the new identity once it is stored durably.
 ///
 /// # Errors
@@ -142,12 +150,16 @@ pub async fn bootstrap_or_join(
     config: &MemberConfig,
     peers: &Peers,
     identity_store: &IdentityStore,
-    injected_bug: InjectedBug,
+    env: &Env,
 ) -> Result<Identity, MemberError> {
-    let local = LocalMember::from_config(config)?;
-    let incarnation = identity_store.identity().incarnation;
-    let identity = match config.initial_state {
-        InitialState::New => bootstrap_or_rejoin(&local, incarnation, peers, injected_bug).await?,
+    let stored = identity_store.identity();
+    let incarnation = stored.incarnation;
+    let (local, initial_state) = match stored.standing() {
+        Standing::Restored => (LocalMember::restored(&stored), InitialState::New),
+        _ => (LocalMember::from_config(config)?, config.initial_state),
+    };
+    let identity = match initial_state {
+        InitialState::New => bootstrap_or_rejoin(&local, identity_store, peers, env).await?,
         InitialState::Join => rejoin(&local, incarnation, peers).await?,
         InitialState::Existing => {
             let timeout = config.request_timeout();
@@ -240,36 +252,53 @@ impl WaitReporter {
 
 async fn bootstrap_or_rejoin(
     local: &LocalMember,
-    incarnation: u64,
+    identity_store: &IdentityStore,
     peers: &Peers,
-    injected_bug: InjectedBug,
+    env: &Env,
 ) -> Result<Identity, MemberError> {
+    let stored = identity_store.identity();
     let mut candidate = BootstrapCandidate {
         cluster: local.cluster,
         member: local.member,
-        incarnation,
+        incarnation: stored.incarnation,
         size: local.initial.len(),
         wait_over: false,
+        is_restored: stored.standing() == Standing::Restored,
     };
     let mut reporter = WaitReporter::new();
     let mut enough_since = None;
     loop {
         let mut others = query_peers(local, peers).await;
-        if injected_bug.is(Bug::BootstrapBesideACluster) {
+        if env.injected_bug.is(Bug::BootstrapBesideACluster) && !candidate.is_restored {
             others
                 .responses
-                .retain(|response| response.standing() == Standing::Fresh);
+                .retain(|response| candidate.may_found_with(response));
             others.silent.clear();
         }
         let waiting_for = match next_step(&candidate, &others) {
-            Step::Bootstrap(founders) => return Ok(local.founder(founders, incarnation)),
+            Step::Bootstrap(ready) => match agree(local, &candidate, &ready, identity_store, env)? {
+                Some(identity) => return Ok(identity),
+                None => "the members that are ready haven't agreed on the new cluster's id yet",
+            },
             Step::AskAdmission => {
-                if let Some(admitted) = request_admission(local, incarnation, &others.responses, peers).await
-                {
-                    return admitted_as(local, incarnation, admitted);
+                // A restored member's state is the start of only one cluster's log, so no other may admit it.
+                let own = others
+                    .responses
+                    .iter()
+                    .find(|other| candidate.is_founded_by(other));
+                let peers = match own {
+                    Some(own) if candidate.is_restored => peers.within(ClusterId(own.cluster)),
+                    _ => peers.clone(),
+                };
+                let admitted = request_admission(local, stored.incarnation, &others.responses, &peers).await;
+                if let Some(admitted) = admitted {
+                    return admitted_as(local, stored.incarnation, admitted);
                 }
                 "the cluster is already running, and no leader has admitted this member yet. If most members have lost \
                  their data, start one that has it with --force-new-cluster"
+            }
+            Step::Wait if candidate.is_restored => {
+                "too few members respond that were restored from the same backup with the same flags"
             }
             Step::Wait => "too few members of the initial cluster respond",
             Step::WaitForSilent => {
@@ -283,6 +312,36 @@ async fn bootstrap_or_rejoin(
         };
         reporter.waits(local, peers, &others, waiting_for).await;
         tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Takes the next step towards an epoch with the members that are `ready`. Returns this member's identity as a
+/// founder once the epoch is chosen.
+fn agree(
+    local: &LocalMember,
+    candidate: &BootstrapCandidate,
+    ready: &[DescribeResponse],
+    identity_store: &IdentityStore,
+    env: &Env,
+) -> Result<Option<Identity>, MemberError> {
+    let as_founder = |other: &DescribeResponse| Founder {
+        member: other.member,
+        incarnation: other.incarnation,
+    };
+    loop {
+        let founders: Vec<Founder> = ready.iter().map(as_founder).collect();
+        let own = Identity {
+            initial: local.initial.clone(),
+            ..identity_store.identity()
+        };
+        let pledge = match choose(candidate, Epoch(own.epoch), ready) {
+            Choice::Wait => return Ok(None),
+            Choice::Draw if env.injected_bug.is(Bug::FoundingsShareAnIdentity) => Epoch(1),
+            Choice::Draw => Epoch::random(&env.random),
+            Choice::Second(epoch) => epoch,
+            Choice::Chosen(epoch) => return Ok(Some(founder(own, epoch, founders))),
+        };
+        identity_store.pledge(pledge, founders)?;
     }
 }
 
@@ -391,6 +450,7 @@ fn admitted_as(
             standing: Standing::Admitted.into(),
             cluster: response.cluster,
             member: response.member,
+            epoch: response.epoch,
             ..Identity::default()
         });
     }

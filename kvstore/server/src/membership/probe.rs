@@ -8,11 +8,15 @@
 //! A member also stops if the address of another member now belongs to a cluster that was recovered from this
 //! one ([`crate::recover`]). Otherwise a majority of the former members would go on accepting writes. A
 //! recovered copy at any other address isn't noticed, so trying out a backup doesn't stop the original.
+//!
+//! A member of any other cluster at such an address counts as down, and is reported. Neither side stops or
+//! changes its data, because neither can know which cluster the operator wants.
 
 use super::identity_store::IdentityStore;
 use crate::budget::HEADROOM_HEADER;
 use crate::consensus::Consensus;
 use crate::election::{PROBE_INTERVAL, Sample};
+use crate::identity::is_unattached;
 use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
@@ -36,6 +40,9 @@ const PROBE_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 const LAG_INTERVAL: Duration = Duration::from_millis(50);
 /// If more than this was sent to a member since the last probe, the next may wait in the link's queue.
 const BUSY_BYTES: u64 = 100_000;
+
+/// How often a member reports that another cluster has taken a member's address.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How the probing of a member has ended.
 enum End {
@@ -81,29 +88,37 @@ pub async fn probe_peers(
 async fn probe(consensus: &Consensus, id: MemberId) -> End {
     let mut successes = 0_u32;
     let mut sent_before = 0;
+    let mut next_report = Instant::now();
     let links = &consensus.contact().links;
     while let Some(node) = consensus.members().remove(&id) {
         consensus.peers().learn(id, &node.peer_urls);
         let asked = Instant::now();
         let (response, lag) = with_lag(describe(consensus, id, Lane::Control)).await;
-        let Ok(description) = response else {
+        let took = asked.elapsed();
+        let description = response.ok();
+        let is_ours = |other: &DescribeResponse| ClusterId(other.cluster) == consensus.cluster_id;
+        match &description {
+            Some(other) if is_ours(other) && has_removed_us(consensus, other) => return End::Removed,
+            Some(other) if is_successor(consensus, other) => {
+                tracing::error!(
+                    at = node.peer_urls.join(","),
+                    cluster = %ClusterId(other.cluster),
+                    "the cluster was recovered without this member, which stops and keeps its data"
+                );
+                return End::Removed;
+            }
+            Some(other) if !is_ours(other) && !is_unattached(other.standing()) && asked >= next_report => {
+                next_report = asked + REPORT_INTERVAL;
+                report_other_cluster(consensus, &node.peer_urls, other);
+            }
+            _ => {}
+        }
+        if !description.as_ref().is_some_and(is_ours) {
             links.lock().record(id, Sample::Failed);
             successes = 0;
             consensus.store().budget.set_peer_limit(id, None);
             tokio::time::sleep(TICK_INTERVAL).await;
             continue;
-        };
-        let took = asked.elapsed();
-        if description.removed && ClusterId(description.cluster) == consensus.cluster_id {
-            return End::Removed;
-        }
-        if is_successor(consensus, &description) {
-            tracing::error!(
-                at = node.peer_urls.join(","),
-                cluster = %ClusterId(description.cluster),
-                "the cluster was recovered without this member, which stops and keeps its data"
-            );
-            return End::Removed;
         }
         // Don't measure the first probe, because it includes a handshake.
         if successes > 0 {
@@ -149,10 +164,30 @@ async fn with_lag<T>(call: impl Future<Output = T>) -> (T, Duration) {
     }
 }
 
+/// Whether a member of this cluster reports our removal. Two survivors that were each forced to be a new cluster
+/// have removed each other, so the word of a removed member doesn't count.
+fn has_removed_us(consensus: &Consensus, description: &DescribeResponse) -> bool {
+    description.removed
+        && is_removed_member(&*consensus.store().view(), MemberId(description.member))
+            .is_ok_and(|is_removed| !is_removed)
+}
+
+fn report_other_cluster(consensus: &Consensus, peer_urls: &[String], description: &DescribeResponse) {
+    tracing::error!(
+        at = peer_urls.join(","),
+        "own-cluster" = %consensus.cluster_id,
+        "other-cluster" = %ClusterId(description.cluster),
+        "a member's address belongs to another cluster, which was founded or restored separately. The two share no \
+         data, and this member keeps its own. If members were started without their data, as before their disks were \
+         mounted, stop them and start them with it"
+    );
+}
+
 /// Whether the response comes from a cluster that was recovered later than ours.
 /// Returns `false` after a read error, which stops this member anyway.
 fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
     ClusterId(description.cluster) != consensus.cluster_id
+        && !is_unattached(description.standing())
         && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)
 }
 

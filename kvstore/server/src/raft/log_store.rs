@@ -19,7 +19,7 @@ use support::{Bug, InjectedBug};
 
 /// The maximum size of the entries in a replication message; a single entry may exceed it.
 /// Messages are small, so that a slow link still shows progress regularly.
-pub(super) const MAX_READ_BYTES: usize = 256 << 10;
+const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The log as openraft uses it.
 #[derive(Clone)]

@@ -2,7 +2,6 @@
 
 use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
-use super::first_append::send_from_committed;
 use super::heartbeats::Heartbeats;
 use super::snapshot_sender::send_snapshot;
 use super::state_machine::SnapshotData;
@@ -14,14 +13,14 @@ use crate::metrics::Metrics;
 use crate::peers::{CallError, Lane, Link, Peers};
 use crate::retention::Retention;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream};
 use kvstore_core::{ClusterId, MemberId};
 use kvstore_storage::RaftLog;
 use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes};
@@ -73,7 +72,6 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
                 span: tracing::info_span!(parent: None, "replication", peer = %target),
             },
             heartbeats: None,
-            has_appended: false,
             timeouts: TransferTimeout::new(Arc::clone(&self.contact)),
         }
     }
@@ -103,21 +101,10 @@ impl Route {
 
     /// Converts openraft's append request to our message.
     pub fn append_out(&self, request: &AppendEntriesRequest<TypeConfig>) -> raftpb::AppendRequest {
-        let entries = request.entries.iter().map(entry_out).collect();
-        self.append_of(request, request.prev_log_id.as_ref().map(log_id_out), entries)
-    }
-
-    /// Like [`Route::append_out`], but with the given entries instead of the request's.
-    pub fn append_of(
-        &self,
-        request: &AppendEntriesRequest<TypeConfig>,
-        previous: Option<raftpb::LogId>,
-        entries: Vec<raftpb::Entry>,
-    ) -> raftpb::AppendRequest {
         let message = raftpb::AppendRequest {
             vote: Some(vote_out(&request.vote)),
-            previous,
-            entries,
+            previous: request.prev_log_id.as_ref().map(log_id_out),
+            entries: request.entries.iter().map(entry_out).collect(),
             committed: request.leader_commit.as_ref().map(log_id_out),
             to: self.receiver(),
             without_quorum: self.network.contact.has_given_up(request.vote.leader_id.term),
@@ -159,7 +146,6 @@ pub struct Connection {
     route: Route,
     /// Set only on the connection that sends heartbeats.
     heartbeats: Option<Heartbeats>,
-    has_appended: bool,
     timeouts: TransferTimeout,
 }
 
@@ -176,7 +162,9 @@ pub(super) fn append_in(
         Some(Outcome::Partial(partial)) => Ok(partial.matching.map(log_id_in)),
         Some(Outcome::Conflict(_)) => Err(AppendError::Conflict {
             log_id: previous.ok_or_else(|| invalid("an append at the start of the log got a conflict"))?,
-            hint: None,
+            hint: response
+                .hint
+                .map(|hint| ConflictHint::new(hint.log_ids.into_iter().map(log_id_in).collect())),
         }),
         Some(Outcome::HigherVote(vote)) => Err(AppendError::HigherVote(vote_in(Some(vote)))),
         None => return Err(invalid("an append response has no result").into()),
@@ -199,29 +187,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         append_in(response, request.prev_log_id, request.last_log_id())
     }
 
-    fn stream_append<'s, S>(&'s mut self, mut input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.heartbeats.is_some() {
             return stream_append_sequential(self, input, option);
         }
-        async move {
-            let mut first = None;
-            if !self.has_appended {
-                first = input.next().await;
-                let Some(probe) = &first else {
-                    return Ok(futures::stream::empty().boxed());
-                };
-                self.has_appended = true;
-                if let Some(result) = send_from_committed(&self.route, &self.timeouts, probe).await? {
-                    return Ok(futures::stream::iter([Ok(result)]).boxed());
-                }
-            }
-            let input = futures::stream::iter(first).chain(input);
-            Ok(append_stream::open(&self.route, &mut self.timeouts, input))
-        }
-        .boxed()
+        async move { Ok(append_stream::open(&self.route, &mut self.timeouts, input)) }.boxed()
     }
 
     async fn vote(

@@ -2,6 +2,7 @@
 
 use super::convert::{entry_in, log_id_in, log_id_out, stored_membership_in, vote_in, vote_out};
 use super::gate::{Inside, RaftGate};
+use super::sequence::check_sequence;
 use super::snapshot_receiver::{ReceivedSnapshot, SnapshotReceiver, disk_full};
 use super::state_machine::SnapshotData;
 use super::types::{Runtime, TypeConfig};
@@ -86,6 +87,10 @@ fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse
 ///
 /// A member without room refuses entries. It falls behind, and catches up when there is space.
 fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, Status> {
+    if let Err(error) = check_sequence(message) {
+        log_limit::error!(%error, "refused an append of another member");
+        return Err(Status::invalid_argument(error.to_string()));
+    }
     let Inside { store, contact, .. } = inside;
     if !message.entries.is_empty() {
         if !store.budget.can_follow() {
@@ -135,23 +140,31 @@ fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntries
     }
 }
 
-fn rejection_out(error: AppendError<TypeConfig>) -> append_response::Result {
+fn response_of(result: append_response::Result) -> raftpb::AppendResponse {
+    raftpb::AppendResponse {
+        result: Some(result),
+        ..raftpb::AppendResponse::default()
+    }
+}
+
+fn rejection_out(error: AppendError<TypeConfig>) -> raftpb::AppendResponse {
     match error {
-        AppendError::Conflict { .. } => append_response::Result::Conflict(raftpb::Blank {}),
-        AppendError::HigherVote(vote) => append_response::Result::HigherVote(vote_out(&vote)),
+        AppendError::Conflict { hint, .. } => raftpb::AppendResponse {
+            hint: hint.map(|hint| raftpb::ConflictHint {
+                log_ids: hint.log_ids.iter().map(log_id_out).collect(),
+            }),
+            ..response_of(append_response::Result::Conflict(raftpb::Blank {}))
+        },
+        AppendError::HigherVote(vote) => response_of(append_response::Result::HigherVote(vote_out(&vote))),
     }
 }
 
 fn stream_append_out(response: AppendResult<TypeConfig>) -> raftpb::AppendResponse {
-    let result = match response {
-        Ok(matching) => append_response::Result::Partial(raftpb::Partial {
+    match response {
+        Ok(matching) => response_of(append_response::Result::Partial(raftpb::Partial {
             matching: matching.as_ref().map(log_id_out),
-        }),
+        })),
         Err(error) => rejection_out(error),
-    };
-    raftpb::AppendResponse {
-        result: Some(result),
-        promise_ms: 0,
     }
 }
 
@@ -170,12 +183,13 @@ impl raft_server::Raft for RaftService {
             .seeded(inside.raft.append_entries(request))
             .await
             .map_err(fatal)?;
-        let result = response.map_or_else(rejection_out, |_| {
-            append_response::Result::Success(raftpb::Blank {})
-        });
+        let response = match response {
+            Ok(_) => response_of(append_response::Result::Success(raftpb::Blank {})),
+            Err(error) => rejection_out(error),
+        };
         Ok(Response::new(raftpb::AppendResponse {
-            result: Some(result),
             promise_ms: u32::try_from(promise.as_millis()).unwrap_or(0),
+            ..response
         }))
     }
 

@@ -3,6 +3,7 @@
 mod seats;
 
 use super::harness::{get_prefix, kv, put, put_soon, until};
+use kvstore_server::survey::{Answer, ask_members, read_stopped};
 use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -264,6 +265,53 @@ fn lost_folders_found_nothing_beside_one_with_data() {
             get_prefix(seats[0].address(), "k").await.ok()
         });
         assert_eq!(found.await.kvs[0].value, "precious");
+    });
+}
+
+#[test]
+fn members_that_lack_their_disks_found_a_cluster_with_another_id() {
+    run(async {
+        let mut seats = founders(&["one", "two", "three"]);
+        put_soon(seats[2].address(), "k", "precious").await;
+        let original = seats[2].cluster_id().await;
+        let disks: Vec<_> = seats.iter().map(|seat| seat.config.data_dir.clone()).collect();
+        seats.iter_mut().for_each(Seat::kill);
+        for seat in &mut seats[..2] {
+            seat.wipe();
+            seat.start();
+        }
+        put_soon(seats[0].address(), "k", "of the twin").await;
+        seats[2].start();
+        assert_eq!(seats[2].cluster_id().await, original);
+        assert_ne!(seats[0].cluster_id().await, original);
+
+        seats[..2].iter_mut().for_each(Seat::kill);
+        for (seat, disk) in seats[..2].iter_mut().zip(disks) {
+            seat.config.data_dir = disk;
+            seat.start();
+        }
+        assert_level(&seats.iter().collect::<Vec<_>>()).await;
+        let found = get_prefix(seats[2].address(), "k").await.unwrap();
+        assert_eq!(found.kvs[0].value, "precious");
+    });
+}
+
+#[test]
+fn a_stopped_member_is_compared_with_one_that_has_no_quorum() {
+    run(async {
+        let mut seats = founders(&["behind", "ahead", "lost"]);
+        put_soon(seats[0].address(), "k", "v").await;
+        seats[0].kill();
+        put_soon(seats[1].address(), "k", "later").await;
+        seats[2].kill();
+        let config = &seats[0].config;
+        let own = read_stopped(config).unwrap().holding;
+        // It finds the third member through the second one.
+        let known = vec![seats[1].peer.clone()];
+        let answers = ask_members(config, &Env::production(), Some(own.cluster), known).await;
+        let answer = |name| &answers.iter().find(|(member, _)| member.name == name).unwrap().1;
+        assert!(matches!(answer("ahead"), Answer::Holds(other) if other.log_end > own.log_end));
+        assert_eq!(*answer("lost"), Answer::Silent);
     });
 }
 

@@ -106,6 +106,13 @@ impl Seat {
         .await
     }
 
+    pub async fn cluster_id(&self) -> u64 {
+        let status = until("a member tells its cluster", async || {
+            self.maintenance().status(StatusRequest {}).await.ok()
+        });
+        status.await.into_inner().header.unwrap().cluster_id
+    }
+
     pub async fn id(&self) -> u64 {
         until("a member says its id", async || {
             let status = self.maintenance().status(StatusRequest {}).await.ok()?;
