@@ -1,6 +1,7 @@
 //! Raft's clock: triggers heartbeats while this member leads, and elections while it has no leader.
 
 mod campaign;
+mod failed_transfer;
 
 use crate::election::{Contact, Voters};
 use crate::peers::Peers;
@@ -14,6 +15,9 @@ use std::time::Duration;
 use support::Random;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+/// After this many election timeouts, a leader stops waiting for the successor that it has named.
+const TIMEOUTS_OF_A_TRANSFER: u32 = 3;
 
 pub struct Driver {
     pub cluster: ClusterId,
@@ -79,6 +83,14 @@ impl Driver {
 
     async fn lead(&self, term: u64, voters: Voters<'_>) -> Result<(), Fatal<TypeConfig>> {
         self.contact.review(term, voters);
+        // A leader sends no heartbeats once it has begun a transfer, so one that fails costs it its quorum.
+        if !self.contact.has_quorum(term, voters, TIMEOUTS_OF_A_TRANSFER) {
+            let step_down = failed_transfer::step_down(&self.raft, self.id, term);
+            // Raft's task may hang on the disk, and the reviews must go on meanwhile.
+            if let Ok(outcome) = tokio::time::timeout(self.contact.timeout(), step_down).await {
+                outcome?;
+            }
+        }
         self.raft.trigger().heartbeat().await?;
         tokio::time::sleep(self.contact.heartbeat).await;
         Ok(())

@@ -3,13 +3,14 @@
 use super::{NAMES, config, kv, leader};
 use kvstore_server::Member;
 use kvstore_storage::MemoryDisk;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::{
-    MemberAddRequest, MemberUpdateRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest,
-    StatusResponse, WatchRequest,
+    AlarmRequest, AlarmType, MemberAddRequest, MemberUpdateRequest, MoveLeaderRequest, PutRequest,
+    RangeRequest, StatusRequest, StatusResponse, WatchRequest,
 };
 use proto::raftpb::raft_client::RaftClient;
 use proto::raftpb::{AppendRequest, LeaderId, LogId, Vote, VoteRequest};
@@ -319,6 +320,57 @@ fn a_transfer_to_a_member_whose_disk_hangs_ends_with_a_leader() {
         leader.move_leader(header.member_id).await.unwrap_err();
         other.put().await.unwrap();
         assert!(other.status().await.raft_term > header.raft_term);
+    });
+}
+
+#[test]
+fn a_leader_whose_transfer_failed_is_elected_again_if_nobody_else_may_lead() {
+    simulate(async |[leader, target, barred]| {
+        let alarm = AlarmRequest {
+            action: AlarmAction::Activate.into(),
+            member_id: barred.status().await.header.unwrap().member_id,
+            alarm: AlarmType::Corrupt.into(),
+        };
+        MaintenanceClient::new(leader.channel())
+            .alarm(alarm)
+            .await
+            .unwrap();
+        sleep(SECOND / 2).await;
+        let before = leader.status().await;
+        let target_id = target.status().await.header.unwrap().member_id;
+        // The target still counts as responsive when the transfer begins.
+        target.cut_off();
+        leader.move_leader(target_id).await.unwrap_err();
+        leader.put().await.unwrap();
+        let after = leader.status().await;
+        assert_eq!(after.leader, before.leader);
+        assert!(after.raft_term > before.raft_term);
+    });
+}
+
+#[test]
+fn a_conflict_tells_the_leader_where_the_log_ends() {
+    simulate(async |[leader, follower, _]| {
+        let status = leader.status().await;
+        let term = status.raft_term;
+        let beyond_the_end = AppendRequest {
+            vote: Some(Vote {
+                leader: Some(LeaderId {
+                    term,
+                    node: status.leader,
+                }),
+                committed: true,
+            }),
+            previous: Some(LogId { term, index: 1_000 }),
+            ..AppendRequest::default()
+        };
+        let mut raft = RaftClient::new(follower.peer_channel());
+        let response = raft.append(beyond_the_end).await.unwrap().into_inner();
+        let end = LogId {
+            term,
+            index: status.raft_index,
+        };
+        assert_eq!(response.hint.unwrap().log_ids.last(), Some(&end));
     });
 }
 
