@@ -151,6 +151,7 @@ const RULES: &[Rule] = {
         Rule(Operations, Named(&["machines"]), &[
             "changes::", "converging::", "keeping::", "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
+            "survivors::",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),
         Rule(Verdicts, Named(&["verdicts"]), ALL),

@@ -17,7 +17,8 @@ const START_THE_ONLY_MEMBER: &str = "Start the store's member, or repair the net
 const START_OR_RESET: &str = "Start the missing members or repair the network; the cluster then recovers by itself. \
     Members that can't be reached from here may be working without this machine. Run `trireme status` on them first: \
     `reset-quorum` here would shut them out and discard their later writes. Only if they are lost for good and stay \
-    switched off, run this on one remaining server. It loses the writes that only the others had.";
+    switched off, run this on the remaining server that `trireme status` names. It loses the writes that only the \
+    others had.";
 const MAKE_ROOM: &str = "Free space on that disk, raise the quota if there is one, or delete objects.";
 
 #[rustfmt::skip]

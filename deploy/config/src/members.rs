@@ -2,9 +2,10 @@
 //! its data directory can find the others.
 
 use crate::flags::Server;
+use crate::machine::moving;
 use crate::pki::{Holder, MEMBERS, Pki};
 use crate::store_error::StoreError;
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::{StoreHealth, evaluate, observe};
 use disk::Checkpoint;
 use futures::future::BoxFuture;
@@ -276,6 +277,22 @@ impl Server {
     pub fn store_members(&self, env: &Env) -> anyhow::Result<Members> {
         let pki = &self.keys.pki;
         Members::new(env, &Pki::new(pki), self.store_endpoints(&known(pki)?))
+    }
+
+    /// Saves the list that [`Server::store_members`] has returned.
+    ///
+    /// # Errors
+    /// Fails if the list lacks this server's member. It then comes from a cluster that goes on without this server,
+    /// as after a quorum reset elsewhere, and `leave` and `reset-quorum` still need the former members' addresses.
+    pub fn remember_members(&self, members: &[KnownMember]) -> anyhow::Result<()> {
+        let pki = &self.keys.pki;
+        let has_member = self.external.urls.is_empty() && !moving(pki).exists();
+        let is_own = |member: &KnownMember| self.runs(member) || member.peer_urls.contains(&self.peer_url());
+        ensure!(
+            !has_member || members.iter().any(is_own),
+            "the store that has answered doesn't list this server's member"
+        );
+        remember(pki, members)
     }
 
     /// Whether `member` is this server's own in the list that it has saved.

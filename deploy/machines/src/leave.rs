@@ -14,6 +14,7 @@ mod verdict;
 
 use crate::cli::Leave;
 use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place, names};
+use crate::survivors::Survivors;
 use crate::unfinished::LEAVE_MARKER;
 use crate::upgrade::release::previous_of;
 use crate::{processes, records, rotation, servers, systemd};
@@ -21,7 +22,7 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
-use kvstore_server::holds_store;
+use kvstore_server::{holds_store, set_store_aside};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -113,6 +114,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     steps
         .step("stopping everything that runs here", machine.stop(options))
         .await?;
+    if options.force && !options.delete_cluster {
+        machine.keep_last_copy().await?;
+    }
     if tells {
         machine.tell_cluster(&steps).await;
     } else if !options.delete_cluster {
@@ -265,6 +269,23 @@ impl Leaving {
             }
         }
         traces::end_pods(&self.directories, self.agent.as_ref()).await
+    }
+
+    /// Sets the stopped member's files aside if they have writes that the other members lack.
+    async fn keep_last_copy(&self) -> anyhow::Result<()> {
+        let Some(server) = self.server.as_ref().filter(|server| holds_store(&server.data)) else {
+            return Ok(());
+        };
+        // A store that can't be read is no copy, and a damaged machine must be able to leave.
+        let survivors = Survivors::survey(&self.env, server).await;
+        if survivors.is_ok_and(|survivors| survivors.is_ahead_of_all()) {
+            let aside = set_store_aside(&server.data, None)?;
+            println!(
+                "  warning: this member has writes that the others lack, so its store stays in {}",
+                aside.display()
+            );
+        }
+        Ok(())
     }
 
     /// Deletes the Node and the server's record. Failures are only printed, so that the machine

@@ -46,6 +46,7 @@ pub mod server_data;
 pub mod servers;
 pub mod setup;
 mod stranded_claims;
+mod survivors;
 pub mod systemd;
 pub mod token;
 pub mod tokens;

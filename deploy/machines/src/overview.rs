@@ -55,6 +55,10 @@ pub struct Overview {
     /// The store members, sorted by name.
     pub store: Vec<StoreMember>,
     pub quorum: Quorum,
+    /// Without a quorum, the running member with the most writes. Only [`Overview::for_status`] on a server fills
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub best_survivor: Option<String>,
     /// The store's alarms, such as `NOSPACE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
@@ -229,6 +233,9 @@ impl Overview {
         if depth == Depth::Status {
             overview.round_trips = round_trips::measure(access, &overview).await;
             overview.regions = regions::evaluate(&overview);
+            if let Some(keys) = access.keys.as_deref().filter(|_| overview.quorum == Quorum::Lost) {
+                overview.best_survivor = crate::survivors::best_running(&access.env, keys).await;
+            }
         }
         (overview, client)
     }

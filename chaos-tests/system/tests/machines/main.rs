@@ -24,6 +24,7 @@ mod revocation;
 mod sequences;
 mod shipping;
 mod stacked;
+mod survivors;
 mod systemd;
 #[cfg(feature = "vm")]
 mod vm;

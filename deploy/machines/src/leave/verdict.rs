@@ -97,8 +97,9 @@ pub fn check_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure>
         _ if here && !elsewhere && !knows_others => bail!(ONLY_COPY),
         _ if here && !elsewhere => bail!(PERHAPS_ONLY_COPY),
         Membership::NoQuorum(reason) if knows_others => bail!(
-            "the store has no quorum ({reason}); `trireme leave --force` leaves without the cluster and deletes this \
-             machine's copy of its data; if the other servers are lost for good, use `trireme server reset-quorum` instead"
+            "the store has no quorum ({reason}); start the missing servers, or if they are lost for good, run \
+             `trireme server reset-quorum` where `trireme status` says. Once the store works again without this machine, \
+             `trireme leave --force` leaves"
         ),
         _ => {}
     }

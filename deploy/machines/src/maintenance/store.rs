@@ -60,7 +60,7 @@ async fn once(
     let store = server.store_members(env)?;
     let members = store.list().await?;
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
-    members::remember(pki, &known)?;
+    server.remember_members(&known)?;
     let Some(client) = client else {
         return Ok(POLL_INTERVAL);
     };

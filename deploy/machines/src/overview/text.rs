@@ -102,6 +102,11 @@ impl Overview {
         if self.quorum == Quorum::Lost && self.has_silent_majority() {
             lines.extend(SILENT_MAJORITY.map(str::to_owned));
         }
+        lines.extend(
+            self.best_survivor
+                .as_deref()
+                .map(crate::survivors::where_to_reset),
+        );
         lines
     }
 
