@@ -153,7 +153,7 @@ const RULES: &[Rule] = {
             "changes::", "clocks::slowly_", "converging::", "keeping::", "local_faults::",
             "migration_steps::", "no_anonymous::", "pages::", "shipping::",
             "declared::settings_", "external_store::the_store_moves_", "sequences::no_action_", "stacked::status_",
-            "topology::",
+            "survivors::", "topology::",
         ]),
         Rule(Bucket, Named(&["machines"]), &["bucket::"]),
         Rule(Verdicts, Named(&["verdicts"]), ALL),

@@ -47,6 +47,7 @@ pub mod server_data;
 pub mod servers;
 pub mod setup;
 mod stranded_claims;
+mod survivors;
 pub mod systemd;
 pub mod token;
 pub mod tokens;

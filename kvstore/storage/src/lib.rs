@@ -33,7 +33,7 @@ pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
 pub use inventory::{
-    SetAside, UNFINISHED_RESTORE, holds_store, is_store_entry, remove_store, set_store_aside,
+    SetAside, UNFINISHED_RESTORE, holds_store, is_store_entry, log_files, remove_store, set_store_aside,
     stores_set_aside,
 };
 pub use log_files::LogFiles;

@@ -26,6 +26,7 @@ mod revocation;
 mod sequences;
 mod shipping;
 mod stacked;
+mod survivors;
 mod systemd;
 mod topology;
 #[cfg(feature = "vm")]

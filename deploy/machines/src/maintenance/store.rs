@@ -35,7 +35,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let store = server.store_members(env)?;
     let members = store.list().await?;
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
-    members::remember(pki, &known)?;
+    server.remember_members(&known)?;
     if let Some(client) = client {
         permissions::publish_store(env, server, client, &clients(&known)).await?;
     }
