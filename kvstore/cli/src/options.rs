@@ -120,7 +120,7 @@ impl Options {
         }
         if self.settings.gate("LeaseCheckpoint") {
             remarks.push(
-                "feature gate LeaseCheckpoint has no effect: a new leader gives every lease its full time to live"
+                "feature gate LeaseCheckpoint has no effect: leases always keep their age when the leader changes"
                     .to_owned(),
             );
         }

@@ -96,6 +96,10 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         // this log position.
         return Ok((Response::Done, Vec::new()));
     }
+    if command.lease_clock.is_some() {
+        // Deadlines aren't part of the replicated state. Each member's lessor derives them.
+        return Ok((Response::Done, Vec::new()));
+    }
     if let Some(request) = &command.cluster_member_attr_set {
         let attributes = request.member_attributes.clone().unwrap_or_default();
         // Ignore attributes that a member published but that are applied only after its removal.

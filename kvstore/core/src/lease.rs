@@ -32,18 +32,6 @@ pub fn lease(view: &dyn Read, id: LeaseId) -> Result<Option<LeaseRecord>, ReadEr
         .transpose()
 }
 
-/// All leases.
-pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
-    let mut found = Vec::new();
-    let mut cursor = view.cursor(Space::Leases);
-    cursor.seek(&[])?;
-    while let Some((key, value)) = cursor.entry() {
-        found.push(parse(key, value)?);
-        cursor.advance()?;
-    }
-    Ok(found)
-}
-
 /// The keys attached to a lease, sorted.
 pub fn lease_keys(view: &dyn Read, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
     let prefix = id.0.to_be_bytes();

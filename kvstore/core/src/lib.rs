@@ -59,9 +59,7 @@ pub use hash::{Crc, OnSlice, STATE_HASH_DEFINITION, hash_kv, state_hash};
 pub use history::{HistoryPage, PageLimits, history_page};
 pub use ids::{ClusterId, LeaseId, MemberId, MemberIds};
 pub use key_range::KeyRange;
-pub use lease::{
-    LeaseRecord, MAX_LEASE_TTL, MIN_LEASE_TTL, effective_ttl, lease, lease_keys, leases, restore_lease,
-};
+pub use lease::{LeaseRecord, MAX_LEASE_TTL, MIN_LEASE_TTL, effective_ttl, lease, lease_keys, restore_lease};
 pub use meta::{
     APPLIED_KEY, FORMAT, MemberAttributes, Meta, compaction_done, member_attributes, recovered_at,
     skip_to_revision, write_recovered_at,

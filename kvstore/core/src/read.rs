@@ -22,7 +22,7 @@ pub enum Space {
     LeaseKeys,
     /// Raft log entries by index, in stores of format 1. Later formats keep the log in files.
     Log,
-    /// Local data that isn't replicated: the member's identity and the format version.
+    /// Local data that isn't replicated: the member's identity, the format version and the deadlines of leases.
     RaftState,
 }
 

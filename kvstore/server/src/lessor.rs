@@ -1,63 +1,52 @@
-//! Tracks the deadlines of leases. Only the leader does this.
+//! Tracks the deadlines of leases, on every member.
 //!
-//! A new leader gives every lease its full time to live again. It can't know how much was left,
-//! and a lease that lives too long is safe, while one that expires too early isn't (etcd
-//! `server/lease/lessor.go`, `Promote`). The same happens after a time without a quorum, in which
-//! etcd's leader would have stepped down.
+//! Leases age by a clock that only a working leader advances. It puts readings of that clock into the log,
+//! alone or with renewals, and each member derives the deadlines from them. So a new leader continues where
+//! the last one stopped, whereas etcd's gives every lease its whole time again (`server/lease/lessor.go`,
+//! `Promote`).
+//!
+//! Invariants:
+//! - The clock never runs faster than real time. A lease counts from a reading that was taken after its
+//!   client's call, so it never ends early.
+//! - The clock stops at most [`term::HORIZON`] after the last committed reading, whatever causes the outage.
+//! - A member that may have missed a renewal forgets the lease's deadline. The lease then has its whole time
+//!   again, unless another member knows better.
+//! - Deadlines are local to a member. They are neither hashed nor sent in snapshots, so members of release
+//!   0.4.0, which skip the readings, keep an equal state.
 
-use kvstore_core::{LeaseId, LeaseRecord};
+mod ledger;
+mod records;
+mod term;
+
+pub use ledger::LeaseChange;
+
+use crate::status;
+use bytes::Bytes;
+use kvstore_core::{Command, LeaseId, Overlay, Read, ReadError};
+use ledger::Ledger;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use prost::Message as _;
+use proto::etcdserverpb::LeaseClockRequest;
+use proto::raftpb::{LeaseDeadlinesResponse, LogId};
 use std::time::Duration;
+use support::{Bug, InjectedBug};
+use term::Term;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
+use tonic::Status;
 
-/// A lease with its deadline.
-#[derive(Debug, Clone, Copy)]
-struct Running {
-    ttl: i64,
-    deadline: Instant,
+/// The deadlines of all leases, and the clock while this member is the leader.
+pub struct Lessor {
+    state: Mutex<State>,
+    changed: Notify,
+    loaded: Notify,
+    injected_bug: InjectedBug,
 }
 
-#[derive(Default)]
-struct Clock {
-    leases: BTreeMap<LeaseId, Running>,
-    deadlines: BTreeSet<(Instant, LeaseId)>,
-    /// The time that clients get to find the leader, in addition to the time to live.
-    extra: Duration,
-    /// The end of the last outage that the deadlines allow for.
-    outage: Option<Instant>,
-    /// The revocation of the leases up to this one may be in the log already.
-    revoking: Option<(Instant, LeaseId)>,
-}
-
-impl Clock {
-    fn set(&mut self, id: LeaseId, ttl: i64, extra: Duration) {
-        self.remove(id);
-        let deadline = Instant::now() + seconds(ttl) + extra;
-        self.leases.insert(id, Running { ttl, deadline });
-        self.deadlines.insert((deadline, id));
-    }
-
-    fn remove(&mut self, id: LeaseId) {
-        if let Some(running) = self.leases.remove(&id) {
-            self.deadlines.remove(&(running.deadline, id));
-        }
-    }
-}
-
-/// The result of a renewal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Renewal {
-    /// Renewed for this many seconds.
-    Renewed(i64),
-    /// There is no such lease.
-    Missing,
-    /// The lease has expired and is about to be revoked. Ask again.
-    Expiring,
-    /// This member isn't the leader, so it doesn't track deadlines.
-    NotLeader,
+struct State {
+    ledger: Ledger,
+    term: Option<Term>,
 }
 
 /// The remaining time of a lease in whole seconds.
@@ -67,164 +56,241 @@ pub struct Remaining {
     pub granted: i64,
 }
 
-/// The deadlines of all leases while this member is the leader; empty otherwise.
-#[derive(Default)]
-pub struct Lessor {
-    clock: Mutex<Option<Clock>>,
-    changed: Notify,
+/// This member isn't the leader, or no longer that of the same term.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NotLeader;
+
+impl From<NotLeader> for Status {
+    fn from(NotLeader: NotLeader) -> Self {
+        status::not_leader()
+    }
 }
 
+/// The command with which a leader begins `term`: the first reading of its clock.
+///
+/// It takes the place of Raft's blank entry. A term that begins with a blank one has a leader of release
+/// 0.4.0, which renews leases without the log. No later entry could tell the two apart, because a leader may
+/// die before it writes one.
+pub fn opening(term: u64) -> Bytes {
+    encode(LeaseClockRequest {
+        term,
+        ..LeaseClockRequest::default()
+    })
+}
+
+/// Encodes a reading of the clock as a command.
+pub fn encode(reading: LeaseClockRequest) -> Bytes {
+    let command = Command {
+        lease_clock: Some(reading),
+        ..Command::default()
+    };
+    command.encode_to_vec().into()
+}
+
+/// Methods for every member.
 impl Lessor {
-    /// Starts tracking the leases returned by `load`. Each expires after its time to live plus `extra`.
-    pub fn promote<E>(
-        &self,
-        extra: Duration,
-        load: impl FnOnce() -> Result<Vec<LeaseRecord>, E>,
-    ) -> Result<(), E> {
-        // Load under the lock, so that a concurrent grant waits and is added afterwards.
-        let mut clock = self.clock.lock();
-        let mut fresh = Clock {
-            extra,
-            ..Clock::default()
-        };
-        for LeaseRecord { id, ttl } in load()? {
-            fresh.set(id, ttl, extra);
-        }
-        *clock = Some(fresh);
-        drop(clock);
+    pub fn open(view: &dyn Read, injected_bug: InjectedBug) -> Result<Self, ReadError> {
+        Ok(Self {
+            state: Mutex::new(State {
+                ledger: records::load(view)?,
+                term: None,
+            }),
+            changed: Notify::new(),
+            loaded: Notify::new(),
+            injected_bug,
+        })
+    }
+
+    /// Loads the leases again, after a snapshot has replaced the state.
+    pub fn reload(&self, view: &dyn Read) -> Result<(), ReadError> {
+        let ledger = records::load(view)?;
+        *self.state.lock() = State { ledger, term: None };
         self.changed.notify_waiters();
+        self.loaded.notify_one();
         Ok(())
     }
 
-    /// Stops tracking leases, when this member is no longer the leader.
-    pub fn demote(&self) {
-        *self.clock.lock() = None;
-        self.changed.notify_waiters();
+    /// Waits for a call of [`Lessor::reload`], which may have come since the last wait.
+    pub fn reloaded(&self) -> Notified<'_> {
+        self.loaded.notified()
     }
 
-    pub fn granted(&self, id: LeaseId, ttl: i64) {
-        if let Some(clock) = self.clock.lock().as_mut() {
-            clock.set(id, ttl, Duration::ZERO);
+    /// Applies the changes of the entries up to the index `applied`, and adds the new deadlines to `batch`.
+    pub fn apply(&self, changes: Vec<(LogId, LeaseChange)>, applied: u64, batch: &mut Overlay<'_>) {
+        let mut state = self.state.lock();
+        let has_changes = !changes.is_empty();
+        if has_changes {
+            // A reading lets the clock run further from now on, but not for the time that it has stood still.
+            let _ = state.leading();
         }
-        self.changed.notify_waiters();
-    }
-
-    pub fn revoked(&self, id: LeaseId) {
-        if let Some(clock) = self.clock.lock().as_mut() {
-            clock.remove(id);
-        }
-        self.changed.notify_waiters();
-    }
-
-    pub fn renew(&self, id: LeaseId) -> Renewal {
-        let mut clock = self.clock.lock();
-        let Some(clock) = clock.as_mut() else {
-            return Renewal::NotLeader;
-        };
-        match clock.leases.get(&id).copied() {
-            None => Renewal::Missing,
-            Some(running) if running.deadline <= Instant::now() => Renewal::Expiring,
-            Some(running) => {
-                clock.set(id, running.ttl, Duration::ZERO);
-                Renewal::Renewed(running.ttl)
+        for (entry, change) in changes {
+            if let (LeaseChange::Revoked(id), Some(term)) = (&change, &mut state.term) {
+                term.revoking.remove(id);
             }
+            state.ledger.apply(entry, change);
+        }
+        state.ledger.applied = applied;
+        records::save(&mut state.ledger, batch);
+        drop(state);
+        if has_changes {
+            self.changed.notify_waiters();
         }
     }
 
-    /// The remaining time of a lease; `Err` if this member isn't the leader.
-    pub fn remaining(&self, id: LeaseId) -> Result<Option<Remaining>, Renewal> {
-        let clock = self.clock.lock();
-        let clock = clock.as_ref().ok_or(Renewal::NotLeader)?;
-        Ok(clock.leases.get(&id).map(|running| Remaining {
-            remaining: i64::try_from(
-                running
-                    .deadline
-                    .saturating_duration_since(Instant::now())
-                    .as_secs(),
-            )
-            .unwrap_or(i64::MAX),
-            granted: running.ttl,
-        }))
-    }
-
-    /// The leases in the order of their expiry; `None` if this member isn't the leader.
-    pub fn by_expiry(&self) -> Option<Vec<LeaseId>> {
-        let clock = self.clock.lock();
-        let deadlines = clock.as_ref()?.deadlines.iter();
-        Some(deadlines.map(|(_, id)| *id).collect())
-    }
-
-    /// Gives each lease its whole time to live from the end of an outage.
-    /// A lease that is being revoked stays expired, because a renewal couldn't save it.
-    pub fn restart_after(&self, outage: Instant) {
-        let mut clock = self.clock.lock();
-        let Some(clock) = clock.as_mut().filter(|clock| clock.outage < Some(outage)) else {
-            return;
-        };
-        clock.outage = Some(outage);
-        for (id, running) in &mut clock.leases {
-            let deadline = outage + seconds(running.ttl) + clock.extra;
-            // A lease that was granted or renewed after the outage has lost no time.
-            let has_lost_time = running.deadline <= outage + seconds(running.ttl);
-            if has_lost_time && Some((running.deadline, *id)) > clock.revoking {
-                clock.deadlines.remove(&(running.deadline, *id));
-                clock.deadlines.insert((deadline, *id));
-                running.deadline = deadline;
-            }
-        }
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        let clock = self.clock.lock();
-        clock.as_ref()?.deadlines.first().map(|(deadline, _)| *deadline)
-    }
-
-    /// Returns at most `limit` expired leases, which the caller must revoke.
-    pub fn begin_revoking(&self, limit: usize) -> Vec<LeaseId> {
-        let mut clock = self.clock.lock();
-        let Some(clock) = clock.as_mut() else {
-            return Vec::new();
-        };
-        let now = Instant::now();
-        let expired = clock
-            .deadlines
-            .iter()
-            .take_while(|(deadline, _)| *deadline <= now)
-            .take(limit);
-        clock.revoking = clock.revoking.max(expired.clone().last().copied());
-        expired.map(|(_, id)| *id).collect()
-    }
-
-    /// Waits for the next grant, revocation or change of leadership.
+    /// Waits for the next change of a lease or of the leadership.
     /// To miss no change, create the future before checking the leases, and await it afterwards.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
+
+    /// The index of the last entry that the deadlines reflect.
+    pub fn applied(&self) -> u64 {
+        self.state.lock().ledger.applied
+    }
+
+    pub fn has_leases(&self) -> bool {
+        !self.state.lock().ledger.is_empty()
+    }
+
+    /// All leases, in the order of their expiry.
+    pub fn by_expiry(&self) -> Vec<LeaseId> {
+        let mut leases: Vec<_> = self.state.lock().ledger.expiries().collect();
+        leases.sort_unstable();
+        leases.into_iter().map(|(_, _, id)| id).collect()
+    }
+
+    /// At most `limit` deadlines for another member, beginning after the lease `after`.
+    pub fn page(&self, after: Option<LeaseId>, limit: usize) -> LeaseDeadlinesResponse {
+        self.state.lock().ledger.page(after, limit)
+    }
+
+    /// Takes over the earlier deadlines in another member's page, whose index must have been applied.
+    pub fn merge(&self, page: &LeaseDeadlinesResponse) {
+        self.state.lock().ledger.merge(page);
+        self.changed.notify_waiters();
+    }
 }
 
-fn seconds(ttl: i64) -> Duration {
-    Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
+/// Methods for the leader.
+impl Lessor {
+    /// Starts the clock of `term`. All entries of earlier terms must have been applied.
+    pub fn promote(&self, term: u64) {
+        let mut state = self.state.lock();
+        state.ledger.clock.observe(term, Duration::ZERO);
+        state.term = Some(Term::begin(
+            state.ledger.clock,
+            term,
+            Instant::now(),
+            self.injected_bug,
+        ));
+        if self.injected_bug.is(Bug::LeasesStartAgain) {
+            let applied = state.ledger.applied;
+            state.ledger.forget_deadlines(applied);
+        }
+        drop(state);
+        self.changed.notify_waiters();
+    }
+
+    /// Stops the clock, when this member is no longer the leader.
+    pub fn demote(&self) {
+        self.state.lock().term = None;
+        self.changed.notify_waiters();
+    }
+
+    /// Reads the clock. Once the reading is committed, it renews the leases `renewed`.
+    pub fn read_clock(&self, renewed: &[LeaseId]) -> Result<LeaseClockRequest, NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        Ok(LeaseClockRequest {
+            term: term.number,
+            elapsed_nanos: ledger::nanos(term.elapsed),
+            applied: ledger.applied,
+            renewed: renewed.iter().map(|id| id.0).collect(),
+        })
+    }
+
+    /// The times to live of leases whose renewal has been applied in `term`; 0 where there is no lease.
+    ///
+    /// A renewal can't save a lease whose revocation has begun. As in etcd, its client is told only when the
+    /// keys are gone.
+    pub async fn renewed(&self, term: u64, ids: &[LeaseId]) -> Result<Vec<i64>, NotLeader> {
+        loop {
+            let changed = self.changed();
+            {
+                let mut state = self.state.lock();
+                let (ledger, current) = state.leading()?;
+                if current.number != term {
+                    return Err(NotLeader);
+                }
+                if !ids.iter().any(|id| current.revoking.contains(id)) {
+                    let ttl = |id: &LeaseId| ledger.get(*id).map_or(0, |lease| lease.ttl);
+                    return Ok(ids.iter().map(ttl).collect());
+                }
+            }
+            changed.await;
+        }
+    }
+
+    pub fn remaining(&self, id: LeaseId) -> Result<Option<Remaining>, NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        Ok(ledger.get(id).map(|lease| {
+            let left = lease.deadline.map(|deadline| term.time_until(ledger, deadline));
+            let seconds = left.and_then(|left| i64::try_from(left.as_secs()).ok());
+            Remaining {
+                // Some time has passed since the grant, and etcd rounds down.
+                remaining: seconds.unwrap_or(i64::MAX).min(lease.ttl - 1),
+                granted: lease.ttl,
+            }
+        }))
+    }
+
+    /// How soon a lease needs a reading of the clock, to begin or to end; `None` if there are no leases.
+    pub fn next_reading(&self) -> Result<Option<Duration>, NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        Ok(term.next_reading(ledger))
+    }
+
+    /// Lets the leases expire that were due at the last committed reading.
+    /// If that reading came too late, there was an outage, and a grace period begins.
+    pub fn confirm(&self, after_outage: bool) -> Result<(), NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        term.confirm(ledger.clock, after_outage);
+        if after_outage && self.injected_bug.is(Bug::LeasesStartAgain) {
+            ledger.forget_deadlines(ledger.applied);
+        }
+        Ok(())
+    }
+
+    /// At most `limit` expired leases, in the order in which they should be revoked.
+    pub fn expired(&self, limit: usize) -> Result<Vec<LeaseId>, NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        Ok(term.expired(ledger, limit))
+    }
+
+    /// Keeps those of `ids` that are still expired. They can't be renewed any more, and the caller must
+    /// revoke them.
+    pub fn begin_revoking(&self, ids: &mut Vec<LeaseId>) -> Result<(), NotLeader> {
+        let mut state = self.state.lock();
+        let (ledger, term) = state.leading()?;
+        ids.retain(|id| term.begin_revoking(ledger, *id));
+        Ok(())
+    }
+}
+
+impl State {
+    /// The ledger and this leader's term, whose clock is brought up to date.
+    fn leading(&mut self) -> Result<(&mut Ledger, &mut Term), NotLeader> {
+        let clock = self.ledger.clock;
+        let term = self.term.as_mut().filter(|term| term.number == clock.term);
+        let term = term.ok_or(NotLeader)?;
+        term.advance(clock, Instant::now());
+        Ok((&mut self.ledger, term))
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::time::advance;
-
-    #[tokio::test(start_paused = true)]
-    async fn an_outage_restarts_all_leases_but_those_that_are_being_revoked() {
-        let lessor = Lessor::default();
-        lessor.promote(seconds(1), || Ok::<_, ()>(Vec::new())).unwrap();
-        lessor.granted(LeaseId(1), 2);
-        lessor.granted(LeaseId(2), 5);
-        advance(seconds(3)).await;
-        assert_eq!(lessor.begin_revoking(9), [LeaseId(1)]);
-        advance(seconds(20)).await;
-        lessor.restart_after(Instant::now());
-        assert_eq!(lessor.renew(LeaseId(1)), Renewal::Expiring);
-        advance(seconds(5)).await;
-        assert_eq!(lessor.begin_revoking(9), [LeaseId(1)]);
-        advance(seconds(1)).await;
-        assert_eq!(lessor.begin_revoking(9), [LeaseId(1), LeaseId(2)]);
-    }
-}
+mod tests;

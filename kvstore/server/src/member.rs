@@ -246,12 +246,8 @@ impl OpenMember {
         }
         let stop_tasks = services.clone();
         let store = Arc::clone(&self.store);
-        let extra = self.config.election_timeout;
-        let lease_clock =
-            leadership::run_lease_clock(consensus.clone(), Arc::clone(&store), extra, stop_tasks.clone());
-        tasks.spawn(lease_clock.map(Ok));
-        let expiry = leadership::expire_leases(consensus.clone(), Arc::clone(&store), stop_tasks.clone());
-        tasks.spawn(expiry.map(Ok));
+        let clock = Arc::clone(&self.env.clock);
+        tasks.spawn(leadership::run(consensus.clone(), clock, stop_tasks.clone()).map(Ok));
         tasks.spawn({
             let store = Arc::clone(&store);
             let stop_tasks = stop_tasks.clone();
@@ -417,7 +413,12 @@ impl OpenMember {
             what: "the Raft log's sync thread",
             source,
         })?;
-        let log = LogStore::new(self.log.clone(), syncs, metrics.state.wal_bytes.clone());
+        let log = LogStore::new(
+            ids.member,
+            self.log.clone(),
+            syncs,
+            metrics.state.wal_bytes.clone(),
+        );
         Raft::new(
             ids.member,
             Arc::new(config),

@@ -6,6 +6,7 @@ mod cluster;
 mod downgrade;
 mod election;
 mod integrity;
+mod keep_alive;
 mod kv;
 mod kv_range;
 mod kv_stream;

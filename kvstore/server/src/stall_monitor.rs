@@ -107,10 +107,6 @@ impl StallMonitor {
             if sync.is_zero() {
                 applied_at_sync = applied;
             }
-            if apply >= self.stall_timeout {
-                // Renewals of leases wait for the state.
-                contact.note_outage();
-            }
             recent.record(sync.max(apply), now);
             let stall = [
                 (Work::Sync, sync, applied_at_sync, &self.log_directory),

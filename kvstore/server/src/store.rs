@@ -13,7 +13,7 @@ use crate::awaited_commands::AwaitedCommands;
 use crate::budget::Budget;
 use crate::checkpoints::Checkpoints;
 use crate::commit_notice::AwaitedCommit;
-use crate::lessor::Lessor;
+use crate::lessor::{LeaseChange, Lessor};
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
@@ -22,7 +22,7 @@ use crate::retention::Retention;
 use crate::stall::Stalls;
 use crate::watch::{Published, WatchHub};
 use kvstore_core::{
-    Applied, Command, CompactionStep, LeaseId, Meta, Overlay, Response, Revision, event_bytes, write_added,
+    Applied, Command, CompactionStep, Meta, Overlay, Response, Revision, event_bytes, write_added,
 };
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
@@ -77,7 +77,7 @@ impl Store {
         Ok(Self {
             auth: AuthStore::open(&*view, token_ttl)?,
             hub: WatchHub::new(meta.revision).with_injected_bug(injected_bug),
-            lessor: Lessor::default(),
+            lessor: Lessor::open(&*view, injected_bug)?,
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
             awaited_commit: AwaitedCommit::default(),
@@ -166,6 +166,7 @@ impl Store {
                     continue;
                 }
                 Committed::Blank => {
+                    lease_changes.push((id, LeaseChange::Unrecorded));
                     replies.push(Ok(Response::Done));
                     continue;
                 }
@@ -184,13 +185,8 @@ impl Store {
             self.metrics
                 .state
                 .applied(&command, &reply, &events, started.elapsed());
+            lease_changes.extend(LeaseChange::of(&command, &reply).map(|change| (id, change)));
             match &reply {
-                Ok(Response::LeaseGrant(granted)) => {
-                    lease_changes.push((LeaseId(granted.id), Some(granted.ttl)))
-                }
-                Ok(Response::LeaseRevoke(_)) => {
-                    lease_changes.extend(command.lease_revoke.map(|revoked| (LeaseId(revoked.id), None)));
-                }
                 Ok(Response::Compaction(_)) => {
                     let at = command.compaction.map(|compaction| Revision(compaction.revision));
                     compactions.extend(at.map(|at| (at, compacted)));
@@ -210,6 +206,7 @@ impl Store {
         if records_progress {
             applied_state::advance(&mut state, last)?;
         }
+        self.lessor.apply(lease_changes, last.index, &mut state);
         write_added(&mut state, bytes_added);
         let batch = state.into_batch();
         drop(view);
@@ -228,12 +225,6 @@ impl Store {
         // The order matters: a client that is notified of a write must be able to read it, and events must be
         // sent before the command is reported as applied.
         self.hub.publish(published);
-        for (lease, ttl) in lease_changes {
-            match ttl {
-                Some(ttl) => self.lessor.granted(lease, ttl),
-                None => self.lessor.revoked(lease),
-            }
-        }
         if !compactions.is_empty() {
             self.maintenance.wanted.notify_one();
         }
@@ -267,6 +258,7 @@ impl Store {
         let view = self.view();
         self.auth.installed(&*view)?;
         self.alarms.update(&*view)?;
+        self.lessor.reload(&*view)?;
         let meta = Meta::read(&*view)?;
         let applied = applied_state::read(&*view)?;
         if let Some(used) = used {

@@ -89,6 +89,7 @@ bugs! {
     HeartbeatsWithoutQuorum = "heartbeats-without-quorum",
     LastEndpointsDropped = "last-endpoints-dropped",
     LeaseCutByNewLeader = "lease-cut-by-new-leader",
+    LeasesStartAgain = "leases-start-again",
     LeaseTakenEarly = "lease-taken-early",
     LogFileReusedTooEarly = "log-file-reused-too-early",
     LogPurgedDuringSnapshot = "log-purged-during-snapshot",

@@ -23,6 +23,18 @@ pub const ETCD_PACKAGES: [&str; 7] = [
 /// What Trireme adds to the entries of etcd's log. It replaces the closing brace of `InternalRaftRequest`.
 const CHECKPOINT: &str = "  // Not etcd's: a place in the log where members compare what they hold.
   CheckpointRequest checkpoint = 20000;
+  // Not etcd's: a reading of the clock by which leases age, and the leases that it renews.
+  LeaseClockRequest lease_clock = 20025;
+}
+
+message LeaseClockRequest {
+  // The term whose leader has read its clock. In an entry of another term, the request has no effect.
+  uint64 term = 1;
+  // How far that clock had run.
+  uint64 elapsed_nanos = 2;
+  // The index that the leader had applied before it read the clock.
+  uint64 applied = 3;
+  repeated int64 renewed = 4;
 }
 
 message CheckpointRequest {

@@ -34,7 +34,7 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
     let (found, _) = state.store.get(&own).await?;
-    // Renewing a lease writes nothing to the disk.
+    // Renewing a lease adds no revision, and works while the store is full.
     let is_renewed = match found
         .as_ref()
         .filter(|stored| stored.value == VALUE && stored.lease != 0)

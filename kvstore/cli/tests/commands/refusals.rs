@@ -221,7 +221,7 @@ fn what_only_tunes_something_else_is_taken_and_told() {
             "--backend-batch-interval has no effect: the store uses RocksDB, which has no such setting",
             "--memory-mlock has no effect: the data are not mapped into memory",
             "--snapshot has no effect: etcd ignores it too",
-            "feature gate LeaseCheckpoint has no effect: a new leader gives every lease its full time to live",
+            "feature gate LeaseCheckpoint has no effect: leases always keep their age when the leader changes",
         ]
     );
 }

@@ -22,8 +22,6 @@ use tokio::time::Instant;
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many election timeouts without a quorum, a leader lets its followers elect another one.
 const TIMEOUTS_TO_GIVE_UP: u32 = 4;
-/// After this many election timeouts without a quorum, clients may have failed to renew their leases.
-const TIMEOUTS_OF_AN_OUTAGE: u32 = 2;
 
 /// Tracks when this member last heard from its leader or its followers, and decides on votes and timeouts.
 pub struct Contact {
@@ -53,10 +51,6 @@ struct State {
     given_up: Option<u64>,
     /// The term whose leadership this member offers to the others, and the end of that offer.
     resigning: Option<(u64, Instant)>,
-    /// The last time at which this member couldn't have renewed a lease.
-    outage: Option<Instant>,
-    /// The term and time of the last check of the quorum.
-    reviewed: Option<(u64, Instant)>,
     may_lead: bool,
     /// When the current sync of the log began.
     syncing: Option<Instant>,
@@ -114,8 +108,6 @@ impl Contact {
                 heard: None,
                 given_up: None,
                 resigning: None,
-                outage: None,
-                reviewed: None,
                 may_lead: true,
                 syncing: None,
                 syncs: 0,
@@ -395,16 +387,6 @@ impl Contact {
         self.state.lock().is_resigning(term)
     }
 
-    /// Records that this member can't renew leases now.
-    pub fn note_outage(&self) {
-        self.state.lock().outage = Some(Instant::now());
-    }
-
-    /// The last time at which this member couldn't have renewed a lease.
-    pub fn last_outage(&self) -> Option<Instant> {
-        self.state.lock().outage
-    }
-
     /// Whether every quorum needs a follower that is reachable but late.
     /// No other leader could do better then.
     fn waits_for_disks(&self, voters: Voters<'_>) -> bool {
@@ -417,24 +399,12 @@ impl Contact {
     /// Checks before each heartbeat whether the leader still has a quorum.
     pub fn review(&self, term: u64, voters: Voters<'_>) {
         let is_resigning = self.is_resigning(term);
-        if is_resigning || !self.has_quorum(term, voters, TIMEOUTS_OF_AN_OUTAGE) {
-            self.note_outage();
-        }
         let is_followed = !is_resigning && self.has_quorum(term, voters, 1);
         let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
             && !self.waits_for_disks(voters)
             && !self.injected_bug.is(Bug::HeartbeatsWithoutQuorum);
         let now = Instant::now();
         let mut state = self.state.lock();
-        // After a pause of this process, responses that have waited in its sockets would hide the outage.
-        let pause = self.heartbeat + state.pace.timeout(now) * TIMEOUTS_OF_AN_OUTAGE;
-        if state
-            .reviewed
-            .replace((term, now))
-            .is_some_and(|(of, at)| of == term && now - at > pause)
-        {
-            state.outage = Some(now);
-        }
         if is_followed {
             // While it has a quorum, the leader doesn't vote for other members either. Without one, it must:
             // after a failed transfer it sends no heartbeats, and only an election ends its term.

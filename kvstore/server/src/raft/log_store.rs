@@ -3,14 +3,17 @@
 use super::convert::{entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out};
 use super::log_cache::LogCache;
 use super::sync_queue::SyncQueue;
-use super::types::TypeConfig;
+use super::types::{CommandBytes, TypeConfig};
+use crate::lessor;
+use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
-use openraft::OptionalSend;
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntGauge;
 use prost::Message as _;
+use proto::raftpb::LeaderId;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -24,6 +27,7 @@ pub(super) const MAX_READ_BYTES: usize = 256 << 10;
 /// The log as openraft uses it.
 #[derive(Clone)]
 pub struct LogStore {
+    member: MemberId,
     log: RaftLog,
     recent: Arc<Mutex<LogCache>>,
     syncs: SyncQueue,
@@ -33,8 +37,9 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    pub fn new(log: RaftLog, syncs: SyncQueue, written: IntGauge) -> Self {
+    pub fn new(member: MemberId, log: RaftLog, syncs: SyncQueue, written: IntGauge) -> Self {
         Self {
+            member,
             log,
             recent: Arc::default(),
             syncs,
@@ -47,6 +52,18 @@ impl LogStore {
     pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
         self.injected_bug = injected_bug;
         self
+    }
+
+    /// Replaces the blank entry with which this member begins its own term; see [`lessor::opening`].
+    fn open_own_term(&self, mut entry: EntryOf<TypeConfig>) -> EntryOf<TypeConfig> {
+        if matches!(entry.payload, EntryPayload::Blank) {
+            let term = log_id_out(&entry.log_id).term;
+            let node = self.member.0;
+            if self.log.vote().and_then(|vote| vote.leader) == Some(LeaderId { term, node }) {
+                entry.payload = EntryPayload::Normal(CommandBytes(lessor::opening(term)));
+            }
+        }
+        entry
     }
 
     fn recent(&self) -> MutexGuard<'_, LogCache> {
@@ -149,7 +166,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = EntryOf<TypeConfig>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().collect();
+        let entries: Vec<_> = entries
+            .into_iter()
+            .map(|entry| self.open_own_term(entry))
+            .collect();
         let encoded = entries.iter().map(entry_out).inspect(|entry| {
             let bytes = i64::try_from(entry.encoded_len()).unwrap_or(i64::MAX);
             self.written.add(bytes);

@@ -1,15 +1,16 @@
 //! Requests that followers send to the leader on behalf of their clients.
 
-use super::{Shared, lease};
+use super::{Shared, keep_alive, lease};
+use crate::leadership;
 use crate::reply::encode_reply;
 use crate::status;
 use bytes::Bytes;
 use kvstore_core::{Command, LeaseId};
 use prost::Message as _;
 use proto::raftpb::{
-    CheckSoonRequest, CheckSoonResponse, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest,
-    LeaseRenewResponse, ProposeManyRequest, ProposeManyResponse, ProposeRequest, ProposeResponse,
-    ReadIndexRequest, ReadIndexResponse, leader_server,
+    CheckSoonRequest, CheckSoonResponse, LeaseDeadlinesRequest, LeaseDeadlinesResponse,
+    LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse, ProposeManyRequest,
+    ProposeManyResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, leader_server,
 };
 use tonic::{Request, Response, Status};
 
@@ -95,14 +96,29 @@ impl leader_server::Leader for LeaderService {
         &self,
         request: Request<LeaseRenewRequest>,
     ) -> Result<Response<LeaseRenewResponse>, Status> {
-        let ttl = lease::renew_here(&self.shared, LeaseId(request.into_inner().id)).await?;
-        Ok(Response::new(LeaseRenewResponse { ttl }))
+        let LeaseRenewRequest { id, more } = request.into_inner();
+        let ids: Vec<LeaseId> = std::iter::once(id).chain(more).map(LeaseId).collect();
+        let mut ttls = keep_alive::renew_here(&self.shared, &ids).await?.into_iter();
+        Ok(Response::new(LeaseRenewResponse {
+            ttl: ttls.next().unwrap_or_default(),
+            more: ttls.collect(),
+        }))
+    }
+
+    async fn lease_deadlines(
+        &self,
+        request: Request<LeaseDeadlinesRequest>,
+    ) -> Result<Response<LeaseDeadlinesResponse>, Status> {
+        let page = leadership::deadlines_for_peer(&self.shared.consensus, request.into_inner());
+        page.await.map(Response::new)
     }
 
     async fn lease_remaining(
         &self,
         request: Request<LeaseRemainingRequest>,
     ) -> Result<Response<LeaseRemainingResponse>, Status> {
-        lease::remaining_here(&self.shared, LeaseId(request.into_inner().id)).map(Response::new)
+        lease::remaining_here(&self.shared, LeaseId(request.into_inner().id))
+            .await
+            .map(Response::new)
     }
 }

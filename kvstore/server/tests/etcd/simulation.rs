@@ -5,6 +5,7 @@
 #![warn(clippy::disallowed_methods)]
 
 mod lasting;
+mod leases;
 mod membership;
 mod stalls;
 mod votes;
