@@ -126,6 +126,22 @@ pub const BUGS: &[Bug] = &[
     ),
     with(
         code(
+            "leases-start-again",
+            "an election or an outage gives every lease its whole time again",
+        ),
+        &[
+            "--faults",
+            "crash-leader=1",
+            "--fault-pace-ms",
+            "8000",
+            "--trouble-ms",
+            "18000",
+            "--workload",
+            "etcd=0,kubernetes=0,leases=0,events=1,watchers=0,transfers=0,replacements=0,bulk-kib=0",
+        ],
+    ),
+    with(
+        code(
             "expiry-by-ex-leader",
             "a leader that was replaced still ends leases",
         ),
@@ -307,7 +323,7 @@ pub const BUGS: &[Bug] = &[
 ];
 
 const FEW_CLIENTS: &str =
-    "etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
+    "etcd=1,kubernetes=0,leases=0,events=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
 
 /// Bugs of the components above the store. Only whole clusters find them.
 pub const CLUSTER_BUGS: &[Bug] = &[

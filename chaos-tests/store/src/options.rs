@@ -20,6 +20,8 @@ pub struct Workload {
     pub etcd_users: usize,
     pub kubernetes_users: usize,
     pub lease_holders: usize,
+    /// Whether a client abandons a long lease, as API servers do with those of Events.
+    pub events: bool,
     pub watchers: usize,
     /// The mean pause between two requests of a client.
     pub pace: Duration,
@@ -67,6 +69,7 @@ impl Options {
             etcd_users: few(1..4),
             kubernetes_users: few(1..4),
             lease_holders: few(0..3),
+            events: false,
             watchers: few(0..3),
             pace: Duration::from_millis(one_of(&[10, 30, 100])),
             transfers: random.below(0..2) == 0 && members > 1,
@@ -89,6 +92,7 @@ impl Options {
         let long = FaultKind::TRIALS.into_iter().chain([FaultKind::LoseQuorum]);
         faults.extend(draw(&random, long, &[0, 0, 0, 0, 0, 0, 0, 2]).filter(concerned));
         let lease_reads = random.below(0..4) == 0;
+        workload.events = random.below(0..3) == 0;
         faults.retain(|kind, _| !(lease_reads && kind.is_about_clocks()));
         // Only on a LAN do clients write fast enough to outrun a snapshot.
         faults.retain(|kind, _| *kind != FaultKind::SlowSnapshot || environment.is_lan());
@@ -131,10 +135,11 @@ impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "etcd={},kubernetes={},leases={},watchers={},pace-ms={},transfers={},compactions={},replacements={},probers={},bulk-kib={}",
+            "etcd={},kubernetes={},leases={},events={},watchers={},pace-ms={},transfers={},compactions={},replacements={},probers={},bulk-kib={}",
             self.etcd_users,
             self.kubernetes_users,
             self.lease_holders,
+            u8::from(self.events),
             self.watchers,
             self.pace.as_millis(),
             u8::from(self.transfers),
@@ -157,6 +162,7 @@ impl Workload {
                 "etcd" => self.etcd_users = count,
                 "kubernetes" => self.kubernetes_users = count,
                 "leases" => self.lease_holders = count,
+                "events" => self.events = count > 0,
                 "watchers" => self.watchers = count,
                 "pace-ms" => self.pace = Duration::from_millis(count.max(1) as u64),
                 "transfers" => self.transfers = count > 0,

@@ -1,10 +1,12 @@
 //! Checks the history after a world has ended. Each promise has a file that names its source.
 
 mod leases;
+mod lifetimes;
 mod linearizability;
 mod outages;
 mod watches;
 
+pub(crate) use lifetimes::check_lifetimes;
 pub(crate) use outages::{check_outages, lock_ttl};
 
 use crate::history::{Operation, WatchSession};

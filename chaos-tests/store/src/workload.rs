@@ -4,6 +4,7 @@
 
 mod bulk_writer;
 mod etcd_user;
+mod event_writer;
 mod kubernetes_user;
 mod lease_holder;
 mod loader;
@@ -16,6 +17,7 @@ mod watcher;
 
 pub use bulk_writer::bulk_writer;
 pub use etcd_user::etcd_user;
+pub(crate) use event_writer::event_writer;
 pub use kubernetes_user::kubernetes_user;
 pub use lease_holder::lease_holder;
 pub(crate) use loader::loader;

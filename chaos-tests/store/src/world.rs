@@ -21,8 +21,8 @@ use crate::seeds::Seeds;
 use crate::simulation::simulation;
 use crate::stage::RunState;
 use crate::workload::{
-    OperatorTasks, bulk_writer, etcd_user, keep_reading, keep_watching, keep_writing, kubernetes_user,
-    lease_holder, loader, lock_holder, operator, prober, replacer, watcher,
+    OperatorTasks, bulk_writer, etcd_user, event_writer, keep_reading, keep_watching, keep_writing,
+    kubernetes_user, lease_holder, loader, lock_holder, operator, prober, replacer, watcher,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -124,6 +124,7 @@ impl World for Options {
         found.add(|smaller| smaller.trouble.environment = Environment::LAN);
         found.add(|smaller| smaller.workload.bulk_kib = 0);
         found.add(|smaller| smaller.workload.lease_holders = 0);
+        found.add(|smaller| smaller.workload.events = false);
         found.add(|smaller| smaller.workload.watchers = 0);
         found.add(|smaller| smaller.workload.transfers = false);
         found.add(|smaller| smaller.workload.compactions = false);
@@ -267,7 +268,10 @@ pub fn run(options: Options) -> Report {
             Err(found) => (violation, failed_check) = (Some(found), true),
         }
     }
-    let violation = violation.or_else(|| oracles::check_outages(&operations, &faults.incidents()).err());
+    let incidents = faults.incidents();
+    let violation = violation
+        .or_else(|| oracles::check_outages(&operations, &incidents).err())
+        .or_else(|| oracles::check_lifetimes(&operations, &incidents).err());
     let ending = Ending::new(
         violation,
         simulated,
@@ -389,6 +393,9 @@ fn clients(
             );
             working.add(run_state.run_client(prober(client, run_state.clone())));
         }
+    }
+    if side == 0 && workload.events {
+        working.add(run_state.run_client(event_writer(client("events", 0), run_state.clone())));
     }
     if side == 0 && workload.bulk_kib > 0 {
         working.add(run_state.run_client(bulk_writer(

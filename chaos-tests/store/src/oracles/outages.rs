@@ -1,6 +1,6 @@
 //! A lease doesn't age while the store has no quorum, because nobody can renew it then.
 //!
-//! Source: etcd's leader steps down without a quorum, and the next one gives every lease its full time again
+//! Source: etcd's leader steps down without a quorum, and no lease ends until there is another one
 //! (`Demote` and `Promote` in `server/lease/lessor.go`).
 
 use crate::fault_kind::FaultKind;

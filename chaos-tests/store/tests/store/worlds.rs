@@ -7,8 +7,7 @@ use std::process::Command;
 const STORE: &str = env!("CARGO_BIN_EXE_chaos-store");
 const FOUNDING: &str = env!("CARGO_BIN_EXE_chaos-founding");
 
-const FEW_CLIENTS: &str =
-    "--workload etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
+const FEW_CLIENTS: &str = "--workload etcd=1,kubernetes=0,leases=0,events=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
 
 /// Runs a program of this crate, on a LAN unless the arguments name an environment.
 /// Returns its exit code and its output.
@@ -236,6 +235,16 @@ fn leases_survive_a_loss_of_quorum() {
         &format!("--seed 1 --faults lose-quorum=1 --trouble-ms 11000 {FEW_CLIENTS}"),
         "expiry-without-quorum",
         "a lease doesn't age without a quorum",
+    );
+}
+
+#[test]
+fn an_election_does_not_give_a_lease_its_whole_time_again() {
+    let faults = "--faults crash-leader=1 --fault-pace-ms 8000 --trouble-ms 18000";
+    needs_the_fix(
+        &format!("--seed 1 {faults} {FEW_CLIENTS},events=1"),
+        "leases-start-again",
+        "a lease that nobody renews ends on time",
     );
 }
 
