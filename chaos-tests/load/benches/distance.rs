@@ -20,6 +20,12 @@ use std::time::{Duration, Instant};
 
 /// The number of writes whose latency is measured.
 const WRITES: usize = 9;
+/// The number of leases that one stream renews.
+const LEASES: usize = 2_000;
+/// How many of them are granted at once.
+const GRANTS_IN_FLIGHT: usize = 500;
+/// The renewals are counted for at most this long.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between write attempts after the leader is killed.
 /// An attempt doesn't wait for the previous one.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
@@ -62,7 +68,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let mut results = Results::begin(
         vec![Side::trireme(options.binary.as_ref())?, peer],
-        serde_json::json!({"benchmark": "distance", "kills": kills, "writes": WRITES}),
+        serde_json::json!({"benchmark": "distance", "kills": kills, "writes": WRITES, "leases": LEASES}),
     )?;
     println!("{}", results.origin());
     let ours = [options.binary, "kvstore".to_owned()];
@@ -86,8 +92,14 @@ async fn main() -> anyhow::Result<()> {
                         figures,
                     }));
                 }
-                let medians = ["write_ms", "failover_seconds", "needless_elections"]
-                    .map(|figure| format!("{figure} {}", results.medians(&row, figure).unwrap_or_default()));
+                let medians = [
+                    "write_ms",
+                    "failover_seconds",
+                    "needless_elections",
+                    "leader_renewals_per_second",
+                    "follower_renewals_per_second",
+                ]
+                .map(|figure| format!("{figure} {}", results.medians(&row, figure).unwrap_or_default()));
                 println!("{row}: {}", medians.join(", "));
             }
         }
@@ -133,6 +145,9 @@ async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Vec<Figur
             .map(|time| single("failover_seconds", seconds(time))),
     );
     let needless = (settled.1 - first_term).saturating_sub(kills);
+    // Leases come last, so that they don't weigh on the failovers.
+    let renewals = tokio::time::timeout(STEP_TIMEOUT, renewal_rates(&cluster, settled.0));
+    rounds.push(renewals.await.ok()?);
     rounds.push(Figures::from([
         (
             "slowest_failover_seconds".to_owned(),
@@ -141,6 +156,21 @@ async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Vec<Figur
         ("needless_elections".to_owned(), needless as f64),
     ]));
     Some(rounds)
+}
+
+/// How many leases one stream renews in a second, at the leader and at a follower.
+async fn renewal_rates(cluster: &Cluster, leader: usize) -> Figures {
+    let grants = futures::stream::repeat_with(|| cluster.grant(leader)).buffer_unordered(GRANTS_IN_FLIGHT);
+    let leases: Vec<i64> = grants.filter_map(std::future::ready).take(LEASES).collect().await;
+    let follower = (leader + 1) % cluster.members().len();
+    let mut figures = Figures::new();
+    for (role, member) in [("leader", leader), ("follower", follower)] {
+        let begun = Instant::now();
+        let renewed = cluster.renew(member, &leases, RENEWAL_TIMEOUT).await;
+        let rate = renewed as f64 / begun.elapsed().as_secs_f64();
+        figures.insert(format!("{role}_renewals_per_second"), rate.round());
+    }
+    figures
 }
 
 /// Returns when a write through one of the members other than `dead` is acknowledged.

@@ -2,9 +2,11 @@
 
 use super::link;
 use futures::future::join_all;
+use futures::{TryStreamExt as _, stream};
 use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use proto::etcdserverpb::{PutRequest, StatusRequest};
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, StatusRequest};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
@@ -132,6 +134,36 @@ impl Cluster {
             .put(request)
             .await
             .is_ok()
+    }
+
+    /// Grants a lease that outlasts the measurement, and returns its id.
+    pub async fn grant(&self, member: usize) -> Option<i64> {
+        let mut client = LeaseClient::new(self.members[member].channel.clone());
+        let granted = client.lease_grant(LeaseGrantRequest { id: 0, ttl: 3600 }).await;
+        Some(granted.ok()?.into_inner().id)
+    }
+
+    /// Sends all renewals on one stream, as etcd's clients do. Returns how many succeed within `limit`.
+    pub async fn renew(&self, member: usize, leases: &[i64], limit: Duration) -> usize {
+        let requests: Vec<_> = leases
+            .iter()
+            .map(|id| LeaseKeepAliveRequest { id: *id })
+            .collect();
+        let mut client = LeaseClient::new(self.members[member].channel.clone());
+        let mut renewed = 0;
+        let renewing = async {
+            let mut responses = client
+                .lease_keep_alive(stream::iter(requests))
+                .await?
+                .into_inner();
+            while let Some(response) = responses.try_next().await? {
+                renewed += usize::from(response.ttl > 0);
+            }
+            Ok::<_, tonic::Status>(())
+        };
+        // A store that fails or is too slow gets the count that it has reached.
+        let _ = tokio::time::timeout(limit, renewing).await;
+        renewed
     }
 
     /// Waits until every member accepts writes and the leader is stable. Returns the leader and its term.
