@@ -74,7 +74,7 @@ impl Store {
         Ok(Self {
             auth: AuthStore::open(&*view, token_ttl)?,
             hub: WatchHub::new(meta.revision).with_injected_bug(injected_bug),
-            lessor: Lessor::default(),
+            lessor: Lessor::open(&*view, injected_bug)?,
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
             awaited_commit: AwaitedCommit::default(),
@@ -157,6 +157,7 @@ impl Store {
         let view = self.view();
         self.auth.installed(&*view)?;
         self.alarms.update(&*view)?;
+        self.lessor.reload(&*view)?;
         let meta = Meta::read(&*view)?;
         let applied = applied_state::read(&*view)?;
         if let Some(used) = used {

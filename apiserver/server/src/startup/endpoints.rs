@@ -47,7 +47,7 @@ pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
         memory: state.budget.as_ref().map(|budget| budget.settings().memory_bytes),
     };
     let value = serde_json::to_vec(&record).map_err(ApiError::internal)?;
-    // Renewing a lease writes nothing to the disk.
+    // Renewing a lease adds no revision, and works while the store is full.
     let is_renewed = match found
         .as_ref()
         .filter(|stored| stored.value == value && stored.lease != 0)

@@ -2,11 +2,12 @@
 
 use super::Store;
 use crate::applied_state;
+use crate::lessor::LeaseChange;
 use crate::reply::Reply;
 use crate::watch::Published;
 use bytes::Bytes;
 use kvstore_core::{
-    Applied, Command, Gate, KeyRange, LeaseId, Meta, Overlay, Rejection, Response, Revision, decode_command,
+    Applied, Command, Gate, KeyRange, Meta, Overlay, Rejection, Response, Revision, decode_command,
     may_take_long, write_added,
 };
 use kvstore_storage::StorageError;
@@ -49,7 +50,7 @@ struct Outcome {
     published: Vec<Published>,
     /// The last entry's revision and keys, if its events were too large to keep.
     omitted: Option<(Revision, KeyRange)>,
-    lease_changes: Vec<(LeaseId, Option<i64>)>,
+    lease_changes: Vec<(LogId, LeaseChange)>,
     /// The revision of each compaction, and that of the one before it.
     compactions: Vec<(Revision, Revision)>,
     alarmed: bool,
@@ -106,7 +107,10 @@ impl Store {
                     }
                     Ok(Response::Done)
                 }
-                Committed::Blank => Ok(Response::Done),
+                Committed::Blank => {
+outcome.lease_changes.push((id, LeaseChange::Unrecorded));
+Ok(Response::Done)
+}
             };
             outcome.last = Some(id);
             outcome.replies.push(reply);
@@ -116,7 +120,7 @@ impl Store {
                 break;
             }
         }
-        self.record_progress(&mut state, &outcome)?;
+        self.record_progress(&mut state, &mut outcome)?;
         let batch = state.into_batch();
         let written = Instant::now();
         // Authentication is turned on before the write and off after it, so no request passes unchecked.
@@ -127,13 +131,16 @@ impl Store {
         self.announce(outcome)
     }
 
-    /// The applied index is in the same write as the changes, so a crash neither skips nor repeats an entry.
-    fn record_progress(&self, state: &mut Overlay<'_>, outcome: &Outcome) -> Result<(), StorageError> {
-        if let Some(last) = outcome.last
-            && !self.injected_bug.is(Bug::AppliedIndexLost)
-        {
+    /// The applied index and the deadlines of leases are in the same write as the changes, so a crash neither
+    /// skips nor repeats an entry.
+    fn record_progress(&self, state: &mut Overlay<'_>, outcome: &mut Outcome) -> Result<(), StorageError> {
+        let Some(last) = outcome.last else {
+            return Ok(());
+        };
+        if !self.injected_bug.is(Bug::AppliedIndexLost) {
             applied_state::advance(state, last)?;
         }
+        self.lessor.apply(std::mem::take(&mut outcome.lease_changes), last.index, state);
         write_added(state, outcome.bytes_added);
         Ok(())
     }
@@ -171,16 +178,8 @@ impl Store {
         self.metrics
             .state
             .applied(&command, &reply, &changes, started.elapsed());
+        outcome.lease_changes.extend(LeaseChange::of(&command, &reply).map(|change| (id, change)));
         match &reply {
-            Ok(Response::LeaseGrant(granted)) => {
-                outcome
-                    .lease_changes
-                    .push((LeaseId(granted.id), Some(granted.ttl)));
-            }
-            Ok(Response::LeaseRevoke(_)) => {
-                let revoked = command.lease_revoke.map(|revoked| (LeaseId(revoked.id), None));
-                outcome.lease_changes.extend(revoked);
-            }
             Ok(Response::Compaction(_)) => {
                 let at = command.compaction.map(|compaction| Revision(compaction.revision));
                 outcome.compactions.extend(at.map(|at| (at, compacted)));
@@ -213,12 +212,6 @@ impl Store {
         self.hub.publish(outcome.published);
         if let Some((revision, keys)) = outcome.omitted {
             self.hub.jump(revision, &keys);
-        }
-        for (lease, ttl) in outcome.lease_changes {
-            match ttl {
-                Some(ttl) => self.lessor.granted(lease, ttl),
-                None => self.lessor.revoked(lease),
-            }
         }
         if !outcome.compactions.is_empty() {
             self.maintenance.wanted.notify_one();
