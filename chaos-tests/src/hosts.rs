@@ -33,7 +33,6 @@ const RESTART: Duration = Duration::from_millis(500);
 const BUDGETS: Budgets = Budgets {
     memory_bytes: 256 << 20,
     store_quota_bytes: Some(64 << 20),
-    descriptors: 1024,
 };
 
 /// All nodes together have at least this many CPUs: what three Deployments of five pods during a roll-out and

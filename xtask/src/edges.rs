@@ -54,7 +54,7 @@ const TEST_EXCEPTIONS: &[(&str, &str)] = &[
 /// A crate and the workspace crates that it may use.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
-    ("support", &[]),
+    ("support", &["log-limit"]),
     ("trireme-tls", &["support"]),
     ("trireme-grpc", &["support"]),
     ("trireme-telemetry", &["support"]),

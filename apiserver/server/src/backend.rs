@@ -5,7 +5,7 @@ mod service;
 mod staggered;
 mod webhook;
 
-pub(crate) use path::backend_path;
+pub(crate) use path::{backend_path, query_escape};
 pub(crate) use service::{connect_to_service, pod_backend};
 pub(crate) use webhook::{CallOptions, WebhookError, call_webhook};
 

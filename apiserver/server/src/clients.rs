@@ -1,4 +1,5 @@
-//! Divides the memory, the descriptors and the CPU time of requests among clients.
+//! Divides the memory and the CPU time of requests among clients, and names them to the process's budget
+//! of descriptors.
 //!
 //! - A client is a user, or all service accounts of a namespace, because a tenant can create more of those.
 //!   Administrators and the cluster's components have no limit.
@@ -17,7 +18,7 @@ use apiserver_core::routes::Verb;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use support::CpuShare;
+use support::{CpuShare, ExtraDescriptor, ShareUsed, Slot};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -34,7 +35,6 @@ pub(crate) const LARGE_BYTES: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     bytes: u64,
-    descriptors: u64,
 }
 
 pub(crate) struct Clients {
@@ -80,53 +80,42 @@ pub(crate) struct Claim {
 pub(crate) struct Connection {
     all: Arc<Clients>,
     arrival: u64,
+    slot: Slot,
     /// `None` until the first authenticated request.
     claims: Mutex<Option<Vec<Claim>>>,
 }
 
 impl Load {
-    const CONNECTION: Self = Self {
-        bytes: 96 << 10,
-        descriptors: 1,
-    };
+    const CONNECTION: Self = Self::memory(96 << 10);
     pub(crate) const WATCH: Self = Self::memory(24 << 10);
     /// A request's state, and the part of its body that needs no claim.
     pub(crate) const UPLOAD: Self = Self::memory(48 << 10);
     /// A log, an exec session or another proxied request, with its connection to the backend.
-    pub(crate) const SESSION: Self = Self {
-        bytes: 256 << 10,
-        descriptors: 1,
-    };
+    pub(crate) const SESSION: Self = Self::memory(256 << 10);
 
     pub(crate) const fn memory(bytes: usize) -> Self {
-        Self {
-            bytes: bytes as u64,
-            descriptors: 0,
-        }
+        Self { bytes: bytes as u64 }
     }
 
     pub(crate) fn and(self, other: Self) -> Self {
         Self {
             bytes: self.bytes + other.bytes,
-            descriptors: self.descriptors + other.descriptors,
         }
     }
 
     fn without(self, other: Self) -> Self {
         Self {
             bytes: self.bytes.saturating_sub(other.bytes),
-            descriptors: self.descriptors.saturating_sub(other.descriptors),
         }
     }
 }
 
 impl Clients {
     pub(crate) fn new(budgets: Budgets) -> Arc<Self> {
-        let strangers = (budgets.memory_bytes / 8 / Load::CONNECTION.bytes).min(budgets.descriptors / 4);
+        let strangers = budgets.memory_bytes / 8 / Load::CONNECTION.bytes;
         Arc::new(Self {
             capacity: Load {
                 bytes: budgets.memory_bytes / 4,
-                descriptors: budgets.descriptors / 2,
             },
             max_strangers: usize::try_from(strangers).unwrap_or(usize::MAX),
             held: Mutex::default(),
@@ -141,7 +130,7 @@ impl Clients {
     }
 
     /// Registers a new connection, which `hang_up` closes.
-    pub(crate) fn accept(self: &Arc<Self>, hang_up: CancellationToken) -> Arc<Connection> {
+    pub(crate) fn accept(self: &Arc<Self>, slot: Slot, hang_up: CancellationToken) -> Arc<Connection> {
         let mut strangers = self.strangers.lock();
         if strangers.hang_ups.len() >= self.max_strangers
             && let Some((_, oldest)) = strangers.hang_ups.pop_first()
@@ -154,6 +143,7 @@ impl Clients {
         Arc::new(Connection {
             all: Arc::clone(self),
             arrival,
+            slot,
             claims: Mutex::default(),
         })
     }
@@ -194,11 +184,30 @@ impl Connection {
         let client = self.all.client(user);
         let mut claims = self.claims.lock();
         if claims.is_none() && !user.in_group("system:unauthenticated") {
-            let claim = client.as_ref().map(|client| client.claim(Load::CONNECTION));
-            *claims = Some(Vec::from_iter(claim.transpose()?));
+            *claims = Some(match &client {
+                Some(client) => {
+                    let claim = client.claim(Load::CONNECTION)?;
+                    self.slot
+                        .assign_to_tenant(&client.name)
+                        .map_err(|ShareUsed| share_used())?;
+                    vec![claim]
+                }
+                None => {
+                    self.slot.assign_to_client(&user.username);
+                    Vec::new()
+                }
+            });
             self.all.strangers.lock().hang_ups.remove(&self.arrival);
         }
         Ok(client)
+    }
+
+    /// Counts the connection to the backend of a log, an exec session or another proxied request.
+    ///
+    /// # Errors
+    /// 429 if the client may not have another descriptor.
+    pub(crate) fn open_session(&self) -> Result<ExtraDescriptor, ApiError> {
+        self.slot.extend().map_err(|ShareUsed| share_used())
     }
 
     /// Keeps the claim of a request that has upgraded the connection.
@@ -262,16 +271,18 @@ impl Claim {
         let mut own = self.client.held.lock();
         let wanted = own.and(more);
         let free = self.client.all.capacity.without(total.and(more));
-        if (more.bytes > 0 && wanted.bytes / TIMES_FREE >= free.bytes)
-            || (more.descriptors > 0 && wanted.descriptors / TIMES_FREE >= free.descriptors)
-        {
-            let message =
-                "This user has too many connections, watches, sessions or large requests, please close some.";
-            return Err(ApiError::too_many_requests(message, 1));
+        if more.bytes > 0 && wanted.bytes / TIMES_FREE >= free.bytes {
+            return Err(share_used());
         }
         (*total, *own, self.load) = (total.and(more), wanted, self.load.and(more));
         Ok(())
     }
+}
+
+fn share_used() -> ApiError {
+    let message =
+        "This user has too many connections, watches, sessions or large requests, please close some.";
+    ApiError::too_many_requests(message, 1)
 }
 
 impl Drop for Claim {

@@ -147,8 +147,6 @@ pub struct Budgets {
     pub memory_bytes: u64,
     /// The store's quota. It applies if the store reports none, or a higher one.
     pub store_quota_bytes: Option<u64>,
-    /// The limit on open files.
-    pub descriptors: u64,
 }
 
 impl Default for ServingLimits {

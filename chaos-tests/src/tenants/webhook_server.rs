@@ -57,7 +57,7 @@ pub(super) async fn register(tenant: &Tenant, phase: &str, hook: &str) {
 pub(crate) async fn serve(env: Env) {
     let listener = env.net.listen(&format!("{USERS}:{TLS_PORT}")).await;
     let tls = ServerTls::new(&identity(), None, false).expect("a valid identity");
-    let mut incoming = trireme_grpc::incoming(listener.expect("a free port"), Some(tls));
+    let mut incoming = trireme_grpc::incoming(&env, listener.expect("a free port"), Some(tls));
     while let Some(accepted) = incoming.recv().await {
         let Ok(stream) = accepted else { continue };
         let mut server = http1::Builder::new();

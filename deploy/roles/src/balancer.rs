@@ -9,18 +9,11 @@ use kubeclient::{ClientConfig, ClientHandle, Informer};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, panics};
-use tokio::sync::Semaphore;
+use support::{Env, Traffic, panics};
 use tokio_util::sync::CancellationToken;
 use trireme_config::flags;
 use trireme_config::kubeconfig::{self, Access};
-use trireme_host::files;
-
-/// Maximum number of concurrent connections. Each uses two file descriptors.
-/// Further clients wait to be accepted.
-const CONNECTIONS: usize = 4096;
-/// Delay after a failed accept. Errors such as running out of file descriptors may be transient.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+use trireme_host::{files, process};
 
 /// Interval between checks whether the kubeconfig was replaced.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,6 +23,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// # Errors
 /// Fails if the listen address can't be bound, or the CA certificate can't be used.
 pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow::Result<()> {
+    process::allow_many_open_files();
     let env = Env::production();
     let access = options.kubeconfig.as_deref().map(kubeconfig::read).transpose()?;
     let ca_pem = match (&options.ca, &access) {
@@ -68,26 +62,16 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
         }
     };
     tracing::info!(listen = options.listen, ?servers, "balancing");
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
     let accepting = async {
         loop {
-            let place = Arc::clone(&places).acquire_owned().await?;
-            match listener.accept().await {
-                Ok((client, _)) => {
-                    let env = env.clone();
-                    let backends = Arc::clone(&backends);
-                    panics::spawn("connection", async move {
-                        if let Err(error) = relay(client, &env, &backends).await {
-                            tracing::debug!(%error, "a connection ended");
-                        }
-                        drop(place);
-                    });
+            let client = env.descriptors.accept(&*listener, Traffic::Relayed).await;
+            let env = env.clone();
+            let backends = Arc::clone(&backends);
+            panics::spawn("connection", async move {
+                if let Err(error) = relay(client.stream, &env, &backends).await {
+                    tracing::debug!(%error, "a connection ended");
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept connections");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
+            });
         }
     };
     tokio::select! {

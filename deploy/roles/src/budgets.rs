@@ -1,8 +1,7 @@
-//! Finds out how much memory and how many descriptors this process may use.
+//! Finds out how much memory this process may use.
 
 use anyhow::Context as _;
 use apiserver_server::Budgets;
-use rustix::process::{Resource, getrlimit};
 use std::io::ErrorKind;
 use std::path::Path;
 use trireme_config::flags::BudgetFlags;
@@ -13,7 +12,6 @@ pub(crate) fn for_process(flags: &BudgetFlags) -> anyhow::Result<Budgets> {
     Ok(Budgets {
         memory_bytes: flags.memory_bytes()?.unwrap_or_else(memory),
         store_quota_bytes: flags.store_quota_bytes()?,
-        descriptors: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
     })
 }
 

@@ -11,8 +11,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use support::{BoxedIo, Env, Traffic};
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpStream, lookup_host};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout};
 
@@ -21,8 +22,6 @@ pub const COMMAND: &str = "gateway";
 
 /// The timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed accept, for example for lack of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The options of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,7 +137,8 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
 
 async fn run(flags: Flags) -> std::io::Result<()> {
     let stop = support::shutdown_signal()?;
-    let listener = TcpListener::bind(&flags.listen).await?;
+    let env = Env::production();
+    let listener = env.net.listen(&flags.listen).await?;
     let own = listener.local_addr()?;
     for endpoint in &flags.endpoints {
         // A name that doesn't resolve yet is tried when a client connects.
@@ -158,15 +158,9 @@ async fn run(flags: Flags) -> std::io::Result<()> {
         tokio::select! {
             biased;
             () = stop.cancelled() => return Ok(()),
-            accepted = listener.accept() => match accepted {
-                Ok((client, _)) => {
-                    support::spawn(pass_on(client, Arc::clone(&members)));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept a connection");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            },
+            accepted = env.descriptors.accept(&*listener, Traffic::Relayed) => {
+                support::spawn(pass_on(accepted.stream, Arc::clone(&members)));
+            }
         }
     }
 }
@@ -190,10 +184,9 @@ fn leads_to(endpoint: SocketAddr, listener: SocketAddr) -> bool {
         })
 }
 
-async fn pass_on(mut client: TcpStream, members: Arc<Members>) {
+async fn pass_on(mut client: BoxedIo, members: Arc<Members>) {
     // If no member is reachable, the client's connection is closed.
     if let Some(mut member) = members.connect().await {
-        let _ended = client.set_nodelay(true);
         let _ended = member.set_nodelay(true);
         let _ended = copy_bidirectional(&mut client, &mut member).await;
     }

@@ -10,13 +10,12 @@ use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large}
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::shortcut::{self, Body as Incoming, Calls, Offer, Shortcuts};
-use support::{CoalescedStream, Listener};
+use support::{CoalescedStream, Env, Listener, Traffic};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
@@ -25,15 +24,13 @@ use tonic::server::NamedService;
 use tower::BoxError;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
-use trireme_grpc::AnyAuthority;
-use trireme_grpc::Security;
+use trireme_grpc::{AcceptOptions, AnyAuthority, HttpLimits, Security, http_server};
 use trireme_telemetry::traces::Span;
 use trireme_tls::{PeerIdentity, handshake_failure};
 
 /// How long an HTTP/1 client may stay idle or take to send a request's headers (as in etcd).
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// The HTTP/2 flow control windows of a stream and of a connection.
-const STREAM_WINDOW: u32 = 1 << 20;
+/// The HTTP/2 flow control window of a connection.
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
 /// The prefix of tonic's error for a message that exceeds the size limit.
@@ -44,6 +41,29 @@ const CODEC_TOO_LARGE: &str = "Error, decoded message length too large: found ";
 pub enum Endpoint {
     Client,
     Peer,
+}
+
+impl Endpoint {
+    /// Failed handshakes are logged as in etcd (`handshakeErr` in `server/embed/config_logging.go`).
+    fn accept_options(self) -> AcceptOptions {
+        match self {
+            Self::Client => AcceptOptions {
+                rejected: |remote, error| {
+                    let error = handshake_failure(error);
+                    log_limit::warn!("remote-addr" = %remote, error, "rejected connection on client endpoint");
+                },
+                ..AcceptOptions::default()
+            },
+            Self::Peer => AcceptOptions {
+                traffic: Traffic::Peers,
+                rejected: |remote, error| {
+                    let error = handshake_failure(error);
+                    log_limit::warn!("remote-addr" = %remote, error, "rejected connection on peer endpoint");
+                },
+                ..AcceptOptions::default()
+            },
+        }
+    }
 }
 
 /// Routes requests to gRPC services and HTTP endpoints.
@@ -249,6 +269,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 
 /// Accepts connections and serves `router` on each until `stop`, then waits for open requests.
 pub async fn serve(
+    env: Env,
     listener: Box<dyn Listener>,
     endpoint: Endpoint,
     security: Security,
@@ -257,18 +278,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let router = Arc::new(router);
-    let mut incoming = trireme_grpc::incoming_with(listener, security, move |remote, error| {
-        // Log as etcd does (`server/embed/config_logging.go`, `handshakeErr` and similar functions).
-        let error = handshake_failure(error);
-        match endpoint {
-            Endpoint::Client => {
-                log_limit::warn!("remote-addr" = %remote, error, "rejected connection on client endpoint");
-            }
-            Endpoint::Peer => {
-                log_limit::warn!("remote-addr" = %remote, error, "rejected connection on peer endpoint");
-            }
-        }
-    });
+    let mut incoming = trireme_grpc::incoming_with(&env, listener, security, endpoint.accept_options());
     let connections = TaskTracker::new();
     loop {
         let accepted = tokio::select! {
@@ -365,25 +375,14 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
 
 async fn connection(stream: trireme_grpc::Incoming, served: Served, limits: ConnectionLimits) {
     let stop = served.stop.clone();
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .auto_date_header(false)
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .http2()
-        // gRPC doesn't need a date, and the bytes on the wire must not depend on the real clock.
-        .auto_date_header(false)
-        .timer(TokioTimer::new())
-        .keep_alive_interval(limits.ping_interval)
-        .keep_alive_timeout(limits.ping_timeout)
-        .max_concurrent_streams(limits.streams)
-        // Allow many calls to be cancelled before they are accepted, as happens after a pause of
-        // this process. With hyper's default, 20 such cancellations would close the connection
-        // and all its watches.
-        .max_pending_accept_reset_streams(limits.streams as usize)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW);
+    let limits = HttpLimits {
+        streams: limits.streams,
+        connection_window: CONNECTION_WINDOW,
+        head_timeout: HEAD_TIMEOUT,
+        ping_interval: limits.ping_interval,
+        ping_timeout: limits.ping_timeout,
+    };
+    let builder = http_server(TokioExecutor::new(), limits);
     let output = CoalescedStream::new(stream);
     let stream = TokioIo::new(AnyAuthority::new(output.clone()));
     let connection = builder.serve_connection_with_upgrades(stream, served);

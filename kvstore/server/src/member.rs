@@ -233,7 +233,8 @@ impl OpenMember {
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
             let stop = services.clone();
-            let serving = grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop);
+            let env = self.env.clone();
+            let serving = grpc_server::serve(env, listener, Endpoint::Client, security, router, limits, stop);
             tasks.spawn(serving.map(Ok));
         }
         // A sole voter can elect itself without waiting for the election timeout.
@@ -483,6 +484,7 @@ impl OpenMember {
             .config
             .enable_grpc_gateway
             .then(|| Arc::new(Gateway::new(limit, limits.streams)));
+        let env = self.env.clone();
         async move {
             let (health, health_service) = tonic_health::server::health_reporter();
             health.set_serving::<KvServer<KvService>>().await;
@@ -514,7 +516,7 @@ impl OpenMember {
                 .only(clients.serves);
             let secure = !matches!(security, Security::Plain);
             tracing::info!(address = clients.address, secure, "serving client traffic");
-            grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop).await;
+            grpc_server::serve(env, listener, Endpoint::Client, security, router, limits, stop).await;
             Ok(())
         }
     }
@@ -541,6 +543,7 @@ impl OpenMember {
             stop.clone(),
         );
         let membership = MembershipService::new(Arc::clone(&self.identity_store));
+        let env = self.env.clone();
         async move {
             let router = Router::default()
                 .with(MembersServer::new(membership))
@@ -551,7 +554,7 @@ impl OpenMember {
                 )
                 .with(late.leader)
                 .with(late.integrity);
-            grpc_server::serve(listener, Endpoint::Peer, security, router, limits, stop).await;
+            grpc_server::serve(env, listener, Endpoint::Peer, security, router, limits, stop).await;
             Ok(())
         }
     }

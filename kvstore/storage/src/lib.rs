@@ -14,6 +14,7 @@
 
 mod applied;
 mod backend;
+mod descriptors;
 mod directory;
 mod engine;
 mod error;
@@ -44,6 +45,7 @@ pub use state_view::{StateCache, StateView};
 /// The parts of a data directory, from which a [`Backend`] builds its engine.
 pub mod layout {
     pub use crate::backend::outdated;
+    pub use crate::descriptors::max_open_tables;
     pub use crate::directory::DirectoryLock;
     pub use crate::error::failed_to_open;
     pub use crate::inventory::{

@@ -164,17 +164,25 @@ impl LogDir {
         if let Some(file) = self.open.lock().get(&number) {
             return Ok(Arc::clone(file));
         }
-        let file = Arc::new(self.options().open(self.path_of(number))?);
+        let file = Arc::new(self.opening(|| self.options().open(self.path_of(number)))?);
         self.open.lock().insert(number, Arc::clone(&file));
         Ok(file)
     }
 
+    /// Runs `attempt`, which may open a file, until the process has a descriptor for it.
+    fn opening<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match &self.room {
+            Some(room) => room.wait_for_descriptor(attempt),
+            None => attempt(),
+        }
+    }
+
     /// Runs `attempt`, which needs new blocks, until the disk has them.
-    fn allocating<T>(&self, attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn allocating<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let room = self.room.as_ref().ok_or(io::ErrorKind::ReadOnlyFilesystem)?;
         room.wait_for_space(
             |error: &io::Error| error.kind() == io::ErrorKind::StorageFull,
-            attempt,
+            || self.opening(&mut attempt),
         )
     }
 
@@ -207,7 +215,7 @@ impl LogDir {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()
+        self.opening(|| File::open(&self.path))?.sync_all()
     }
 }
 

@@ -4,10 +4,12 @@
 //! taken back. The other half goes only to a write that has failed. So a program that keeps filling the disk
 //! doesn't get it at once.
 
+use crate::descriptors::is_out_of_descriptors;
 use crate::reserve::{self, RESERVE};
 use parking_lot::Mutex;
 use rustix::fs::{FsWord, statfs, statvfs};
 use rustix::process::geteuid;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -177,22 +179,41 @@ impl Room {
                 let _alone = self.state.lock();
                 self.release(0);
             }
-            let mut seen = 0;
-            let mut unattended = 0;
-            while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
-                #[allow(
-                    clippy::disallowed_methods,
-                    reason = "only a real disk gets here, in a blocking call"
-                )]
-                std::thread::sleep(RETRY_DELAY);
-                let kept = self.kept.load(Ordering::Relaxed);
-                unattended = if kept == seen { unattended + 1 } else { 0 };
-                seen = kept;
-                outcome = attempt();
-            }
-            outcome
+            self.repeat(outcome, is_full, attempt)
         });
         self.waiting.fetch_sub(1, Ordering::Relaxed);
+        outcome
+    }
+
+    /// Repeats `attempt` while it fails for lack of a file descriptor. It must be safe to repeat.
+    pub fn wait_for_descriptor<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let outcome = attempt();
+        if outcome.as_ref().is_err_and(is_out_of_descriptors) {
+            tracing::warn!(path = %self.dir.display(), "failed to open a file; the store waits for a free descriptor");
+        }
+        self.repeat(outcome, is_out_of_descriptors, attempt)
+    }
+
+    /// Repeats `attempt` after pauses, for as long as its error may pass and a member runs.
+    fn repeat<T, E>(
+        &self,
+        mut outcome: Result<T, E>,
+        may_pass: impl Fn(&E) -> bool,
+        mut attempt: impl FnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut seen = 0;
+        let mut unattended = 0;
+        while outcome.as_ref().is_err_and(&may_pass) && unattended < UNATTENDED_PAUSES {
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "only a real disk gets here, in a blocking call"
+            )]
+            std::thread::sleep(RETRY_DELAY);
+            let kept = self.kept.load(Ordering::Relaxed);
+            unattended = if kept == seen { unattended + 1 } else { 0 };
+            seen = kept;
+            outcome = attempt();
+        }
         outcome
     }
 
@@ -244,7 +265,17 @@ pub fn available(dir: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::Blocks;
+    use super::{Blocks, Room};
+    use rustix::io::Errno;
+
+    #[test]
+    fn an_open_is_repeated_only_for_lack_of_descriptors() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut errors = [Errno::MFILE, Errno::NFILE, Errno::IO].into_iter();
+        let open = || errors.next().map_or(Ok(()), |error| Err(error.into()));
+        let error = Room::new(dir.path()).wait_for_descriptor(open).unwrap_err();
+        assert_eq!(Errno::from_io_error(&error), Some(Errno::IO));
+    }
 
     #[test]
     fn the_blocks_of_root_pay_for_the_reserve_and_for_nothing_more() {

@@ -20,7 +20,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const FRAME_HEAD: usize = 9;
-/// The default limit of `h2` for a frame, and of hyper for the headers of a request.
+/// The size limit of a frame. A longer header block is passed on unchanged.
 const MAX_FRAME: usize = 16 << 10;
 /// How many frames a header block may have. `h2` allows no more.
 const MAX_FRAGMENTS: usize = 7;

@@ -2,9 +2,11 @@
 
 mod any_authority;
 mod handshakes;
+mod http_server;
 mod preface;
 
 pub use any_authority::AnyAuthority;
+pub use http_server::{HttpLimits, http_server};
 
 use handshakes::Handshakes;
 use hyper_util::rt::TokioIo;
@@ -15,7 +17,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use support::{BoxedIo, Env, Listener};
+use support::{Accepted, BoxedIo, Env, Listener, Slot, Traffic};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -152,11 +154,17 @@ pub struct Incoming {
     io: BoxedIo,
     preface: WholePreface,
     info: ConnectInfo,
+    slot: Slot,
 }
 
 impl Incoming {
     pub fn info(&self) -> &ConnectInfo {
         &self.info
+    }
+
+    /// The connection's entry in the budget of descriptors.
+    pub fn slot(&self) -> &Slot {
+        &self.slot
     }
 }
 
@@ -231,76 +239,61 @@ impl Security {
     }
 }
 
-/// Accepts connections. Each handshake has its own task, so that a slow client doesn't delay others.
-/// The receiver ends when the listener fails for good; dropping the receiver closes the listener.
+/// How a listener accepts its connections.
+pub struct AcceptOptions {
+    pub traffic: Traffic,
+    /// The limit on the TLS handshakes in progress. Beyond it, the oldest is ended.
+    pub max_handshakes: usize,
+    /// Closes the listener. The receiver then ends after the handshakes in progress.
+    pub stop: CancellationToken,
+    /// Is called for each failed handshake.
+    pub rejected: fn(SocketAddr, &io::Error),
+}
+
+impl Default for AcceptOptions {
+    fn default() -> Self {
+        Self {
+            traffic: Traffic::Clients,
+            max_handshakes: MAX_HANDSHAKES,
+            stop: CancellationToken::new(),
+            rejected: |remote, error| {
+                tracing::debug!(%remote, %error, "failed to complete a client's TLS handshake");
+            },
+        }
+    }
+}
+
+/// Accepts the connections of clients, within the process's budget of descriptors. Each handshake has its own
+/// task, so that a slow client doesn't delay others. Dropping the receiver closes the listener.
 pub fn incoming(
+    env: &Env,
     listener: Box<dyn Listener>,
     security: impl Into<Security>,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    incoming_within(listener, security, None, CancellationToken::new())
+    incoming_with(env, listener, security.into(), AcceptOptions::default())
 }
 
-/// Like [`incoming`], with another limit on the handshakes in progress. Beyond it, the oldest is ended.
-/// `stop` closes the listener. The receiver then ends after the handshakes in progress.
-pub fn incoming_within(
-    listener: Box<dyn Listener>,
-    security: impl Into<Security>,
-    max_handshakes: Option<usize>,
-    stop: CancellationToken,
-) -> mpsc::Receiver<io::Result<Incoming>> {
-    accept(
-        listener,
-        security.into(),
-        max_handshakes.unwrap_or(MAX_HANDSHAKES),
-        stop,
-        |remote, error| tracing::debug!(%remote, %error, "failed to complete a client's TLS handshake"),
-    )
-}
-
-/// Like [`incoming`], but calls `rejected` for each failed handshake.
+/// Like [`incoming`], with other options than the default ones.
 pub fn incoming_with(
-    listener: Box<dyn Listener>,
-    security: impl Into<Security>,
-    rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
-) -> mpsc::Receiver<io::Result<Incoming>> {
-    accept(
-        listener,
-        security.into(),
-        MAX_HANDSHAKES,
-        CancellationToken::new(),
-        rejected,
-    )
-}
-
-fn accept(
+    env: &Env,
     listener: Box<dyn Listener>,
     security: Security,
-    max_handshakes: usize,
-    stop: CancellationToken,
-    rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
+    options: AcceptOptions,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    let mut handshakes = Handshakes::new(max_handshakes);
+    let descriptors = env.descriptors.clone();
+    let mut handshakes = Handshakes::new(options.max_handshakes);
     let (sender, receiver) = mpsc::channel(HANDSHAKE_BACKLOG);
     tokio::spawn(async move {
         loop {
-            let accepted = tokio::select! {
+            let Accepted { stream, remote, slot } = tokio::select! {
                 biased;
                 () = sender.closed() => return,
-                () = stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            let (stream, remote) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // The error may be temporary, for example when no file descriptors are left.
-                    tracing::warn!(%error, "failed to accept a connection; retrying");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                }
+                () = options.stop.cancelled() => return,
+                accepted = descriptors.accept(&*listener, options.traffic) => accepted,
             };
             let sender = sender.clone();
             let security = security.clone();
-            let rejected = rejected.clone();
+            let rejected = options.rejected;
             let handshake = handshakes.begin();
             support::panics::spawn("TLS handshake", async move {
                 let accepted = match security {
@@ -310,9 +303,19 @@ fn accept(
                 match accepted {
                     Ok((io, credential)) => {
                         let info = ConnectInfo::new(remote, credential);
-                        // If the server has stopped, the send fails and the connection is dropped.
+                        if let Some(identity) = &info.identity {
+                            slot.assign_to_client(&identity.common_name);
+                        }
                         let preface = WholePreface::default();
-                        let _ = sender.send(Ok(Incoming { io, preface, info })).await;
+                        // If the server has stopped, the send fails and the connection is dropped.
+                        let _ = sender
+                            .send(Ok(Incoming {
+                                io,
+                                preface,
+                                info,
+                                slot,
+                            }))
+                            .await;
                     }
                     Err(error) => rejected(remote, &error),
                 }

@@ -1,7 +1,7 @@
 //! Everything outside the process that a component may access, as a single value.
 
 use crate::shortcut::Shortcuts;
-use crate::{InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
+use crate::{Descriptors, InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
 /// Everything that a component gets from outside: network, randomness, wall clock.
@@ -9,6 +9,8 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Env {
     pub net: Arc<dyn Network>,
+    /// All listeners accept their connections through this budget.
+    pub descriptors: Descriptors,
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
     /// Components that share these send their requests to each other through memory.
@@ -23,6 +25,7 @@ impl Env {
     pub fn production() -> Self {
         Self {
             net: Arc::new(TokioNetwork),
+            descriptors: Descriptors::for_process(),
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
             shortcuts: None,

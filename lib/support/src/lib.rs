@@ -9,6 +9,7 @@
 mod backoff;
 mod clock;
 mod cpu_share;
+mod descriptors;
 mod env;
 mod hand_over;
 mod injected_bug;
@@ -30,6 +31,7 @@ mod write_coalescing;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use cpu_share::CpuShare;
+pub use descriptors::{Accepted, Descriptors, ExtraDescriptor, ShareUsed, Slot, Traffic};
 pub use env::Env;
 pub use hand_over::{Fitness, HandOver, Standstill};
 pub use injected_bug::{Bug, InjectedBug};

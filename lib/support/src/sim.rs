@@ -19,7 +19,7 @@ pub use clock::{SimClock, Skew};
 pub use network::{SimNetwork, TLS_PORT};
 pub use trace::{Trace, TraceSummary};
 
-use crate::{Env, InjectedBug, Random};
+use crate::{Descriptors, Env, InjectedBug, Random};
 use std::sync::Arc;
 
 /// The environment of one simulated process. `seed` determines all its randomness.
@@ -27,6 +27,7 @@ use std::sync::Arc;
 pub fn sim_env(seed: u64, trace: &Trace) -> Env {
     Env {
         net: Arc::new(SimNetwork::new(trace.clone())),
+        descriptors: Descriptors::with_limit(4096),
         random: Random::seeded(seed),
         clock: Arc::new(SimClock::default()),
         shortcuts: None,

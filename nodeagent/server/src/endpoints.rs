@@ -24,7 +24,6 @@ use anyhow::Context as _;
 use http::{Method, StatusCode};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use hyper_util::server::conn::auto;
 use nodeagent_server_host::tasks::{self, EXECUTOR};
 use nodeagent_server_pods::pod::PodManager;
 use nodeagent_server_runtime::context::Context;
@@ -37,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
+use trireme_grpc::{HttpLimits, http_server};
 use trireme_tls::ServerTls;
 
 const ADDRESS_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -98,11 +98,11 @@ pub(crate) async fn serve(
     let mut on_loopback = None;
     if let Some(address) = &context.config.listen_on_loopback {
         match context.env.net.listen(address).await {
-            Ok(listener) => on_loopback = Some(trireme_grpc::incoming(listener, tls.clone())),
+            Ok(listener) => on_loopback = Some(trireme_grpc::incoming(&context.env, listener, tls.clone())),
             Err(error) => tracing::warn!(%error, "failed to listen on {address}"),
         }
     }
-    let mut incoming = trireme_grpc::incoming(listener, tls);
+    let mut incoming = trireme_grpc::incoming(&context.env, listener, tls);
     let endpoints = Arc::new(Endpoints {
         context,
         pods,
@@ -150,7 +150,13 @@ async fn connection(endpoints: Arc<Endpoints>, stream: trireme_grpc::Incoming) {
             Ok::<_, !>(response)
         }
     });
-    let server = auto::Builder::new(EXECUTOR);
+    let mut server = http_server(EXECUTOR, HttpLimits::default());
+    // A kubelet dates its responses, and no simulation compares these bytes.
+    server
+        .http1()
+        .auto_date_header(true)
+        .http2()
+        .auto_date_header(true);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
         tracing::debug!(

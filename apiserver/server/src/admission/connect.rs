@@ -4,13 +4,13 @@ use super::objects::prepare;
 use super::subject::Subject;
 use super::{Operation, hooks, mutate_sent};
 use crate::audit::Annotations;
+use crate::backend::query_escape;
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::writer::Writer;
 use apiserver_core::request_info::{query_pairs, truthy};
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, tree};
 use jsontree::{Value, json};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::BTreeMap;
 
 /// The fields of the options that are parameters of the query.
@@ -105,10 +105,7 @@ fn query_of(options: &Value) -> String {
         };
         for value in values {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            pairs.push(format!(
-                "{field}={}",
-                utf8_percent_encode(&text, NON_ALPHANUMERIC)
-            ));
+            pairs.push(format!("{field}={}", query_escape(&text)));
         }
     }
     pairs.join("&")

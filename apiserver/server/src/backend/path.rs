@@ -1,4 +1,4 @@
-//! The path of a proxied request.
+//! The path and the query of a proxied request.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -31,6 +31,20 @@ pub(crate) fn backend_path(requested: &str) -> String {
     }
     let keeps_slash = !segments.is_empty() && decoded.ends_with(b"/");
     format!("/{}{}", segments.join("/"), if keeps_slash { "/" } else { "" })
+}
+
+/// Encodes a value as Go's `url.QueryEscape` does. A URL ends at 64 KiB, so a command that kubectl could send
+/// must not grow on its way to the node.
+pub(crate) fn query_escape(value: &str) -> String {
+    const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b' ');
+    percent_encode(value.as_bytes(), IN_QUERY)
+        .to_string()
+        .replace(' ', "+")
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ fn uncounted(memory_mib: u64) -> Budget {
     Budget::new(Budgets {
         memory_bytes: memory_mib * MIB,
         store_quota_bytes: None,
-        descriptors: 1024,
     })
 }
 

@@ -2,13 +2,14 @@ use super::{Arc, Budgets, CancellationToken, Client, Clients, Connection, Load, 
 use futures::FutureExt as _;
 use std::future::{pending, ready};
 use std::time::Duration;
+use support::{BoxedIo, Descriptors, Traffic};
 use tokio::time::advance;
 
+/// Has memory for 16 strangers, and for 32 connections of clients.
 fn clients() -> Arc<Clients> {
     Clients::new(Budgets {
-        memory_bytes: 1 << 30,
+        memory_bytes: 12 << 20,
         store_quota_bytes: None,
-        descriptors: 64,
     })
 }
 
@@ -19,19 +20,32 @@ fn user(name: &str) -> UserInfo {
     }
 }
 
-fn connect(all: &Arc<Clients>, name: &str) -> Option<Arc<Connection>> {
-    let connection = all.accept(CancellationToken::new());
-    connection.identify(&user(name)).is_ok().then_some(connection)
+/// Returns a connection, and the stream that keeps it in the budget.
+fn accept(
+    all: &Arc<Clients>,
+    budget: &Descriptors,
+    hang_up: CancellationToken,
+) -> (Arc<Connection>, BoxedIo) {
+    let remote = ([10, 0, 0, 1], 1).into();
+    let accepted = budget.admit(Box::new(tokio::io::empty()), remote, Traffic::Clients);
+    (all.accept(accepted.slot, hang_up), accepted.stream)
 }
 
 #[test]
 fn the_service_accounts_of_a_namespace_leave_descriptors_to_others() {
     let all = clients();
-    let open =
-        |name: &str| Vec::from_iter((0..50).map_while(|number| connect(&all, &format!("{name}{number}"))));
+    let budget = Descriptors::with_limit(64);
+    let connect = |name: &str| {
+        let (connection, stream) = accept(&all, &budget, CancellationToken::new());
+        connection
+            .identify(&user(name))
+            .is_ok()
+            .then_some((connection, stream))
+    };
+    let open = |name: &str| Vec::from_iter((0..50).map_while(|number| connect(&format!("{name}{number}"))));
     let held =
         ["a", "b", "kube-system"].map(|namespace| open(&format!("system:serviceaccount:{namespace}:")));
-    assert_eq!(held.each_ref().map(Vec::len), [21, 7, 50]);
+    assert_eq!(held.each_ref().map(Vec::len), [15, 5, 50]);
     drop(held);
     assert_eq!(*all.held.lock(), Load::default());
     assert!(all.by_name.lock().is_empty() && all.strangers.lock().hang_ups.is_empty());
@@ -40,10 +54,11 @@ fn the_service_accounts_of_a_namespace_leave_descriptors_to_others() {
 #[test]
 fn new_connections_displace_only_those_without_a_user() {
     let all = clients();
+    let budget = Descriptors::with_limit(1024);
     let hang_ups = [(); 3].map(|()| CancellationToken::new());
-    let [known, anonymous, _silent] = hang_ups.clone().map(|hang_up| all.accept(hang_up));
+    let [known, anonymous, _silent] = hang_ups.clone().map(|hang_up| accept(&all, &budget, hang_up).0);
     assert!(known.identify(&user("ann")).is_ok() && anonymous.identify(&UserInfo::anonymous()).is_ok());
-    let _newer = [(); 16].map(|()| all.accept(CancellationToken::new()));
+    let _newer = [(); 16].map(|()| accept(&all, &budget, CancellationToken::new()));
     assert_eq!(
         hang_ups.map(|hang_up| hang_up.is_cancelled()),
         [false, true, true]

@@ -36,7 +36,7 @@ use jiff::Timestamp;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::panics;
+use support::{ExtraDescriptor, panics};
 use tokio::time::Instant;
 use trireme_telemetry::traces::Span;
 
@@ -53,6 +53,8 @@ struct RequestState {
     record: Option<Record>,
     seat: Option<Arc<Seat>>,
     claim: Option<Claim>,
+    /// The descriptor of a proxied request's connection to its backend.
+    session: Option<ExtraDescriptor>,
     counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
     /// The warnings of authentication, and those of admission for a proxied request.
@@ -112,7 +114,7 @@ impl HandlerChain {
             waiting_room: state
                 .budget
                 .as_ref()
-                .map(|budget| WaitingRoom::new(budget.settings())),
+                .map(|budget| WaitingRoom::new(budget.settings(), &state.env.descriptors)),
             in_flight: InFlight::default(),
             heartbeats: Heartbeats::default(),
             diagnosis,
@@ -222,7 +224,8 @@ impl HandlerChain {
             *response.body_mut() = crate::http::empty();
         }
         if request_state.long_running {
-            response = load::keep(request_state.claim, request_state.counted, connection, response);
+            let counted = (request_state.counted, request_state.session);
+            response = load::keep(request_state.claim, counted, connection, response);
         }
         match request_state.transfer {
             Some(transfer) => transfer.send(response, seat),
@@ -283,6 +286,12 @@ impl HandlerChain {
             };
             request_state.claim = Some(client.claim(load)?);
             parts.extensions.insert(client);
+        }
+        if let Some(connection) = &peer.connection
+            && long_running
+            && load::is_session(&info)
+        {
+            request_state.session = Some(connection.open_session()?);
         }
         // This takes no seat, because it may wait for seconds, and other nodes' requests would
         // wait behind it.

@@ -11,6 +11,7 @@ use http::StatusCode;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
 use std::sync::Arc;
+use support::ExtraDescriptor;
 use tokio_util::sync::CancellationToken;
 
 /// A selector takes about this many times the bytes of its text.
@@ -18,11 +19,16 @@ const PARSED_QUERY: usize = 16;
 
 /// Returns the load of a watch or a stream.
 pub(super) fn for_long_running(info: &RequestInfo, parts: &Parts) -> Load {
-    for_head(parts).and(if info.verb == "watch" {
-        Load::WATCH
-    } else {
+    for_head(parts).and(if is_session(info) {
         Load::SESSION
+    } else {
+        Load::WATCH
     })
+}
+
+/// Whether a long-running request is passed on to a backend.
+pub(super) fn is_session(info: &RequestInfo) -> bool {
+    info.verb != "watch"
 }
 
 /// Returns the load of a request that waits for its body.
@@ -42,7 +48,7 @@ fn for_head(parts: &Parts) -> Load {
 /// Keeps `claim` and `counted` until the response or the upgraded connection has ended.
 pub(super) fn keep(
     claim: Option<Claim>,
-    counted: Option<Gauge>,
+    counted: (Option<Gauge>, Option<ExtraDescriptor>),
     (connection, closed): (Option<Arc<Connection>>, CancellationToken),
     response: Response,
 ) -> Response {

@@ -9,8 +9,7 @@ use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method, Request, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
+use hyper_util::rt::TokioIo;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -20,13 +19,17 @@ use support::shortcut::{self, Calls, Offer};
 use support::{CoalescedStream, Env, Listener, WallClock, panics};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use trireme_grpc::{AcceptOptions, HttpLimits, http_server};
 use trireme_tls::{PeerIdentity, ServerTls};
 
-/// The maximum number of concurrent streams on an HTTP/2 connection, as upstream.
-const MAX_STREAMS: u32 = 250;
-/// An idle peer is pinged after the interval, and disconnected if it doesn't respond within the timeout.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of streams and the times of pings are upstream's.
+const LIMITS: HttpLimits = HttpLimits {
+    streams: 250,
+    connection_window: 4 << 20,
+    head_timeout: Duration::from_secs(60),
+    ping_interval: Some(Duration::from_secs(30)),
+    ping_timeout: Duration::from_secs(15),
+};
 /// How long running requests may take after the stop signal. Watches end at the signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping server waits for a new connection's first request, as Go's does. Until the protocol is
@@ -78,31 +81,22 @@ pub(crate) async fn serve<H: Handler>(
     env: Env,
     cancel: CancellationToken,
 ) {
-    let max_handshakes = clients.as_ref().map(|clients| clients.max_handshakes());
+    let mut options = AcceptOptions {
+        stop: cancel.clone(),
+        ..AcceptOptions::default()
+    };
+    if let Some(clients) = &clients {
+        options.max_handshakes = clients.max_handshakes();
+    }
     let is_plain = tls.is_none();
-    let mut incoming = trireme_grpc::incoming_within(listener, tls, max_handshakes, cancel.clone());
+    let mut incoming = trireme_grpc::incoming_with(&env, listener, tls.into(), options);
     let mut handshakes_are_overdue = pin!(async {
         cancel.cancelled().await;
         tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
     });
     let connections = TaskTracker::new();
-    let mut builder = Builder::new(panics::Executor("HTTP/2 stream"));
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        // The handler sets the `Date` header itself, from the injected clock.
-        .auto_date_header(false)
-        .header_read_timeout(Duration::from_secs(60));
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .auto_date_header(false)
-        .max_concurrent_streams(MAX_STREAMS)
-        .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
-        .max_header_list_size(1 << 20)
-        .keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
+    // The handler sets the `Date` header itself, from the injected clock.
+    let builder = http_server(panics::Executor("HTTP/2 stream"), LIMITS);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -119,7 +113,9 @@ pub(crate) async fn serve<H: Handler>(
         };
         let hang_up = CancellationToken::new();
         let peer = Peer {
-            connection: clients.as_ref().map(|clients| clients.accept(hang_up.clone())),
+            connection: clients
+                .as_ref()
+                .map(|clients| clients.accept(connection.slot().clone(), hang_up.clone())),
             hang_up: hang_up.clone(),
             retire: cancel.child_token(),
             closed: CancellationToken::new(),
@@ -149,7 +145,7 @@ pub(crate) async fn serve<H: Handler>(
             .shortcuts
             .clone()
             .filter(|_| is_plain || peer.identity.is_some());
-        let offer = shortcuts.map(|shortcuts| Offer::new(shortcuts, "apiserver", MAX_STREAMS));
+        let offer = shortcuts.map(|shortcuts| Offer::new(shortcuts, "apiserver", LIMITS.streams));
         let is_http2 = CancellationToken::new();
         let until_http2 = is_http2.clone();
         let service = service_fn(move |request: Request<Incoming>| {

@@ -6,8 +6,9 @@ use crate::config::Budgets;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use support::Descriptors;
 
-/// The room is this fraction of the memory and of the descriptors.
+/// The room is this fraction of the memory.
 const FRACTION: u64 = 8;
 /// A party may hold this many times what is still free.
 const TIMES_FREE: u64 = 2;
@@ -41,10 +42,11 @@ pub(super) enum NoRoom {
 }
 
 impl WaitingRoom {
-    pub(crate) fn new(budgets: Budgets) -> Arc<Self> {
+    pub(crate) fn new(budgets: Budgets, descriptors: &Descriptors) -> Arc<Self> {
+        let capacity = budgets.memory_bytes / FRACTION;
         Arc::new(Self {
-            capacity: budgets.memory_bytes / FRACTION,
-            call_bytes: CALL_BYTES.max(budgets.memory_bytes / budgets.descriptors.max(FRACTION)),
+            capacity,
+            call_bytes: CALL_BYTES.max(capacity / descriptors.for_calls()),
             held: Mutex::default(),
         })
     }

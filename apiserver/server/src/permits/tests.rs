@@ -20,11 +20,11 @@ impl Vacate for Semaphore {
 
 /// A room of 10 MiB.
 fn room() -> Arc<WaitingRoom> {
-    WaitingRoom::new(Budgets {
+    let budgets = Budgets {
         memory_bytes: 80 << 20,
         store_quota_bytes: None,
-        descriptors: 1024,
-    })
+    };
+    WaitingRoom::new(budgets, &support::Descriptors::with_limit(1024))
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use super::Target;
 use super::translation::{NODE_FEATURE, Translation};
-use crate::backend::{Backend, Protocol};
+use crate::backend::{Backend, Protocol, query_escape};
 use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
@@ -92,7 +92,7 @@ fn remote_command(pod: &Value, info: &RequestInfo, query: &str) -> Result<(Strin
     if info.subresource == "exec" {
         let command: Vec<String> = query_pairs(query)
             .filter(|(key, _)| key == "command")
-            .map(|(_, word)| format!("command={}", encode(&word)))
+            .map(|(_, word)| format!("command={}", query_escape(&word)))
             .collect();
         if command.is_empty() {
             return Err(ApiError::bad_request(

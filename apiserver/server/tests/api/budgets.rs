@@ -16,7 +16,6 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 pub const AMPLE: Budgets = Budgets {
     memory_bytes: 1 << 30,
     store_quota_bytes: None,
-    descriptors: 1024,
 };
 
 /// Starts or restarts the only server.
@@ -210,14 +209,8 @@ async fn pages_from_the_store_are_bounded_in_bytes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_count_against_their_user_until_the_client_leaves() {
     let mut cluster = Cluster::only_etcd().await;
-    start(
-        &mut cluster,
-        Budgets {
-            descriptors: 64,
-            ..AMPLE
-        },
-    )
-    .await;
+    cluster.descriptors = support::Descriptors::with_limit(64);
+    start(&mut cluster, AMPLE).await;
     let rules = [rule(&["list", "watch"], "configmaps")];
     let ann = user_with(&cluster, "ann", Some("default"), &rules).await;
     let bob = user_with(&cluster, "bob", Some("default"), &rules).await;
@@ -233,7 +226,7 @@ async fn watches_count_against_their_user_until_the_client_leaves() {
             let response = ann.open(Method::GET, &path, headers, Bytes::new()).await;
             let mut watches = watches.borrow_mut();
             watches.extend(Some(response).filter(|response| response.status() != 429));
-            watches.len() == 21
+            watches.len() == 15
         })
         .await;
         assert_eq!(ann.get(MAPS).await.0, 429);

@@ -72,6 +72,7 @@ pub struct Cluster {
     pub stores: Option<Vec<String>>,
     /// How the servers that are added from now on reach others.
     pub network: Arc<dyn Network>,
+    pub descriptors: support::Descriptors,
     /// The wall clock of the servers that are added from now on.
     pub clock: Arc<dyn WallClock>,
     pub second_service_cidr: Option<&'static str>,
@@ -149,6 +150,7 @@ impl Cluster {
             stores: None,
             second_service_cidr: None,
             network: Arc::new(TokioNetwork),
+            descriptors: support::Descriptors::for_process(),
             clock: Arc::new(SystemClock),
         }
     }
@@ -218,6 +220,7 @@ impl Cluster {
         };
         let env = Env {
             net: Arc::clone(&self.network),
+            descriptors: self.descriptors.clone(),
             clock: Arc::clone(&self.clock),
             ..Env::production()
         };

@@ -174,7 +174,7 @@ async fn agent(cluster: &Cluster, identity: &Identity) -> u16 {
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("listens");
     let port = listener.local_addr().expect("an address").port();
     let tls = ServerTls::new(identity, Some(cluster.ca.cert_pem()), true).expect("TLS");
-    let mut incoming = trireme_grpc::incoming(listener, Some(tls));
+    let mut incoming = trireme_grpc::incoming(&support::Env::production(), listener, Some(tls));
     tokio::spawn(async move {
         while let Some(connection) = incoming.recv().await {
             let Ok(connection) = connection else { continue };
@@ -293,13 +293,19 @@ async fn logs_and_exec_streams_pass_through_to_the_node_agent() {
     assert_eq!(response.status(), StatusCode::SWITCHING_PROTOCOLS);
     assert_eq!(
         response.headers()["x-path"],
-        "/exec/default/p/c?input=1&output=1&command=ls&command=%2Dl"
+        "/exec/default/p/c?input=1&output=1&command=ls&command=-l"
     );
     let mut stream = TokioIo::new(hyper::upgrade::on(&mut response).await.expect("upgraded"));
     stream.write_all(b"hello").await.expect("written");
     let mut back = [0; 5];
     stream.read_exact(&mut back).await.expect("read");
     assert_eq!(&back, b"hello");
+    // This is how kubectl encodes a script of 41 KB.
+    let script = "ls+-l+a_b.c+~+%2B+%26+x%0A".repeat(2300);
+    let path = format!("{PODS}/p/exec?command={script}&stdout=true");
+    let response = client.open(Method::GET, &path, &upgrade, Bytes::new()).await;
+    assert_eq!(response.status(), StatusCode::SWITCHING_PROTOCOLS);
+    assert!(response.headers()["x-path"] == format!("/exec/default/p/c?output=1&command={script}"));
     let (_, text) = client.text("/api/v1/nodes/n1/proxy/stats%2Fsummary?x=1").await;
     assert_eq!(text, "/stats/summary?x=1");
 }

@@ -11,6 +11,7 @@ mod console;
 mod daily_work;
 mod damage;
 mod database;
+mod descriptors;
 mod devices;
 mod dual_stack;
 mod first_minutes;

@@ -2,22 +2,19 @@
 
 use crate::context::Context;
 use hyper::body::Incoming;
-use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nodeagent_server_host::tasks::EXECUTOR;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use support::panics;
+use support::{Traffic, panics};
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
-use trireme_grpc::AnyAuthority;
+use trireme_grpc::{AnyAuthority, HttpLimits, http_server};
 
-/// The size limit for one request's headers. gRPC headers normally take a few hundred bytes.
-const MAX_HEADER_BYTES: u32 = 8 << 10;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const SOCKET: &str = "kubelet.sock";
@@ -66,16 +63,15 @@ where
         .net
         .listen(&format!("unix:{}", socket.display()))
         .await?;
+    // Use hyper directly, because tonic's server spawns tasks whose panics we can't contain.
+    let server = http_server(EXECUTOR, HttpLimits::default()).http2_only();
     loop {
-        let (client, _) = listener.accept().await?;
+        let client = context.env.descriptors.accept(&*listener, Traffic::Peers).await;
         let service = service.clone();
         let service = service_fn(move |request: http::Request<Incoming>| {
             service.clone().oneshot(request.map(Body::new))
         });
-        // Use hyper directly, because tonic's server spawns tasks whose panics we can't contain.
-        let served = http2::Builder::new(EXECUTOR)
-            .max_header_list_size(MAX_HEADER_BYTES)
-            .serve_connection(TokioIo::new(AnyAuthority::new(client)), service);
-        panics::spawn("connection", served);
+        let served = server.serve_connection(TokioIo::new(AnyAuthority::new(client.stream)), service);
+        panics::spawn("connection", served.into_owned());
     }
 }

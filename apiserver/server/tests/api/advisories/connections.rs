@@ -115,7 +115,11 @@ fn server_tls() -> ServerTls {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_never_begins_its_handshake_is_disconnected() {
     let (listener, [mut client]) = Pipes::new();
-    let _incoming = trireme_grpc::incoming(Box::new(listener), Some(server_tls()));
+    let _incoming = trireme_grpc::incoming(
+        &support::Env::production(),
+        Box::new(listener),
+        Some(server_tls()),
+    );
     let end = timeout(DEADLINE, client.read_to_end(&mut Vec::new())).await;
     assert!(matches!(end, Ok(Ok(0))), "{end:?}");
 }
@@ -123,12 +127,12 @@ async fn a_client_that_never_begins_its_handshake_is_disconnected() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_beyond_the_limit_displaces_the_oldest() {
     let (listener, mut clients) = Pipes::new::<3>();
-    let _incoming = trireme_grpc::incoming_within(
-        Box::new(listener),
-        Some(server_tls()),
-        Some(2),
-        Default::default(),
-    );
+    let options = trireme_grpc::AcceptOptions {
+        max_handshakes: 2,
+        ..Default::default()
+    };
+    let env = support::Env::production();
+    let _incoming = trireme_grpc::incoming_with(&env, Box::new(listener), Some(server_tls()).into(), options);
     for (client, is_closed) in clients.iter_mut().rev().zip([true, false, false]) {
         let end = timeout(Duration::from_secs(1), client.read_u8()).await;
         assert_eq!(end.is_ok(), is_closed);

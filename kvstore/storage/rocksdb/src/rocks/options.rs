@@ -86,6 +86,7 @@ pub fn database_options(sizes: Sizes) -> Result<Options, rocksdb::Error> {
     // other programs' files.
     db.set_delete_obsolete_files_period_micros(u64::MAX / 2);
     db.set_max_background_jobs(2);
+    db.set_max_open_files(kvstore_storage::layout::max_open_tables().unwrap_or(-1));
     db.set_keep_log_file_num(4);
     db.set_max_log_file_size(1 << 20);
     db.set_bytes_per_sync(1 << 20);

@@ -9,7 +9,7 @@ use nodeagent_server_host::metrics::METRICS;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
-use support::{BoxedIo, Env, Listener, panics};
+use support::{BoxedIo, Env, Listener, Traffic, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -119,19 +119,12 @@ async fn serve(env: Env, port: u16, pages: watch::Receiver<Page>, syncs: watch::
         }
     };
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let state = (pages.borrow().clone(), *syncs.borrow());
-                panics::spawn(
-                    "health check",
-                    timeout(TIMEOUT, reply(stream, state, env.clock.now())),
-                );
-            }
-            Err(error) => {
-                tracing::debug!(%error, port, "failed to accept a connection");
-                sleep(Duration::from_millis(50)).await;
-            }
-        }
+        let client = env.descriptors.accept(&*listener, Traffic::Clients).await;
+        let state = (pages.borrow().clone(), *syncs.borrow());
+        panics::spawn(
+            "health check",
+            timeout(TIMEOUT, reply(client.stream, state, env.clock.now())),
+        );
     }
 }
 

@@ -69,7 +69,7 @@ pub async fn behind_tls(url: &str, dir: &Path) -> String {
         .await
         .expect("a port");
     let tls = trireme_tls::ServerTls::new(&identity, Some(&ca), true).expect("TLS");
-    let mut incoming = trireme_grpc::incoming(listener, Some(tls));
+    let mut incoming = trireme_grpc::incoming(&support::Env::production(), listener, Some(tls));
     let plain = url.trim_start_matches("http://").to_owned();
     tokio::spawn(async move {
         while let Some(accepted) = incoming.recv().await {
