@@ -7,6 +7,7 @@
 //!   Only the token in `Authorization` does.
 
 mod codec;
+mod deadline;
 mod json;
 mod reply;
 mod routes;
@@ -16,6 +17,7 @@ use crate::descriptors;
 use crate::local::Local;
 use crate::status;
 use codec::DynamicCodec;
+use deadline::Deadline;
 use futures::StreamExt as _;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, Response};
@@ -102,13 +104,19 @@ struct Call {
 
 impl Call {
     async fn handle(self, headers: &HeaderMap, body: Body) -> Response<Body> {
-        match self.make(headers, body).await {
-            Ok(response) => response,
-            Err(status) => reply::failure(&status),
-        }
+        let made = async {
+            let deadline = Deadline::from_headers(headers)?;
+            deadline.within(self.make(headers, body, deadline)).await
+        };
+        made.await.unwrap_or_else(|status| reply::failure(&status))
     }
 
-    async fn make(self, headers: &HeaderMap, body: Body) -> Result<Response<Body>, Status> {
+    async fn make(
+        self,
+        headers: &HeaderMap,
+        body: Body,
+        deadline: Deadline,
+    ) -> Result<Response<Body>, Status> {
         let Target { path, method } = self.target;
         let metadata = metadata(headers);
         let mut requests = Requests::new(body, method.input(), self.limit);
@@ -131,7 +139,7 @@ impl Call {
             });
             let all = futures::stream::iter(first).chain(later);
             let call = services.streaming(with(metadata, all), path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), permit).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit, deadline).await);
         }
         let request = with(
             metadata,
@@ -139,7 +147,7 @@ impl Call {
         );
         if method.is_server_streaming() {
             let call = services.server_streaming(request, path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), permit).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit, deadline).await);
         }
         let call = services.unary(request, path, codec);
         Ok(reply::single(call.await?.get_ref()))
@@ -150,7 +158,7 @@ fn with<T>(metadata: MetadataMap, message: T) -> Request<T> {
     Request::from_parts(metadata, tonic::Extensions::default(), message)
 }
 
-/// Converts HTTP headers to gRPC metadata: the token, and headers with the prefix `grpc-metadata-`.
+/// Converts HTTP headers to gRPC metadata: the token, the timeout, and headers with the prefix `grpc-metadata-`.
 fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     // Mark the call as coming from the gateway, as grpc-gateway does.
@@ -160,6 +168,7 @@ fn metadata(headers: &HeaderMap) -> MetadataMap {
         let (key, value) = match name.as_str() {
             // etcd's tokens have no `Bearer` prefix, but some client libraries always add it.
             "authorization" => ("authorization", value.strip_prefix(b"Bearer ").unwrap_or(value)),
+            deadline::HEADER => (deadline::HEADER, value),
             name => match name.strip_prefix(METADATA) {
                 Some(key) => (key, value),
                 None => continue,

@@ -1,6 +1,7 @@
 //! Serves gRPC services and plain HTTP on simulated or real connections.
 
 use crate::config::{ConnectionLimits, Serves};
+use crate::gzip::{self, Expanded};
 use crate::http::HttpEndpoints;
 use crate::local::Local;
 use crate::metrics::{Counted, Metrics};
@@ -81,6 +82,8 @@ pub struct Router {
     /// Unary calls of clients that take longer than this are logged. Zero disables the log.
     slow: Duration,
     shortcuts: Option<Arc<Shortcuts>>,
+    /// The size to which a compressed message may expand. `None` refuses compression.
+    gzip_limit: Option<usize>,
 }
 
 impl Router {
@@ -128,6 +131,12 @@ impl Router {
     /// Logs clients' unary calls that take longer than `slow` (etcd `--warning-unary-request-duration`).
     pub fn with_slow(mut self, slow: Duration) -> Self {
         self.slow = slow;
+        self
+    }
+
+    /// Accepts messages that are compressed with gzip, if they expand to at most `limit` bytes.
+    pub fn with_gzip(mut self, limit: usize) -> Self {
+        self.gzip_limit = Some(limit);
         self
     }
 
@@ -226,6 +235,12 @@ impl Router {
             // the JSON gateway.
             if let Some(identity) = identity {
                 request.extensions_mut().insert(identity);
+            }
+            if let Some(limit) = self.gzip_limit.filter(|_| gzip::is_gzip(request.headers())) {
+                request.headers_mut().remove(gzip::ENCODING);
+                // Boxed, so that the future of a plain call doesn't grow.
+                let request = request.map(|body| Body::new(Expanded::new(body, limit)));
+                return Ok(Box::pin(self.grpc(request, true)).await);
             }
             return Ok(self.grpc(request, true).await);
         }

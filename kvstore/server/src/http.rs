@@ -3,6 +3,7 @@
 
 mod access;
 mod health;
+mod redirect;
 mod state;
 
 pub use access::AccessControl;
@@ -67,6 +68,9 @@ impl HttpEndpoints {
 
     async fn route(&self, request: Request<Body>, services: Local) -> Response<Body> {
         let uri = request.uri().clone();
+        if let Some(redirect) = redirect::to_clean_path(&uri) {
+            return redirect;
+        }
         let path = uri.path();
         if self.observed_only
             && !OBSERVED.iter().any(|known| {

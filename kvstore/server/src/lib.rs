@@ -31,6 +31,7 @@ mod encoded;
 mod forwarder;
 mod gateway;
 mod grpc_server;
+mod gzip;
 mod http;
 mod identity;
 mod late_service;

@@ -27,9 +27,9 @@ use crate::raft::{
 };
 use crate::read_barrier::ReadBarrier;
 use crate::services::{
-    AuthService, ClusterService, ElectionService, IntegrityService, KvService, LeaderService, LearnerGuard,
-    LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared, WATCH_PATH, frequent_methods,
-    range_method, watch_method,
+    AuthService, ClusterService, ElectionService, HEALTH_LIST_PATH, IntegrityService, KvService,
+    LeaderService, LearnerGuard, LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared,
+    WATCH_PATH, frequent_methods, health_list_method, range_method, watch_method,
 };
 use crate::stall_monitor::StallMonitor;
 use crate::store::Store;
@@ -39,7 +39,7 @@ use kvstore_storage::RaftLog;
 use openraft::errors::{InitializeError, RaftError};
 use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::cluster_server::ClusterServer;
-use proto::etcdserverpb::kv_server::KvServer;
+use proto::etcdserverpb::kv_server::{self, KvServer};
 use proto::etcdserverpb::lease_server::LeaseServer;
 use proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use proto::raftpb::integrity_server::IntegrityServer;
@@ -501,7 +501,8 @@ impl OpenMember {
                 .with(MaintenanceServer::new(MaintenanceService::new(shared.clone())))
                 .with(ClusterServer::new(ClusterService::new(shared.clone(), changes)))
                 .with(AuthServer::new(AuthService::new(shared)))
-                .with(health_service);
+                .with(health_service)
+                .with_method(HEALTH_LIST_PATH, health_list_method(kv_server::SERVICE_NAME));
             let inner = Arc::new(router.clone()).local(false);
             let router = frequent
                 .into_iter()
@@ -511,6 +512,7 @@ impl OpenMember {
                 .with_metrics(metrics)
                 .with_guard(guard)
                 .with_slow(slow)
+                .with_gzip(limit)
                 .with_shortcuts(shortcuts)
                 .with_http(http)
                 .only(clients.serves);

@@ -2,9 +2,10 @@
 //!
 //! For each call, tonic allocates a decoder, an encoder, two buffers and several boxes. For a small request
 //! that costs more than producing the response. Here, a call is one future and its response one buffer.
-//! Everything unusual, such as a compressed request, is left to tonic (see [`is_plain`]).
+//! Everything unusual, such as an unknown compression, is left to tonic (see [`is_plain`]).
 
 use crate::encoded::{HEAD, prefix_length};
+use crate::gzip::{self, Expanded};
 use crate::metrics::{Counted, Started};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
@@ -19,6 +20,7 @@ use support::shortcut::Body as Incoming;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
+use tower::BoxError;
 use trireme_telemetry::traces::Span;
 
 /// A call in progress.
@@ -32,7 +34,9 @@ pub type UnaryMethod = Arc<dyn Fn(Request<Incoming>, Record) -> Call + Send + Sy
 
 /// Whether a request can be served by a [`UnaryMethod`].
 pub fn is_plain(request: &Request<Incoming>) -> bool {
-    request.version() == http::Version::HTTP_2 && !request.headers().contains_key("grpc-encoding")
+    let headers = request.headers();
+    request.version() == http::Version::HTTP_2
+        && (!headers.contains_key(gzip::ENCODING) || gzip::is_gzip(headers))
 }
 
 /// Creates a method that passes requests of at most `limit` bytes to `handler`.
@@ -47,7 +51,12 @@ where
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let span = Span::for_request(&head.headers, started.path().trim_start_matches('/'));
-            let (received, outcome) = match receive(body, limit).await {
+            let message = if gzip::is_gzip(&head.headers) {
+                Box::pin(receive(Expanded::new(body, limit), limit)).await
+            } else {
+                receive(body, limit).await
+            };
+            let (received, outcome) = match message {
                 Ok(message) => {
                     let received = HEAD + message.len();
                     let outcome = match M::decode(message) {
@@ -78,15 +87,20 @@ where
     })
 }
 
+/// The body of a request, as it has arrived or expanded.
+trait RequestBody: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin {}
+impl RequestBody for Incoming {}
+impl RequestBody for Expanded<Incoming> {}
+
 /// Reads the single message of a unary request.
-async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Status> {
+async fn receive(mut body: impl RequestBody, limit: usize) -> Result<Bytes, Status> {
     let message = first_message(&mut body, limit).await?;
     // Drain the body. Otherwise, the stream would be reset after the response, which costs both sides more.
     while !body.is_end_stream() && matches!(body.frame().await, Some(Ok(_))) {}
     Ok(message)
 }
 
-async fn first_message(body: &mut Incoming, limit: usize) -> Result<Bytes, Status> {
+async fn first_message(body: &mut impl RequestBody, limit: usize) -> Result<Bytes, Status> {
     let mut first = next_data(body).await?;
     if let Some(length) = length_of(&first, limit)?
         && first.len() >= HEAD + length
@@ -109,9 +123,9 @@ async fn first_message(body: &mut Incoming, limit: usize) -> Result<Bytes, Statu
     }
 }
 
-async fn next_data(body: &mut Incoming) -> Result<Bytes, Status> {
+async fn next_data(body: &mut impl RequestBody) -> Result<Bytes, Status> {
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(Status::from_error)?;
+        let frame = frame.map_err(|error| Status::from_error(error.into()))?;
         if let Ok(data) = frame.into_data()
             && !data.is_empty()
         {

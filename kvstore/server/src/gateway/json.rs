@@ -4,8 +4,8 @@
 use crate::unary::too_large;
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
-use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
-use serde_json::Deserializer;
+use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use serde_json::{Deserializer, Value};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -90,7 +90,19 @@ impl Requests {
     fn message(&self, value: &[u8]) -> Result<DynamicMessage, Status> {
         let mut json = Deserializer::from_slice(value);
         DynamicMessage::deserialize_with_options(self.input.clone(), &mut json, &READ)
+            .or_else(|error| self.message_with_line_breaks(value).ok_or(error))
             .map_err(|error| Status::invalid_argument(format!("proto: {error}")))
+    }
+
+    /// Reads a message whose base64 has line breaks, which the `base64` command writes and Go ignores.
+    /// This is the second attempt, because it needs a tree of the whole text.
+    fn message_with_line_breaks(&self, value: &[u8]) -> Option<DynamicMessage> {
+        if !value.contains(&b'\\') {
+            return None;
+        }
+        let mut json = serde_json::from_slice(value).ok()?;
+        join_base64_lines(&mut json, &Kind::Message(self.input.clone()));
+        DynamicMessage::deserialize_with_options(self.input.clone(), json, &READ).ok()
     }
 
     async fn read(&mut self) -> Result<(), Status> {
@@ -107,6 +119,23 @@ impl Requests {
             Some(Err(error)) => return Err(Status::invalid_argument(error.to_string())),
         }
         Ok(())
+    }
+}
+
+/// Removes the line breaks from all fields of the type `bytes`. Those in strings, such as passwords, stay.
+fn join_base64_lines(json: &mut Value, kind: &Kind) {
+    match (json, kind) {
+        (Value::String(text), Kind::Bytes) => text.retain(|letter| !matches!(letter, '\r' | '\n')),
+        (Value::Array(items), _) => items.iter_mut().for_each(|item| join_base64_lines(item, kind)),
+        (Value::Object(fields), Kind::Message(message)) => {
+            for (name, value) in fields {
+                let field = message.get_field_by_name(name);
+                if let Some(field) = field.or_else(|| message.get_field_by_json_name(name)) {
+                    join_base64_lines(value, &field.kind());
+                }
+            }
+        }
+        _ => {}
     }
 }
 

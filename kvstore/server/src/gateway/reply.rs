@@ -1,5 +1,6 @@
 //! Responses of the gateway: a single JSON value, or for a stream one JSON value per line.
 
+use super::deadline::Deadline;
 use super::json;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -71,17 +72,21 @@ fn success(body: Body) -> Response<Body> {
 
 /// The response to a streaming call. It waits for the first message, because an error at that point sets the
 /// HTTP status. `permit` is released when the response is complete or the client disconnects.
-pub async fn stream(mut messages: Streaming<DynamicMessage>, permit: OwnedSemaphorePermit) -> Response<Body> {
+pub async fn stream(
+    mut messages: Streaming<DynamicMessage>,
+    permit: OwnedSemaphorePermit,
+    deadline: Deadline,
+) -> Response<Body> {
     let first = line(messages.message().await);
     let mut response = match &first {
         Line::Result(_) | Line::End => success(Body::empty()),
         Line::Error(status, _) => respond(http_status(status.code()), Body::empty()),
     };
     let start = (Some(first), messages, permit);
-    let lines = futures::stream::unfold(start, |(ready, mut messages, permit)| async move {
+    let lines = futures::stream::unfold(start, move |(ready, mut messages, permit)| async move {
         let next = match ready {
             Some(ready) => ready,
-            None => line(messages.message().await),
+            None => line(deadline.within(messages.message()).await),
         };
         match next {
             Line::Result(text) => Some((frame(text), (None, messages, permit))),

@@ -184,7 +184,7 @@ fn methods() -> impl Iterator<Item = (String, String, &'static str)> {
             .collect();
         methods
     });
-    let health = [("Check", "unary"), ("Watch", "server_stream")];
+    let health = [("Check", "unary"), ("List", "unary"), ("Watch", "server_stream")];
     etcd.chain(health.map(|(method, kind)| ("grpc.health.v1.Health".to_owned(), method.to_owned(), kind)))
 }
 

@@ -29,7 +29,7 @@ impl MaintenanceService {
 }
 
 /// Reads gRPC's form of a duration, such as `4999870u`.
-fn parse_timeout(text: &str) -> Option<Duration> {
+pub fn parse_timeout(text: &str) -> Option<Duration> {
     let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
         "H" => Duration::from_hours(1),

@@ -360,3 +360,58 @@ fn the_gateway_can_be_switched_off() {
         assert_eq!(get(&node.address, "/health").await.status, 200);
     });
 }
+
+#[test]
+fn base64_may_have_line_breaks() {
+    let node = single();
+    let at = &node.address;
+    runtime().block_on(async {
+        put_soon(at, "ready", "").await;
+        let put = json!({"requestPut": {"key": "Zm9v\n", "value": "YmFy\r\nYmF6\n"}});
+        call(at, "/v3/kv/txn", json!({"success": [put]})).await;
+        let found = call(at, "/v3/kv/range", json!({"key": "Zm9v"})).await.0;
+        assert_eq!(found["kvs"][0]["value"], "YmFyYmF6");
+        assert_eq!(post(at, "/v3/kv/range", r#"{"key": "Zm\t9v"}"#).await.status, 400);
+    });
+}
+
+#[test]
+fn a_call_ends_at_its_timeout() {
+    let node = single();
+    let at = &node.address;
+    runtime().block_on(async {
+        put_soon(at, "ready", "").await;
+        let within =
+            async |timeout, path, body| send(at, "POST", path, &[("Grpc-Timeout", timeout)], body).await;
+        let lock = r#"{"name": "bG9jaw=="}"#;
+        assert_eq!(within("1H", "/v3/lock/lock", lock).await.status, 200);
+        let waited = within("100m", "/v3/lock/lock", lock).await;
+        assert_eq!((waited.status, &waited.json()["code"]), (504, &json!(4)));
+        let watched = within("1S", "/v3/watch", r#"{"create_request": {"key": "Zm9v"}}"#).await;
+        assert!(
+            watched.body.contains("context deadline exceeded"),
+            "{}",
+            watched.body
+        );
+        assert_eq!(within("soon", "/v3/lock/lock", lock).await.status, 400);
+    });
+}
+
+#[test]
+fn a_path_with_doubled_slashes_is_redirected() {
+    let node = single();
+    let at = &node.address;
+    runtime().block_on(async {
+        put_soon(at, "ready", "").await;
+        for (path, clean) in [
+            ("//v3/kv/range", "/v3/kv/range"),
+            ("/v3//kv/./x/../range?a=//", "/v3/kv/range?a=//"),
+            ("/health//", "/health/"),
+            ("//", "/"),
+        ] {
+            let answer = post(at, path, "{}").await;
+            assert_eq!((answer.status, answer.header("location")), (307, clean));
+        }
+        assert_eq!(get(at, "/").await.status, 404);
+    });
+}

@@ -17,6 +17,7 @@ mod membership;
 mod range_stream;
 mod regressions;
 mod simulation;
+mod transport;
 mod upkeep;
 mod watching;
 
