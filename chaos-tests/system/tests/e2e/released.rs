@@ -61,6 +61,14 @@ fn a_cluster_of_0_4_0_starts_and_keeps_everything() {
     });
 }
 
+/// The samples that are named 0.4.0 were recorded before this commit, which is the released one.
+#[test]
+fn a_cluster_of_b72bc244_starts_and_keeps_everything() {
+    isolated(Some("b72bc244.tar.xz"), || {
+        the_volume_is_kept(&start("b72bc244", "all,configmaps,secrets,roles,boats"));
+    });
+}
+
 /// A local cluster would discard the sample's history for its age, so this starts only a server.
 #[test]
 fn the_history_of_3baec309_is_read() {
@@ -119,6 +127,11 @@ fn a_backup_of_0_4_0_is_restored() {
     restore("0.4.0", "pvc/data");
 }
 
+#[test]
+fn a_backup_of_b72bc244_is_restored() {
+    restore("b72bc244", "service/hw");
+}
+
 /// `object` is checked besides those that all backups have.
 fn restore(version: &str, object: &str) {
     isolated(None, || {
@@ -162,6 +175,7 @@ fn released_stores_keep_their_keys_and_become_private() {
         ("0.3.0", 0o700),
         ("3baec309", 0o700),
         ("0.4.0", 0o700),
+        ("b72bc244", 0o700),
     ] {
         let data = unpack(&format!("{version}.store.tar.xz"));
         assert_eq!(mode(data.path()), before);
