@@ -44,6 +44,7 @@ mod dangling_schemas;
 mod diagnosis;
 mod discovery;
 mod drafts;
+mod empty_resources;
 mod escalation;
 mod faults;
 mod flow_control;

@@ -19,6 +19,7 @@ mod client;
 mod codec;
 mod compaction;
 mod connectivity;
+mod empty_prefixes;
 mod endpoints;
 mod error;
 mod event_lease;

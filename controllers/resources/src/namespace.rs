@@ -1,5 +1,6 @@
 //! Namespace: deletes the contents of a namespace that is being deleted, then removes its finalizer.
 
+mod empty_resources;
 mod plan;
 
 pub use plan::{Contents, Item, Observed, Unlisted, plan};
@@ -8,6 +9,7 @@ use crate::discovery::{Discovered, discover, list_metadata};
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView};
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, SyncError, Urgency, Watches};
+use empty_resources::EmptyResources;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::Namespace;
@@ -56,10 +58,12 @@ impl NamespaceController {
         };
         let resources = discover(&context.client).await?;
         let name = namespace.metadata.name().to_owned();
+        let empty = EmptyResources::read(&context.client, &name).await;
         let wanted = resources
             .all
             .into_iter()
-            .filter(|found| found.namespaced && found.can("list") && found.can("delete"));
+            .filter(|found| found.namespaced && found.can("list") && found.can("delete"))
+            .filter(|found| !empty.contains(&found.resource));
         let lists: Vec<Result<Contents, Unlisted>> = stream::iter(wanted)
             .map(|found| contents(context, &name, found))
             .buffered(CONCURRENT_LISTS)

@@ -10,6 +10,7 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::clients::{Claim, Client, Load};
 use crate::diagnosis::{self, Diagnosis};
+use crate::empty_resources;
 use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
@@ -327,6 +328,11 @@ impl HandlerChain {
             request_state.record_decision(None);
             let listing = history::list_changes(state, self.history.as_ref(), &user, query);
             return within(timeout, Box::pin(listing)).await;
+        }
+        if empty_resources::is_asked(&info, &user) {
+            let answered = within(timeout, Box::pin(empty_resources::respond(state, &user, query))).await;
+            request_state.record_decision(answered.as_ref().err().filter(|error| error.code == 403));
+            return answered;
         }
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         request_state.record_decision(authorized.as_ref().err());

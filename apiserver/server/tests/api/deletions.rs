@@ -1,6 +1,8 @@
 //! The response to a deletion, and its effects.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Client, Cluster};
+use crate::custom::{TOYS, crd, define, toy};
+use crate::routes::{rule, user_with};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
@@ -59,4 +61,44 @@ async fn some_kinds_answer_with_what_was_deleted() {
         .await;
     let (code, deleted) = client.delete(&format!("{classes}/d")).await;
     assert_eq!((code, deleted["kind"].as_str()), (200, Some("DeviceClass")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_empty_resources_of_a_namespace_are_named_to_whoever_may_list_all() {
+    const PATH: &str = "/trireme/empty-resources?namespace=default";
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, crd("toys", "Toy")).await;
+    let empty = async |client: &Client, path: &str| {
+        let (code, named) = client.get(path).await;
+        assert_eq!(code, 200, "{named}");
+        let resources = [
+            ("v1", "configmaps"),
+            ("example.com/v1", "toys"),
+            ("v1", "services"),
+            ("v1", "nodes"),
+        ];
+        resources.map(|(version, plural)| {
+            named[version]
+                .as_array()
+                .is_some_and(|all| all.contains(&json!(plural)))
+        })
+    };
+    assert_eq!(empty(&client, PATH).await, [true, true, false, false]);
+    client.create(TOYS, toy("a", json!({"size": 2}))).await;
+    assert_eq!(empty(&client, PATH).await, [true, false, false, false]);
+    assert_eq!(
+        empty(&client, "/trireme/empty-resources?namespace=def").await,
+        [true, true, true, false]
+    );
+    assert_eq!(client.get("/trireme/empty-resources").await.0, 400);
+
+    let ann = user_with(&cluster, "ann", Some("default"), &[rule(&["list"], "*")]).await;
+    let bob = user_with(&cluster, "bob", Some("default"), &[rule(&["list"], "toys")]).await;
+    assert_eq!(empty(&ann, PATH).await, [true, false, false, false]);
+    assert_eq!(
+        ann.get("/trireme/empty-resources?namespace=kube-system").await.0,
+        403
+    );
+    assert_eq!(bob.get(PATH).await.0, 403);
 }

@@ -5,7 +5,7 @@
 //! Invariants:
 //! - Pods are deleted first; other resources only when no pod is left (`OrderedNamespaceDeletion`).
 //! - Otherwise, a resource that can't be listed or deleted doesn't hold up the others.
-//! - The finalizer is removed only after a pass that listed every resource and found no objects, and that
+//! - The finalizer is removed only after a pass that found no objects of any resource in the store, and that
 //!   began after the grace period.
 
 use controllers_runtime::action::{Action, Body, Deletion, Plan, Propagation, Target};

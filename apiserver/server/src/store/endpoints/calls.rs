@@ -136,6 +136,17 @@ impl Endpoints {
             .await
     }
 
+    /// Like [`Endpoints::attempt`], for a transaction that only reads, and does so linearizably.
+    pub(in crate::store) async fn attempt_reads<T, F, Fut>(&self, call: F) -> Result<T, StoreError>
+    where
+        T: StoreResponse,
+        F: Fn(GrpcChannel, Arc<StoreIdentity>) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.repeat(RetryPolicy::Always, Freshness::Linearizable, call, &mut false)
+            .await
+    }
+
     async fn repeat<T, F, Fut>(
         &self,
         repeat: RetryPolicy,
