@@ -1,7 +1,6 @@
-//! Finds out how much memory and how many descriptors this process may use.
+//! Finds out how much memory this process may use.
 
 use apiserver_server::Budgets;
-use rustix::process::{Resource, getrlimit};
 use trireme_config::flags::BudgetFlags;
 
 /// Raises the limit on open files first, because clients get only a part of it.
@@ -10,6 +9,5 @@ pub(crate) fn for_process(flags: &BudgetFlags) -> anyhow::Result<Budgets> {
     Ok(Budgets {
         memory_bytes: flags.memory_bytes()?.unwrap_or_else(support::memory::limit),
         store_quota_bytes: flags.store_quota_bytes()?,
-        descriptors: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
     })
 }

@@ -29,9 +29,9 @@ use crate::raft::{
 use crate::read_barrier::ReadBarrier;
 use crate::repair::Repair;
 use crate::services::{
-    AuthService, ClusterService, ElectionService, IntegrityService, KvService, LeaderService, LearnerGuard,
-    LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared, WATCH_PATH, frequent_methods,
-    range_method, watch_method,
+    AuthService, ClusterService, ElectionService, HEALTH_LIST_PATH, IntegrityService, KvService,
+    LeaderService, LearnerGuard, LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared,
+    WATCH_PATH, frequent_methods, health_list_method, range_method, watch_method,
 };
 use crate::stall_monitor::StallMonitor;
 use crate::store::Store;
@@ -41,7 +41,7 @@ use kvstore_storage::RaftLog;
 use openraft::errors::{InitializeError, RaftError};
 use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::cluster_server::ClusterServer;
-use proto::etcdserverpb::kv_server::KvServer;
+use proto::etcdserverpb::kv_server::{self, KvServer};
 use proto::etcdserverpb::lease_server::LeaseServer;
 use proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use proto::raftpb::integrity_server::IntegrityServer;
@@ -239,7 +239,8 @@ impl OpenMember {
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
             let stop = services.clone();
-            let serving = grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop);
+            let env = self.env.clone();
+            let serving = grpc_server::serve(env, listener, Endpoint::Client, security, router, limits, stop);
             tasks.spawn(serving.map(Ok));
         }
         // A sole voter can elect itself without waiting for the election timeout.
@@ -490,6 +491,7 @@ impl OpenMember {
             .config
             .enable_grpc_gateway
             .then(|| Arc::new(Gateway::new(limit, limits.streams, self.config.memory)));
+        let env = self.env.clone();
         async move {
             let (health, health_service) = tonic_health::server::health_reporter();
             health.set_serving::<KvServer<KvService>>().await;
@@ -506,7 +508,8 @@ impl OpenMember {
                 .with(MaintenanceServer::new(MaintenanceService::new(shared.clone())))
                 .with(ClusterServer::new(ClusterService::new(shared.clone(), changes)))
                 .with(AuthServer::new(AuthService::new(shared)))
-                .with(health_service);
+                .with(health_service)
+                .with_method(HEALTH_LIST_PATH, health_list_method(kv_server::SERVICE_NAME));
             let inner = Arc::new(router.clone()).local(false);
             let router = frequent
                 .into_iter()
@@ -516,12 +519,13 @@ impl OpenMember {
                 .with_metrics(metrics)
                 .with_guard(guard)
                 .with_slow(slow)
+                .with_gzip(limit)
                 .with_shortcuts(shortcuts)
                 .with_http(http)
                 .only(clients.serves);
             let secure = !matches!(security, Security::Plain);
             tracing::info!(address = clients.address, secure, "serving client traffic");
-            grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop).await;
+            grpc_server::serve(env, listener, Endpoint::Client, security, router, limits, stop).await;
             Ok(())
         }
     }
@@ -548,6 +552,7 @@ impl OpenMember {
             stop.clone(),
         );
         let membership = MembershipService::new(Arc::clone(&self.identity_store));
+        let env = self.env.clone();
         async move {
             let router = Router::default()
                 .with(MembersServer::new(membership))
@@ -558,7 +563,7 @@ impl OpenMember {
                 )
                 .with(late.leader)
                 .with(late.integrity);
-            grpc_server::serve(listener, Endpoint::Peer, security, router, limits, stop).await;
+            grpc_server::serve(env, listener, Endpoint::Peer, security, router, limits, stop).await;
             Ok(())
         }
     }

@@ -10,6 +10,7 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::clients::{Claim, Client, Load};
 use crate::diagnosis::{self, Diagnosis};
+use crate::empty_resources;
 use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
@@ -36,7 +37,7 @@ use jiff::Timestamp;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::panics;
+use support::{ExtraDescriptor, panics};
 use tokio::time::Instant;
 use trireme_telemetry::traces::Span;
 
@@ -53,6 +54,8 @@ struct RequestState {
     record: Option<Record>,
     seat: Option<Arc<Seat>>,
     claim: Option<Claim>,
+    /// The descriptor of a proxied request's connection to its backend.
+    session: Option<ExtraDescriptor>,
     counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
     /// The warnings of authentication, and those of admission for a proxied request.
@@ -112,7 +115,7 @@ impl HandlerChain {
             waiting_room: state
                 .budget
                 .as_ref()
-                .map(|budget| WaitingRoom::new(budget.settings())),
+                .map(|budget| WaitingRoom::new(budget.settings(), &state.env.descriptors)),
             in_flight: InFlight::default(),
             heartbeats: Heartbeats::default(),
             diagnosis,
@@ -222,7 +225,8 @@ impl HandlerChain {
             *response.body_mut() = crate::http::empty();
         }
         if request_state.long_running {
-            response = load::keep(request_state.claim, request_state.counted, connection, response);
+            let counted = (request_state.counted, request_state.session);
+            response = load::keep(request_state.claim, counted, connection, response);
         }
         match request_state.transfer {
             Some(transfer) => transfer.send(response, seat),
@@ -284,6 +288,12 @@ impl HandlerChain {
             request_state.claim = Some(client.claim(load)?);
             parts.extensions.insert(client);
         }
+        if let Some(connection) = &peer.connection
+            && long_running
+            && load::is_session(&info)
+        {
+            request_state.session = Some(connection.open_session()?);
+        }
         // This takes no seat, because it may wait for seconds, and other nodes' requests would
         // wait behind it.
         if info.path == REACHABILITY_PATH
@@ -318,6 +328,11 @@ impl HandlerChain {
             request_state.record_decision(None);
             let listing = history::list_changes(state, self.history.as_ref(), &user, query);
             return within(timeout, Box::pin(listing)).await;
+        }
+        if empty_resources::is_asked(&info, &user) {
+            let answered = within(timeout, Box::pin(empty_resources::respond(state, &user, query))).await;
+            request_state.record_decision(answered.as_ref().err().filter(|error| error.code == 403));
+            return answered;
         }
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         request_state.record_decision(authorized.as_ref().err());

@@ -18,6 +18,7 @@ mod membership;
 mod range_stream;
 mod regressions;
 mod simulation;
+mod transport;
 mod upkeep;
 mod watching;
 
