@@ -137,7 +137,7 @@ fn run(
     }
     if command.lease_clock.is_some() {
         // Deadlines aren't part of the replicated state. Each member's lessor derives them.
-        return Ok((Response::Done, Vec::new()));
+        return Ok((Response::Done, Effect::default()));
     }
     if let Some(request) = &command.cluster_member_attr_set {
         let attributes = request.member_attributes.clone().unwrap_or_default();

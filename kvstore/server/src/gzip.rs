@@ -2,7 +2,7 @@
 //!
 //! Responses are never compressed, which gRPC allows.
 
-use crate::encoded::{HEAD, prefix_length};
+use crate::encoded::{HEAD, head};
 use crate::unary::too_large;
 use bytes::{Buf as _, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
@@ -75,7 +75,7 @@ fn expand(compressed: &[u8], limit: usize) -> Result<Bytes, Status> {
             "grpc: received message after decompression larger than max {limit}"
         )));
     }
-    message[1..HEAD].copy_from_slice(&prefix_length(length)?.to_be_bytes());
+    message[..HEAD].copy_from_slice(&head(length)?);
     Ok(message.into())
 }
 

@@ -434,7 +434,6 @@ impl OpenMember {
                 id: ids.member,
                 peers: peers.clone(),
                 contact: Arc::clone(contact),
-                log: self.log.clone(),
                 retention: Arc::clone(&self.store.retention),
                 awaited_commit: self.store.awaited_commit.clone(),
                 metrics: Arc::clone(metrics),

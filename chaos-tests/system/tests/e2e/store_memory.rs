@@ -274,12 +274,12 @@ async fn fill(store: &mut Store, megabytes: usize) -> (i64, i64) {
     let noise = Bytes::from(noise);
     let (mut keys, mut leased) = (0, 0);
     for megabyte in 0..megabytes {
-        let (kind, lease, batches, count, bytes) = match megabyte % 10 {
+        let (kind, lease, batches, count, bytes): (_, _, usize, usize, usize) = match megabyte % 10 {
             0..5 => ("large", 0, 1, 1, 1_000_000),
             5 => ("leased", LEASE, 4, 125, 2000),
             _ => ("small", 0, 4, 125, 2000),
         };
-        let batch = |batch| {
+        let batch = |batch: usize| {
             txn((0..count).map(|number| {
                 // Compression looks at far less data than lies between two uses of the same noise.
                 let at = (megabyte % 8) * 1_000_000 + (batch * count + number) * bytes;

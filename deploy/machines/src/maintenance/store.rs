@@ -6,7 +6,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
-use trireme_config::members::{self, KnownMember};
+use trireme_config::members::KnownMember;
 
 /// Interval between updates.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,7 +31,6 @@ pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
 
 /// Updates the list once. Returns the time until the next update.
 async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyhow::Result<Duration> {
-    let pki = &server.keys.pki;
     let store = server.store_members(env)?;
     let members = store.list().await?;
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();

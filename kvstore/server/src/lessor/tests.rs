@@ -41,7 +41,7 @@ impl Pair {
     fn append(&mut self, entry: impl Fn() -> Committed) {
         self.last.index += 1;
         for member in &self.members {
-            member.apply(vec![(self.last, entry())]).unwrap();
+            member.apply(vec![(self.last, entry())], drop).unwrap();
         }
     }
 
@@ -116,7 +116,7 @@ impl Pair {
         };
         let [leader, follower] = &self.members;
         leader
-            .apply(vec![(self.last, Committed::Command(Box::new(command)))])
+            .apply(vec![(self.last, Committed::Command(Box::new(command)))], drop)
             .unwrap();
         let view = follower.view();
         let mut state = Overlay::new(&*view);

@@ -15,7 +15,6 @@ use crate::retention::Retention;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream};
 use kvstore_core::{ClusterId, MemberId};
-use kvstore_storage::RaftLog;
 use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -46,7 +45,6 @@ pub struct RaftNetwork {
     pub id: MemberId,
     pub peers: Peers,
     pub contact: Arc<Contact>,
-    pub log: RaftLog,
     pub retention: Arc<Retention>,
     pub awaited_commit: AwaitedCommit,
     pub metrics: Arc<Metrics>,

@@ -108,9 +108,9 @@ impl Store {
                     Ok(Response::Done)
                 }
                 Committed::Blank => {
-outcome.lease_changes.push((id, LeaseChange::Unrecorded));
-Ok(Response::Done)
-}
+                    outcome.lease_changes.push((id, LeaseChange::Unrecorded));
+                    Ok(Response::Done)
+                }
             };
             outcome.last = Some(id);
             outcome.replies.push(reply);
@@ -140,7 +140,8 @@ Ok(Response::Done)
         if !self.injected_bug.is(Bug::AppliedIndexLost) {
             applied_state::advance(state, last)?;
         }
-        self.lessor.apply(std::mem::take(&mut outcome.lease_changes), last.index, state);
+        self.lessor
+            .apply(std::mem::take(&mut outcome.lease_changes), last.index, state);
         write_added(state, outcome.bytes_added);
         Ok(())
     }
@@ -178,7 +179,9 @@ Ok(Response::Done)
         self.metrics
             .state
             .applied(&command, &reply, &changes, started.elapsed());
-        outcome.lease_changes.extend(LeaseChange::of(&command, &reply).map(|change| (id, change)));
+        outcome
+            .lease_changes
+            .extend(LeaseChange::of(&command, &reply).map(|change| (id, change)));
         match &reply {
             Ok(Response::Compaction(_)) => {
                 let at = command.compaction.map(|compaction| Revision(compaction.revision));

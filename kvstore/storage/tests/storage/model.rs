@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kvstore_core::{
     Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection, Remainder,
     Reservation, Response, Revision, Space, StoredBytes, VisitedPuts, apply, check_txn, compaction_step,
-    encoded_range, event_bytes, hash_kv, history_page, lease_keys, leases, range, range_page, state_hash,
+    encoded_range, event_bytes, hash_kv, history_page, lease_keys, range, range_page, state_hash,
     write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk, Packing};
@@ -509,7 +509,7 @@ impl World {
             }
         }
         let granted: Vec<i64> = self.leases.iter().copied().collect();
-        let found = leases(&*view).expect("readable");
+        let found = crate::scripts::leases(&*view).expect("readable");
         assert_eq!(found.iter().map(|lease| lease.id.0).collect::<Vec<_>>(), granted);
         for id in 0..4 {
             let attached = self.now().values().filter(|kv| kv.lease == id && id != 0);

@@ -16,9 +16,9 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Error, KeyRange, LeaseId, Meta, Overlay, PageLimits, Rejection, Response, Revision, Space,
-    apply, check_delete, check_put, check_range, check_txn, compaction_step, hash_kv, history_page,
-    lease_keys, leases, range,
+    Command, Error, KeyRange, LeaseId, LeaseRecord, Meta, Overlay, PageLimits, Read, ReadError, Rejection,
+    Response, Revision, Space, apply, check_delete, check_put, check_range, check_txn, compaction_step,
+    each_lease, hash_kv, history_page, lease_keys, range,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -512,4 +512,13 @@ fn scripts_tell_the_truth() {
         );
     }
     assert!(played > 5, "only {played} scripts");
+}
+
+pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
+    let mut found = Vec::new();
+    each_lease::<ReadError>(view, |lease| {
+        found.push(lease);
+        Ok(())
+    })?;
+    Ok(found)
 }

@@ -7,7 +7,7 @@ use super::{RocksCursor, RocksView};
 use kvstore_core::{Cursor, ReadError, Space};
 use rocksdb::ReadOptions;
 
-const READAHEAD: usize = 1 << 20;
+pub const READAHEAD: usize = 1 << 20;
 /// The bytes that one iterator returns. The seek of the next one is negligible beside them.
 const BYTES_PER_ITERATOR: usize = 32 << 20;
 

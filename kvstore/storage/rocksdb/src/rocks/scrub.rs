@@ -1,6 +1,7 @@
 //! Reads all blocks of the tables, which makes RocksDB verify their checksums.
 
-use super::{SCAN_READAHEAD, side};
+use super::scan::READAHEAD;
+use super::side;
 use rocksdb::{DB, ReadOptions};
 
 /// An iterator keeps replaced files on the disk, so each reads only this much.
@@ -13,7 +14,7 @@ pub fn scrub(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<bool, rock
         while let Some(start) = next {
             let mut options = ReadOptions::default();
             options.fill_cache(false);
-            options.set_readahead_size(SCAN_READAHEAD);
+            options.set_readahead_size(READAHEAD);
             let mut records = db.raw_iterator_cf_opt(family, options);
             records.seek(start);
             let mut bytes = 0;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvstore_core::{
     Batch, Command, KeyRange, LeaseId, Overlay, PageLimits, Revision, Space, alarms, apply, check_txn,
-    compaction_step, hash_kv, history_page, lease_keys, leases, member_attributes, range, state_hash,
+    compaction_step, hash_kv, history_page, lease_keys, member_attributes, range, state_hash,
 };
 use kvstore_storage::{
     Engine, MemoryDisk, MemoryEngine, Packing, RaftLog, StagedState, StorageError, decode_entry,
@@ -203,7 +203,7 @@ pub fn state_record(bytes: &[u8]) {
     };
     let _ = history_page(&*view, &everything(), Revision(1)..=Revision(10), true, limits);
     let _ = (
-        leases(&*view),
+        crate::scripts::leases(&*view),
         lease_keys(&*view, LeaseId(5)),
         alarms(&*view),
         member_attributes(&*view),
