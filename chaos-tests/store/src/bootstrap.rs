@@ -87,8 +87,12 @@ fn run(options: &BootstrapWorld) -> Summary {
         let exits = exits.clone();
         let boot = seeds.boots(&Skew::default());
         sim.host(*name, move || {
+            let is_idle = machines.is_idle(name);
             let living = live(name, machines.config(name), boot(), exits.clone());
             async move {
+                if is_idle {
+                    std::future::pending::<()>().await;
+                }
                 living.await;
                 Ok(())
             }

@@ -24,6 +24,8 @@ pub enum Order {
     /// Power failure with the loss of everything on the disk.
     Wipe(&'static str),
     Start(&'static str),
+    /// Power failure, after which the machine runs without its member, and so refuses connections.
+    Idle(&'static str),
     /// Power failure, after which the disk isn't mounted, so the data directory is empty.
     Unmount(&'static str),
     /// Power failure, after which the disk is mounted again.
@@ -43,6 +45,7 @@ struct MachineState {
     unmounted: Option<MemoryDisk>,
     state: InitialState,
     force_new_cluster: bool,
+    is_idle: bool,
 }
 
 struct State {
@@ -72,6 +75,7 @@ impl Machines {
                 unmounted: None,
                 state: InitialState::New,
                 force_new_cluster: false,
+                is_idle: false,
             };
             if is_restored {
                 restore(&seat.disk, token, names, name);
@@ -108,6 +112,10 @@ impl Machines {
         }
     }
 
+    pub fn is_idle(&self, name: &str) -> bool {
+        self.lock().machines[name].is_idle
+    }
+
     pub fn order(&self, order: Order) {
         self.lock().orders.push(order);
     }
@@ -138,8 +146,10 @@ impl Machines {
                     self.crash(sim, name, random);
                     self.lock().machines[name].disk.wipe();
                 }
-                Order::Start(name) => {
-                    self.crash(sim, name, random);
+                Order::Start(name) | Order::Idle(name) => {
+                    self.switch_off(sim, name, random, |seat| {
+                        seat.is_idle = order == Order::Idle(name)
+                    });
                     sim.bounce(name);
                 }
                 Order::Unmount(name) => self.switch_off(sim, name, random, |seat| {

@@ -200,7 +200,7 @@ impl Operator {
     /// Members start at different times, and some crash while they agree on the store's id.
     async fn start_unevenly(&self) {
         let late = self.any_of(self.names);
-        self.order(Order::Crash(late));
+        self.order(Order::Idle(late));
         // Restored members found the store at once, and empty ones wait five seconds for the last one.
         self.pause(if self.machines.is_restored {
             0..150

@@ -17,7 +17,7 @@ impl Operator {
     pub(super) async fn outlast_a_twin(&self, original: &str) -> Result<(), Violation> {
         let (twins, others) = self.divide();
         for name in &others {
-            self.order(Order::Crash(name));
+            self.order(Order::Idle(name));
         }
         for name in &twins {
             self.order(Order::Unmount(name));
