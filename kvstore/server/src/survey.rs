@@ -10,6 +10,7 @@ use crate::peers::Peers;
 use crate::recovered::RecoveryError;
 use futures::future::join_all;
 use kvstore_core::{ClusterId, recovered_at};
+use kvstore_storage::layout::LOG_DIR;
 use kvstore_storage::{Depth, Engine, RaftLog, holds_store, log_files};
 use proto::raftpb::{DescribeRequest, DescribeResponse, Member, VoteRequest};
 use std::collections::BTreeSet;
@@ -64,7 +65,7 @@ pub fn read_stopped(config: &MemberConfig) -> Result<Stopped, RecoveryError> {
             let contents = contents.ok_or(RecoveryError::Empty)?;
             Ok(Stopped {
                 holding: holding_of(&*contents.engine, contents.log.as_ref())?,
-                last_write: last_write(config.log_dir.as_deref().unwrap_or(path)),
+                last_write: last_write(config.log_dir.as_deref().unwrap_or(&path.join(LOG_DIR))),
             })
         }
         #[cfg(feature = "simulation")]
