@@ -252,10 +252,11 @@ fn invalid_arguments_have_their_own_exit_code() {
     assert_eq!(output.status.code(), Some(4));
 }
 
+/// This seed fills the disk of the member that both API servers use.
 #[test]
 fn one_filled_disk_stops_no_writes_unless_its_member_speaks_for_all() {
-    let world =
-        format!("--seed 1 --topology apart --faults filled-disk=1 --trouble-ms 12000 --budgets {NO_USERS}");
+    let faults = "--faults filled-disk=1 --trouble-ms 26000 --fault-pace-ms 1000";
+    let world = format!("--seed 2 --topology apart --nodes 1 {faults} --budgets {NO_USERS}");
     kept(&world);
     detected(
         &format!("{world} --sabotage own-disk-limits-all"),
