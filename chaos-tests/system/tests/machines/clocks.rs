@@ -101,9 +101,8 @@ fn slowly_a_hardened_cluster_names_the_expiry_and_takes_a_new_token() {
         said.contains("its certificate expired").then_some(()).ok_or(said)
     });
     worker.stop();
-    let created = server.trireme("token create");
-    let (_, join) = created.split_once("trireme join ").expect("a command");
-    worker.start_until_ready(&format!("join {}", join.lines().next().expect("a line").trim()));
+    let token = server.trireme("token create");
+    worker.start_until_ready(&format!("join {} --token {}", server.address, token.trim()));
     works(&server, &worker);
 }
 
