@@ -42,9 +42,6 @@ impl Term {
             injected_bug,
         };
         term.confirm(clock, true);
-        if injected_bug.is(Bug::LeaseCutByNewLeader) {
-            term.confirmed += Duration::from_secs(3600);
-        }
         term
     }
 
@@ -105,7 +102,9 @@ impl Term {
 
     /// The latest deadline that has passed.
     fn expired_until(&self) -> Duration {
-        if self.grace.contains(&self.confirmed) {
+        if self.injected_bug.is(Bug::LeaseCutByNewLeader) && self.elapsed < HORIZON / 10 {
+            Duration::MAX
+        } else if self.grace.contains(&self.confirmed) {
             self.grace.start
         } else {
             self.confirmed
