@@ -94,17 +94,19 @@ pub(crate) async fn stated(store: &StoreClient) -> anyhow::Result<Option<Topolog
 }
 
 /// Counts a machine that has just become ready, as it may be lost before a server's next check.
-/// Returns `None` after a failure, which that check makes up for.
+/// That check also makes up for a failure. Returns the topology, if it could be read.
 pub(crate) async fn note_arrival(env: &Env, server: &Server) -> Option<Topology> {
+    let mut topology = None;
     let counting = async {
         records::refresh(env, server).await?;
         let record = Record::read(env, server).await?;
-        record.grow(env, server).await.map(|()| record.topology)
+        topology = Some(record.topology);
+        record.grow(env, server).await
     };
-    let counted = counting.await;
-    counted
-        .inspect_err(|error| tracing::debug!(error = explain(error), "failed to count this machine"))
-        .ok()
+    if let Err(error) = counting.await {
+        tracing::debug!(error = explain(&error), "failed to count this machine");
+    }
+    topology
 }
 
 /// Lowers the size by a machine that has left on purpose and has stopped, and removes its record.

@@ -26,6 +26,9 @@ use trireme_host::steps::until;
 pub use backend::{Nodes, offer_to_nodes};
 pub use record::{Outcome, Refusal};
 
+/// What follows the name of a holder whose purpose is [`Purpose::StoreMove`].
+pub const STORE_MOVE: &str = "(move of the store)";
+
 const RENEW_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to retry ending a turn. If that fails, the turn expires by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +77,7 @@ impl<'a> Turn<'a> {
             Purpose::Rotation(address) => (format!("{address} (rotation)"), ""),
             Purpose::Settings => (format!("{name} (settings)"), ""),
             Purpose::Restart => (format!("{name} (restart)"), ""),
-            Purpose::StoreMove => (format!("{name} (move of the store)"), ""),
+            Purpose::StoreMove => (format!("{name} {STORE_MOVE}"), ""),
         };
         let release = release.to_owned();
         let is_shared = matches!(purpose, Purpose::Rotation(_));

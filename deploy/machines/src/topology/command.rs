@@ -5,7 +5,7 @@ use super::plan::{self, Step};
 use super::{Record, StoreKind, UPDATE_TIMEOUT};
 use crate::access::Access;
 use crate::overview::Overview;
-use crate::turn::{Purpose, Turn};
+use crate::turn::{Purpose, STORE_MOVE, Turn};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::majority;
 use futures::future::LocalBoxFuture;
@@ -54,8 +54,10 @@ impl View {
     /// Says why `step`, which nothing hinders, isn't done yet.
     async fn delay(&self, step: &Step) -> anyhow::Error {
         let turn = Turn::among_servers(&self.access.env, &self.server, Purpose::StoreMove);
-        match (turn.holder().await, step) {
-            (Ok(Some(holder)), _) => anyhow::anyhow!("{holder} has the turn"),
+        // The move's own turn comes and goes while a step fails, and says nothing.
+        let holder = turn.holder().await.ok().flatten();
+        match (holder.filter(|holder| !holder.ends_with(STORE_MOVE)), step) {
+            (Some(holder), _) => anyhow::anyhow!("{holder} has the turn"),
             (_, Step::Add(server)) => anyhow::anyhow!("the log of {} may say why", server.name),
             (_, Step::Remove(member)) if !member.is_dedicated() => {
                 anyhow::anyhow!("the log of {} may say why", member.name)

@@ -26,7 +26,7 @@ use trireme_config::saved::read_server;
 use trireme_host::files;
 use trireme_host::output::explain;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MOVING_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A server keeps its turn for this long after it works again, so that clients find it before the next stops.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
@@ -87,16 +87,20 @@ impl Follower<'_> {
         };
         if is_held && self.server.external.urls.is_empty() {
             let ready = async {
-                // The turn may instead be one in which this server was killed while its member left.
-                let has_member =
-                    || read_server(&self.server.keys.pki).is_ok_and(|it| it.external.urls.is_empty());
-                while has_member() && health::is_ready(self.env, self.server).await.is_err() {
+                while self.expects_member().await && health::is_ready(self.env, self.server).await.is_err() {
                     sleep(MOVING_POLL_INTERVAL).await;
                 }
                 sleep(STABLE_PERIOD).await;
             };
             let _still_receiving = self.turn.keep_alive(timeout(TRANSFER_TIMEOUT, ready)).await;
         }
+    }
+
+    /// It doesn't if this server was killed while its member left, or if the move has been reversed.
+    async fn expects_member(&self) -> bool {
+        let record = Record::read(self.env, self.server).await;
+        let is_reversed = record.is_ok_and(|record| record.topology.store == StoreKind::External);
+        !is_reversed && read_server(&self.server.keys.pki).is_ok_and(|saved| saved.external.urls.is_empty())
     }
 
     async fn reconcile(&mut self) -> anyhow::Result<Option<Restart>> {
@@ -192,6 +196,13 @@ impl Follower<'_> {
             !saved.external.urls.is_empty(),
             "this server's former member hasn't stopped yet"
         );
+        if self.server.external.urls.is_empty() {
+            // This process has run the former member, and still has its database open. It keeps the turn.
+            tracing::info!(
+                "the store moves to the servers, so this one restarts to release its former member"
+            );
+            return Ok(Restart);
+        }
         let next = Server {
             external: ExternalStore::default(),
             store_state: StoreState::Existing,
@@ -293,7 +304,7 @@ fn discard_former_member(env: &Env, server: &Server) -> anyhow::Result<()> {
 }
 
 /// Checks whether this server's member was removed for a move. If so, configures the server to start without
-/// one. The member's files stay until the store returns, because the database may still be closing.
+/// one. The member's files stay until the store returns, because this process still has the database open.
 pub fn moved(server: &Server) -> anyhow::Result<bool> {
     let pki = &server.keys.pki;
     let marker = moving(pki);

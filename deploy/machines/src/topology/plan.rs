@@ -30,7 +30,9 @@ pub enum Obstacle {
         "to tolerate as many failures as before, the store needs {needed} servers, and has {present}; add them with `trireme join --server`"
     )]
     TooFewServers { present: usize, needed: usize },
-    #[error("{0} doesn't work; start it, or run `trireme remove --server {0}` if it is lost for good")]
+    #[error(
+        "{0} isn't ready; unless it is starting, start it, or run `trireme remove --server {0}` if it is lost for good"
+    )]
     Down(String),
     #[error("the machines run different releases; finish the upgrade first")]
     Upgrading,
