@@ -2,13 +2,12 @@
 //! `server/storage/mvcc/hash.go`, release 3.6).
 
 use crate::bolt::{Database, Source};
-use crate::fingerprint::Fingerprint;
+use crate::live_keys::LiveKeys;
 use crate::schema::{self, RevisionKey};
 use crate::status::StatusError;
 use kvstore_core::Revision;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use std::collections::BTreeMap;
 
 /// A callback that receives the parsed revision, the key and the value of each record.
 type Visit<'a> = dyn FnMut(RevisionKey, &[u8], &[u8]) -> Result<(), StatusError> + 'a;
@@ -23,7 +22,7 @@ pub struct HistoryHash {
     pub compacted: Revision,
 }
 
-/// Hashes the history up to `revision` (0: all of it). It needs about 40 bytes of memory for each key.
+/// Hashes the history up to `revision` (0: all of it).
 ///
 /// # Errors
 /// When the file is damaged, or `revision` isn't in it.
@@ -61,20 +60,15 @@ pub fn hash_history<S: Source>(
     // First find the newest version of each key up to `revision`.
     // At or below the compacted revision, only these versions are hashed.
     let mut current = compacted.max(Revision::FIRST);
-    let mut kept = BTreeMap::new();
-    each(&mut |at, _, value| {
-        current = current.max(at.main);
-        if revision > Revision::NONE && at.main > revision {
-            return Ok(());
-        }
-        let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
-        let print = Fingerprint::from_key(&kv.key);
-        if at.tombstone {
-            kept.remove(&print);
-        } else {
-            kept.insert(print, (at.main, at.sub));
-        }
-        Ok(())
+    let kept = LiveKeys::find(|pass| {
+        each(&mut |at, _, value| {
+            current = current.max(at.main);
+            if revision <= Revision::NONE || at.main <= revision {
+                let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
+                pass.observe(&kv.key, at.tombstone);
+            }
+            Ok(())
+        })
     })?;
     let revision = match revision {
         Revision::NONE => current,
@@ -83,16 +77,13 @@ pub fn hash_history<S: Source>(
         revision => revision,
     };
     let mut hash = crc32c::crc32c(schema::KEY);
+    let has_keys = kept.count() > 0;
+    let mut records = 0;
     each(&mut |at, key, value| {
-        let old = at.main <= compacted && !kept.is_empty();
-        if at.main > revision || (at.tombstone && at.main == compacted) {
+        let is_superseded = at.main <= compacted && has_keys && !kept.contains(records);
+        records += 1;
+        if is_superseded || at.main > revision || (at.tombstone && at.main == compacted) {
             return Ok(());
-        }
-        if old {
-            let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
-            if kept.get(&Fingerprint::from_key(&kv.key)) != Some(&(at.main, at.sub)) {
-                return Ok(());
-            }
         }
         hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
         Ok(())

@@ -1,83 +1,111 @@
-//! Counts the keys that exist at the end of a history, in bounded memory.
+//! Finds the records that hold the newest versions of a history's live keys, in bounded memory.
 //!
-//! One pass over the history counts a range of fingerprints. When too many keys are in it, the range is cut
-//! short, and the rest is left to further passes.
+//! One pass over the history covers a range of fingerprints. When too many keys are in it, the range is cut
+//! short, and the rest is left to further passes. The result takes one bit for each record.
 
 use crate::fingerprint::Fingerprint;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The keys of one pass take about 100 MiB at this number.
-pub const MAX_KEYS: usize = 4_000_000;
+const MAX_KEYS: usize = 3_000_000;
 
-pub struct LiveKeys {
+/// The records of the live keys. Records are numbered from 0, in the order of the history.
+pub struct LiveKeys(Vec<u64>);
+
+/// One reading of the history.
+pub struct Pass {
     capacity: usize,
-    /// The live keys from `from` (inclusive) to `to` (exclusive). `None` is no limit.
-    keys: BTreeSet<Fingerprint>,
+    /// The records of the live keys from `from` (inclusive) to `to` (exclusive). `None` is no limit.
+    keys: BTreeMap<Fingerprint, usize>,
     from: Option<Fingerprint>,
     to: Option<Fingerprint>,
-    /// The keys that earlier passes have counted.
-    before: u64,
+    records: usize,
 }
 
 impl LiveKeys {
-    /// Holds at most `capacity` keys, which must not be zero.
-    pub fn new(capacity: usize) -> Self {
-        Self {
-            capacity,
-            keys: BTreeSet::new(),
-            from: None,
-            to: None,
-            before: 0,
+    /// Calls `read` once for about every three million keys. Each time, it must show the same records to the pass.
+    pub fn find<E>(read: impl FnMut(&mut Pass) -> Result<(), E>) -> Result<Self, E> {
+        Self::find_with(MAX_KEYS, read)
+    }
+
+    fn find_with<E>(capacity: usize, mut read: impl FnMut(&mut Pass) -> Result<(), E>) -> Result<Self, E> {
+        let mut words = Vec::new();
+        let mut from = None;
+        loop {
+            let mut pass = Pass {
+                capacity,
+                keys: BTreeMap::new(),
+                from,
+                to: None,
+                records: 0,
+            };
+            read(&mut pass)?;
+            words.resize(pass.records.div_ceil(64), 0);
+            for record in pass.keys.into_values() {
+                words[record / 64] |= 1 << (record % 64);
+            }
+            if pass.to.is_none() {
+                return Ok(Self(words));
+            }
+            from = pass.to;
         }
     }
 
-    /// Records the next event of the history.
+    pub fn contains(&self, record: usize) -> bool {
+        self.0
+            .get(record / 64)
+            .is_some_and(|word| word & (1 << (record % 64)) != 0)
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.iter().map(|word| u64::from(word.count_ones())).sum()
+    }
+}
+
+impl Pass {
+    /// Takes the next record of the history.
     pub fn observe(&mut self, key: &[u8], is_deleted: bool) {
+        let record = self.records;
+        self.records += 1;
         let print = Fingerprint::from_key(key);
         if Some(print) < self.from || self.to.is_some_and(|to| print >= to) {
             return;
         }
         if is_deleted {
             self.keys.remove(&print);
-        } else if self.keys.insert(print) && self.keys.len() > self.capacity {
-            self.to = self.keys.pop_last();
+            return;
         }
-    }
-
-    /// Ends a pass. Returns the number of keys, or `None` if the history must be observed again.
-    pub fn end_pass(&mut self) -> Option<u64> {
-        self.before += std::mem::take(&mut self.keys).len() as u64;
-        self.from = self.to.take();
-        self.from.is_none().then_some(self.before)
+        self.keys.insert(print, record);
+        if self.keys.len() > self.capacity {
+            self.to = self.keys.pop_last().map(|(last, _)| last);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BTreeSet, LiveKeys};
+    use super::{BTreeMap, LiveKeys};
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn the_count_is_exact_whatever_the_capacity(
-            events in prop::collection::vec((0..40_u8, prop::bool::weighted(0.3)), 0..100),
+        fn the_result_is_exact_whatever_the_capacity(
+            events in prop::collection::vec((0..40_u8, prop::bool::weighted(0.3)), 0..200),
             capacity in 1..20_usize,
         ) {
-            let mut expected = BTreeSet::new();
-            for &(key, is_deleted) in &events {
-                if is_deleted { expected.remove(&key) } else { expected.insert(key) };
-            }
-            let mut live = LiveKeys::new(capacity);
-            let counted = loop {
+            let newest: BTreeMap<u8, usize> = events.iter().map(|(key, _)| *key).zip(0..).collect();
+            let mut expected: Vec<usize> = newest.into_values().filter(|record| !events[*record].1).collect();
+            expected.sort_unstable();
+            let live = LiveKeys::find_with(capacity, |pass| {
                 for &(key, is_deleted) in &events {
-                    live.observe(&[key], is_deleted);
-                    prop_assert!(live.keys.len() <= capacity);
+                    pass.observe(&[key], is_deleted);
+                    prop_assert!(pass.keys.len() <= capacity);
                 }
-                if let Some(counted) = live.end_pass() {
-                    break counted;
-                }
-            };
-            prop_assert_eq!(counted, expected.len() as u64);
+                Ok(())
+            })?;
+            let found: Vec<usize> = (0..300).filter(|record| live.contains(*record)).collect();
+            prop_assert_eq!(live.count(), expected.len() as u64);
+            prop_assert_eq!(found, expected);
         }
     }
 }

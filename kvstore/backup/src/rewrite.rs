@@ -1,16 +1,17 @@
 //! Copies the current keys of a backup into a new one, and lets the caller rename, change or drop each.
 //!
-//! Memory use grows with the number of keys, but not with their values.
+//! Memory use grows with the number of keys that are copied, but not with their values.
 
 use crate::bolt::{BoltWriter, Bucket, Database, FormatError, Source, WriteError};
 use crate::export::{Origin, meta_records};
 use crate::import::RevisionBump;
+use crate::live_keys::LiveKeys;
 use crate::schema::{self, RevisionKey};
 use bytes::Bytes;
 use kvstore_core::{Revision, StoredMeta};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{Seek, Write};
 
 /// Why a backup could not be rewritten.
@@ -47,16 +48,14 @@ pub fn rewrite<S: Source, W: Write + Seek>(
     let buckets = database.buckets()?;
     let bucket = |name: &[u8]| buckets.iter().find(|bucket| bucket.name == name);
     let events = bucket(schema::KEY).ok_or(RewriteError::NoKeys)?;
-    let mut current = BTreeMap::new();
     let mut revision = Revision::FIRST;
-    each_record(database, events, |at, kv| {
-        revision = at.main;
-        if at.tombstone {
-            current.remove(&kv.key[..]);
-        } else if !kv.key.is_empty() {
-            current.insert(kv.key.to_vec(), at);
-        }
-        Ok(())
+    let current = LiveKeys::find(|pass| {
+        each_record(database, events, |at, kv| {
+            revision = at.main;
+            // etcd's restore adds a record without a key, to raise the revision.
+            pass.observe(&kv.key, at.tombstone || kv.key.is_empty());
+            Ok(())
+        })
     })?;
 
     let mut file = BoltWriter::new(out)?;
@@ -71,8 +70,11 @@ pub fn rewrite<S: Source, W: Write + Seek>(
         file.bucket(name)?;
     }
     let mut written = BTreeSet::new();
+    let mut records = 0;
     each_record(database, events, |at, kv| {
-        if current.get(&kv.key[..]) != Some(&at) {
+        let is_current = current.contains(records);
+        records += 1;
+        if !is_current {
             return Ok(());
         }
         let Some((key, value)) = change(kv.key.clone(), kv.value.clone()) else {

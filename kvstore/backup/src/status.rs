@@ -1,7 +1,7 @@
 //! Summarizes a backup like `etcdutl snapshot status` (etcd `etcdutl/snapshot/v3_snapshot.go`).
 
 use crate::bolt::{Database, FormatError, Source};
-use crate::live_keys::{LiveKeys, MAX_KEYS};
+use crate::live_keys::{LiveKeys, Pass};
 use crate::schema::{self, RevisionKey};
 use kvstore_core::Revision;
 use prost::Message as _;
@@ -19,7 +19,7 @@ pub enum StatusError {
 }
 
 /// The contents of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupStatus {
     /// CRC-32C of the names of all buckets, their keys and values.
     pub hash: u32,
@@ -33,20 +33,16 @@ pub struct BackupStatus {
     pub version: String,
 }
 
-/// Summarizes a backup by reading the whole file. It reads it once more for every four million keys, because
-/// it remembers no more than that.
+/// Summarizes a backup by reading the whole file, once for about every three million keys.
 pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusError> {
-    let mut live = LiveKeys::new(MAX_KEYS);
-    loop {
-        let found = read(database, &mut live)?;
-        if let Some(total_keys) = live.end_pass() {
-            return Ok(BackupStatus { total_keys, ..found });
-        }
-    }
+    let mut found = BackupStatus::default();
+    let live = LiveKeys::find(|pass| read(database, pass).map(|read| found = read))?;
+    found.total_keys = live.count();
+    Ok(found)
 }
 
 /// Returns all of the status but the number of keys, and passes the events to `live`.
-fn read<S: Source>(database: &Database<S>, live: &mut LiveKeys) -> Result<BackupStatus, StatusError> {
+fn read<S: Source>(database: &Database<S>, live: &mut Pass) -> Result<BackupStatus, StatusError> {
     let mut found = BackupStatus {
         hash: 0,
         revision: Revision::NONE,
