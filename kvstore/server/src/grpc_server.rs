@@ -295,6 +295,9 @@ pub async fn serve(
     let router = Arc::new(router);
     let mut incoming = trireme_grpc::incoming_with(&env, listener, security, endpoint.accept_options());
     let connections = TaskTracker::new();
+    // A client that never closes its connection must not keep the store open once the member stops waiting.
+    let abandoned = CancellationToken::new();
+    let _abandon = abandoned.clone().drop_guard();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -312,7 +315,8 @@ pub async fn serve(
                         identity: stream.info().identity.clone(),
                     },
                 };
-                connections.spawn(connection(stream, served, limits));
+                let serving = connection(stream, served, limits);
+                connections.spawn(abandoned.clone().run_until_cancelled_owned(serving));
             }
             Some(Err(error)) => tracing::debug!(%error, "failed to accept a connection"),
             None => break,
