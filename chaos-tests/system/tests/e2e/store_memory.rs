@@ -122,7 +122,11 @@ impl Store {
                 .unwrap_or_else(|error| panic!("{step}: {error:#}"));
             match attempt(self).await {
                 Ok(value) => return value,
-                Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {
+                // A member that isn't ready yet resets its connections, which tonic reports as `Unknown`.
+                Err(status)
+                    if matches!(status.code(), Code::Unavailable | Code::Unknown)
+                        && Instant::now() < deadline =>
+                {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
                 Err(status) => panic!("{step}: {status}"),
