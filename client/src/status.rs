@@ -148,6 +148,7 @@ fn failed_checks(response: &str) -> String {
             "memory" => {
                 "has too little memory for the objects; give it as much as the other servers".to_owned()
             }
+            "clock" => "has a wrong clock; set it, or turn on time synchronisation".to_owned(),
             "stored-objects" => "can't read a stored value; its log names the key".to_owned(),
             "informer-sync" => "is filling its caches".to_owned(),
             "poststarthook/start-up-objects" => "is starting".to_owned(),

@@ -2,8 +2,8 @@
 //!
 //! `/livez` fails if the store doesn't respond or the caches can't follow it. `/healthz` also fails until the
 //! start-up objects exist, and while the audit log hangs. `/readyz` also fails while the caches for
-//! authorization are filled, while the server stops, while a stored value is unreadable, and while the objects
-//! exceed this server's memory budget but not that of the others.
+//! authorization are filled, while the server stops, while a stored value is unreadable, while the objects
+//! exceed this server's memory budget but not that of the others, and while its clock differs from theirs.
 //!
 //! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their
 //! failures show only at their own paths and in verbose output. Such a check fails on all API servers at
@@ -40,6 +40,8 @@ pub(crate) enum CheckError {
     UnreadableValue,
     #[error("the objects exceed this server's memory budget")]
     Outgrown,
+    #[error("this server's clock differs from that of most store members")]
+    WrongClock,
     #[error("shutting down")]
     Stopping,
     #[error("not finished")]
@@ -69,12 +71,13 @@ pub(crate) struct Health {
 const ALL: &[&str] = &["livez", "healthz", "readyz"];
 
 /// The name of each check, and the endpoints that include it.
-const CHECKS: [(&str, &[&str]); 8] = [
+const CHECKS: [(&str, &[&str]); 9] = [
     ("ping", ALL),
     ("etcd", ALL),
     ("informer-sync", &["readyz"]),
     ("stored-objects", &["readyz"]),
     ("memory", &["readyz"]),
+    ("clock", &["readyz"]),
     ("audit-log", &["healthz", "readyz"]),
     ("poststarthook/start-up-objects", &["healthz", "readyz"]),
     ("shutdown", &["readyz"]),
@@ -192,6 +195,7 @@ impl Health {
             {
                 Err(CheckError::Outgrown)
             }
+            "clock" if self.state.clock_check.is_outvoted() => Err(CheckError::WrongClock),
             "audit-log" if self.audit.as_ref().is_some_and(|audit| audit.hangs()) => {
                 Err(CheckError::Audit(Hung))
             }

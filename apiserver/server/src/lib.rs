@@ -36,6 +36,7 @@ mod budget;
 mod cache;
 mod call;
 mod clients;
+mod clock_check;
 mod component_statuses;
 mod config;
 mod console;

@@ -490,7 +490,7 @@ impl BoundApiServer {
             crate::store::monitor_connectivity(&store).await
         });
         background.run("store steering loop", &state, |state| async move {
-            crate::store::steer(&state.store, &state.config.own_hosts()).await
+            crate::store::steer(&state.store, &state.config.own_hosts(), &state.clock_check).await
         });
         background.run("compaction loop", &state.store, |store| async move {
             run_compaction(&store).await

@@ -110,13 +110,20 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
 
 /// Keeps this replica in the endpoints of `default/kubernetes`. The replica's store key expires unless it is
 /// renewed, so this loop must not wait for slower maintenance work.
+///
+/// A replica with a wrong clock leaves the endpoints, because it would refuse the pods' tokens.
 async fn stay_listed(state: &State) {
+    let mut is_outvoted = state.clock_check.subscribe();
     loop {
         let began = Instant::now();
-        let renewed = endpoints::renew(state).await;
+        let renewed = if *is_outvoted.borrow_and_update() {
+            endpoints::leave(state).await
+        } else {
+            endpoints::renew(state).await
+        };
         let next = began + next_renewal(began.elapsed(), renewed.is_ok());
         log("failed to update the endpoints of default/kubernetes", renewed);
-        tokio::time::sleep_until(next).await;
+        let _ = tokio::time::timeout_at(next, is_outvoted.changed()).await;
     }
 }
 

@@ -20,6 +20,7 @@ use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
 use crate::cache::{Accounting, Caches, Decoding, Messages, WatchCache};
+use crate::clock_check::ClockCheck;
 use crate::config::{ApiServerConfig, Budgets};
 use crate::drafts::Drafts;
 use crate::metrics::{IssuanceCounts, PodSecurityCounts};
@@ -53,6 +54,7 @@ const STORE_LISTS: usize = 4;
 pub(crate) struct State {
     pub config: ApiServerConfig,
     pub env: Env,
+    pub clock_check: ClockCheck,
     pub store: Arc<StoreClient>,
     pub caches: Arc<Caches>,
     pub messages: Arc<Messages>,
@@ -123,6 +125,7 @@ impl State {
         Self {
             messages: Arc::new(Messages::new(memory_bytes)),
             drafts: Drafts::default(),
+            clock_check: ClockCheck::new(env.clone()),
             budget,
             caches: Arc::new(Caches::new(
                 Arc::clone(&store),

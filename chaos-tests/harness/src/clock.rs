@@ -18,7 +18,7 @@ impl Clock {
     /// When there is no C compiler.
     pub fn new(machine: &Machine) -> Self {
         let [source, library, shift] = ["clock.c", "clock.so", "clock.shift"]
-            .map(|name| machine.log().with_file_name(name).display().to_string());
+            .map(|suffix| machine.log().with_extension(suffix).display().to_string());
         std::fs::write(&source, include_str!("clock.c")).expect("written");
         let definition = format!("-DSHIFT_FILE={shift:?}");
         run("cc", &["-shared", "-fPIC", &definition, "-o", &library, &source]);
@@ -39,6 +39,11 @@ impl Clock {
         self.shift
             .write_all_at(&seconds.to_ne_bytes(), 0)
             .expect("written");
+    }
+
+    /// The variable that gives a process this clock.
+    pub fn variable(&self) -> &str {
+        &self.preload
     }
 
     /// Like [`Machine::start`], with this clock.

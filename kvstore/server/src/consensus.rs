@@ -9,6 +9,7 @@ mod reading;
 pub use cluster::{ClusterStatus, Progress};
 pub use inspection::Inspection;
 
+use crate::clocks::Clocks;
 use crate::election::{Contact, Quality, Voters};
 use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{LocalError, LocalProposals};
@@ -32,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Bug, InjectedBug, Random};
+use support::{Bug, Env, InjectedBug, Random};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -73,6 +74,7 @@ pub struct Consensus {
     timeout: Duration,
     pub injected_bug: InjectedBug,
     contact: Arc<Contact>,
+    clocks: Arc<Clocks>,
 }
 
 impl Consensus {
@@ -81,10 +83,11 @@ impl Consensus {
         raft: Raft,
         peers: Peers,
         store: Arc<Store>,
-        random: Random,
+        env: &Env,
         timeout: Duration,
         contact: Arc<Contact>,
     ) -> Self {
+        let random = env.random.fork();
         let roles = watch_roles(&raft);
         Self {
             id: member,
@@ -97,15 +100,14 @@ impl Consensus {
             store,
             random,
             timeout,
-            injected_bug: InjectedBug::NONE,
+            injected_bug: env.injected_bug,
             contact,
+            clocks: Arc::new(Clocks::new(Arc::clone(&env.clock))),
         }
     }
 
-    /// Enables a deliberate bug, with which a simulation test proves that it can detect such a bug.
-    pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
-        self.injected_bug = injected_bug;
-        self
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     pub fn raft(&self) -> &Raft {

@@ -18,6 +18,7 @@ mod background_tasks;
 mod batches;
 mod budget;
 mod checkpoints;
+mod clocks;
 mod commit_notice;
 mod compactor;
 mod config;

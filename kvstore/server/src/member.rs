@@ -182,11 +182,10 @@ impl OpenMember {
             raft.clone(),
             peers,
             Arc::clone(&self.store),
-            self.env.random.fork(),
+            &self.env,
             self.config.request_timeout(),
             Arc::clone(&contact),
-        )
-        .with_injected_bug(self.env.injected_bug);
+        );
         let shared = Shared::new(
             &self.config,
             Arc::clone(&self.store),

@@ -24,6 +24,8 @@ pub enum Degraded {
     Blocked,
     #[error("its machine's link loses packets")]
     LossyLink,
+    #[error("its machine's clock differs from that of most store members")]
+    WrongClock,
     #[error("its machine forwards no Services")]
     NoServiceProxy,
 }
@@ -31,7 +33,7 @@ pub enum Degraded {
 impl Degraded {
     /// Whether this is a lasting fault of the machine, from which the candidate can't recover by itself.
     pub(crate) fn is_of_machine(&self) -> bool {
-        matches!(self, Self::LossyLink | Self::NoServiceProxy)
+        matches!(self, Self::LossyLink | Self::WrongClock | Self::NoServiceProxy)
     }
 
     /// Returns `Stuck` if a loop with pending work has made no progress for too long.

@@ -30,7 +30,7 @@ pub mod ticks;
 mod write_coalescing;
 
 pub use backoff::Backoff;
-pub use clock::{SystemClock, WallClock};
+pub use clock::{SystemClock, WallClock, clock_offset};
 pub use cpu_share::CpuShare;
 pub use descriptors::{Accepted, Descriptors, ExtraDescriptor, ShareUsed, Slot, Traffic};
 pub use env::Env;

@@ -48,6 +48,7 @@ pub struct Shortcuts {
     /// The number of requests, by server.
     requests: Mutex<BTreeMap<&'static str, Arc<AtomicU64>>>,
     has_lossy_link: AtomicBool,
+    has_wrong_clock: AtomicBool,
 }
 
 impl Shortcuts {
@@ -57,6 +58,7 @@ impl Shortcuts {
             by_token: Mutex::default(),
             requests: Mutex::default(),
             has_lossy_link: AtomicBool::new(false),
+            has_wrong_clock: AtomicBool::new(false),
         })
     }
 
@@ -68,6 +70,15 @@ impl Shortcuts {
 
     pub fn set_lossy_link(&self, is_lossy: bool) {
         self.has_lossy_link.store(is_lossy, Ordering::Relaxed);
+    }
+
+    /// Whether the process's API server has found that this machine's clock differs from most others.
+    pub fn has_wrong_clock(&self) -> bool {
+        self.has_wrong_clock.load(Ordering::Relaxed)
+    }
+
+    pub fn set_wrong_clock(&self, is_wrong: bool) {
+        self.has_wrong_clock.store(is_wrong, Ordering::Relaxed);
     }
 
     /// Returns the shortcut that a response offers, if its server runs in this process.

@@ -9,10 +9,10 @@
 mod fault;
 
 use crate::founding::lan;
-use fault::{CLOCK_FILE, Fault};
+use fault::Fault;
 use std::time::{Duration, Instant};
 use test_harness::clients::{Clients, History};
-use test_harness::{Lan, Machine, wait};
+use test_harness::{Clock, Lan, Machine, wait};
 
 /// How long systemd waits before it starts a server again.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -24,6 +24,34 @@ fn a_full_disk_on_any_server_stops_no_other() {
     run(&[Fault::NoSpace]);
 }
 
+/// Two days are too few for certificates to expire, so nothing but the comparison of clocks stops this server.
+#[test]
+fn a_server_with_a_wrong_clock_leaves_its_work_to_the_others() {
+    let lan = lan();
+    let mut cluster = Cluster::new(&lan);
+    cluster.heal();
+    let [first, other, _] = &cluster.servers;
+    let holders =
+        "-n kube-system get lease kube-scheduler kube-controller-manager -o jsonpath={..holderIdentity}";
+    let endpoints = "get endpointslice kubernetes -o jsonpath={..addresses}";
+    let address = format!("\"{}\"", first.address);
+    other.kubectl_until(holders, |holders| holders.matches(first.name()).count() == 2);
+    other.kubectl_until(endpoints, |listed| listed.contains(&address));
+
+    cluster.clocks[0].shift_days(-2);
+    other.kubectl_until(holders, |holders| {
+        holders.split_whitespace().count() == 2 && !holders.contains(first.name())
+    });
+    other.kubectl_until(endpoints, |listed| !listed.contains(&address));
+    let (code, said) = other.attempt("status");
+    let is_named = lines_about(first, &said).any(|line| line.contains("has a wrong clock"));
+    assert!(code == Some(4) && is_named, "{said}");
+
+    cluster.clocks[0].shift_days(0);
+    other.kubectl_until(endpoints, |listed| listed.contains(&address));
+    cluster.heal();
+}
+
 mod long {
     #[test]
     fn no_local_fault_of_any_server_stops_another() {
@@ -33,7 +61,7 @@ mod long {
 
 fn run(faults: &[Fault]) {
     let lan = lan();
-    let mut cluster = Cluster::new(&lan, faults.iter().any(|fault| fault.is_about_clocks()));
+    let mut cluster = Cluster::new(&lan);
     let mut table = "| fault | server 1 | server 2 | server 3 |\n|---|---|---|---|\n".to_owned();
     for fault in faults {
         let mut cells = [const { None }; 3];
@@ -54,31 +82,19 @@ fn run(faults: &[Fault]) {
 
 struct Cluster {
     servers: [Machine; 3],
-    /// The environment of the servers' processes.
-    variables: Vec<String>,
+    clocks: [Clock; 3],
     restarted_at: Instant,
     deployments: usize,
 }
 
 impl Cluster {
     /// The servers stay as `init` and `join` have started them, because a restart changes who uses which member.
-    fn new(lan: &Lan, has_own_clocks: bool) -> Self {
+    fn new(lan: &Lan) -> Self {
         let servers = [1, 2, 3].map(|number| lan.machine(number));
         servers.iter().for_each(fault::prepare);
-        let mut variables = Vec::new();
-        if has_own_clocks {
-            let library = servers[0].sh("ls /usr/lib/*/faketime/libfaketimeMT.so.1");
-            variables = vec![
-                format!("LD_PRELOAD={}", library.trim()),
-                format!("FAKETIME_TIMESTAMP_FILE={CLOCK_FILE}"),
-                "FAKETIME_CACHE_DURATION=1".to_owned(),
-                "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-                "NO_FAKE_STAT=1".to_owned(),
-            ];
-        }
         let mut cluster = Self {
+            clocks: servers.each_ref().map(Clock::new),
             servers,
-            variables,
             restarted_at: Instant::now(),
             deployments: 0,
         };
@@ -99,7 +115,7 @@ impl Cluster {
     }
 
     fn start(&mut self, index: usize, limit: Option<&str>, line: &str) {
-        let mut prefix: Vec<&str> = self.variables.iter().map(String::as_str).collect();
+        let mut prefix = vec![self.clocks[index].variable()];
         prefix.extend(limit.into_iter().flat_map(|limit| ["prlimit", limit]));
         self.servers[index].start_with(&prefix, line);
     }
@@ -130,7 +146,7 @@ impl Cluster {
         for client in &clients {
             client.wait_for(1);
         }
-        fault.begin(&self.servers[victim]);
+        fault.begin(&self.servers[victim], &self.clocks[victim]);
 
         let named = wait(&format!("status doesn't name {}", fault.name()), || {
             self.supervise(victim, fault.limit_at_start());
@@ -159,7 +175,7 @@ impl Cluster {
         });
 
         // The repair is part of the measurement, because the server's return must not disturb the others either.
-        fault.end(&mut self.servers[victim]);
+        fault.end(&mut self.servers[victim], &self.clocks[victim]);
         self.heal();
         for client in &clients {
             client.wait_for(1);

@@ -106,10 +106,7 @@ async fn send_probe(server: &str, stream: TcpStream) -> anyhow::Result<Response>
 /// Returns the smallest possible clock skew. The server read its clock between `sent` and `received`, and
 /// truncated `date` to whole seconds.
 fn ahead(sent: Timestamp, received: Timestamp, date: Timestamp) -> SignedDuration {
-    let at_least = sent.duration_since(date) - SignedDuration::from_secs(1);
-    SignedDuration::ZERO
-        .max(at_least)
-        .min(received.duration_since(date))
+    -support::clock_offset(date, sent - SignedDuration::from_secs(1), received)
 }
 
 fn check_server(server: &str, contact: &Contact) -> Vec<Finding> {

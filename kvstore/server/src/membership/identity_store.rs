@@ -4,6 +4,7 @@ use super::change::Change;
 use super::changes::Changes;
 use super::reachability::MissedProbes;
 use crate::budget::{HEADROOM_HEADER, headroom};
+use crate::clocks::CLOCK_HEADER;
 use crate::identity::{Epoch, load_identity, save_identity};
 use crate::peers::check_addressee;
 use crate::raft::node_out;
@@ -161,11 +162,12 @@ impl members_server::Members for MembershipService {
         let from = MemberId(request.into_inner().from);
         self.identity_store.missed_probes.probed_by(from);
         let mut response = Response::new(self.identity_store.describe(from)?);
-        let changes = self.identity_store.changes.get();
-        if let Some(disk) = changes.and_then(|changes| changes.consensus().store().budget.disk()) {
-            response
-                .metadata_mut()
-                .insert(HEADROOM_HEADER, headroom(disk).into());
+        if let Some(consensus) = self.identity_store.changes.get().map(Changes::consensus) {
+            let metadata = response.metadata_mut();
+            metadata.insert(CLOCK_HEADER, consensus.clocks().now().as_second().into());
+            if let Some(disk) = consensus.store().budget.disk() {
+                metadata.insert(HEADROOM_HEADER, headroom(disk).into());
+            }
         }
         Ok(response)
     }

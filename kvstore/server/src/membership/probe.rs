@@ -1,4 +1,4 @@
-//! Probes every other member once a second. The responses also say how much space the members have.
+//! Probes every other member once a second. The responses also say how much space the members have, and their time.
 //!
 //! This has three purposes. It measures round trips, from which election timeouts are derived. It keeps
 //! connections open, so that an election needs no handshake. And it tells a member that it was removed: such
@@ -14,6 +14,7 @@
 
 use super::identity_store::IdentityStore;
 use crate::budget::HEADROOM_HEADER;
+use crate::clocks::CLOCK_HEADER;
 use crate::consensus::Consensus;
 use crate::election::{PROBE_INTERVAL, Sample};
 use crate::identity::is_unattached;
@@ -21,6 +22,7 @@ use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use jiff::Timestamp;
 use kvstore_core::{ClusterId, MemberId, is_removed_member, recovered_at};
 use kvstore_storage::StorageError;
 use proto::raftpb::{DescribeRequest, DescribeResponse, Standing};
@@ -117,6 +119,7 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
             links.lock().record(id, Sample::Failed);
             successes = 0;
             consensus.store().budget.set_peer_limit(id, None);
+            consensus.clocks().forget(id);
             tokio::time::sleep(TICK_INTERVAL).await;
             continue;
         }
@@ -195,10 +198,15 @@ async fn describe(consensus: &Consensus, id: MemberId, lane: Lane) -> Result<Des
     let link = consensus.peers().link(id, lane);
     let request = DescribeRequest { from: consensus.id.0 };
     let call = async {
+        let asked = consensus.clocks().now();
         let response = link.members().describe(request).await?;
-        // Earlier releases don't report their headroom.
-        let reported = response.metadata().get(HEADROOM_HEADER);
-        let headroom = reported.and_then(|value| value.to_str().ok()?.parse().ok());
+        // A member reports these once it has joined, and one of 0.4.0 doesn't report its time.
+        let reported = |header| response.metadata().get(header)?.to_str().ok();
+        match reported(CLOCK_HEADER).and_then(|time| Timestamp::from_second(time.parse().ok()?).ok()) {
+            Some(time) => consensus.clocks().record(id, asked, time),
+            None => consensus.clocks().forget(id),
+        }
+        let headroom = reported(HEADROOM_HEADER).and_then(|bytes| bytes.parse().ok());
         let store = consensus.store();
         let limit = store
             .maintenance

@@ -3,6 +3,7 @@
 use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
 use crate::background_read;
 use crate::budget::{HEADROOM_HEADER, headroom};
+use crate::clocks::AGREED_TIME_HEADER;
 use crate::own_fault::OwnFault;
 use crate::reply::expect_response;
 use crate::status;
@@ -116,6 +117,12 @@ impl maintenance_server::Maintenance for MaintenanceService {
             response
                 .metadata_mut()
                 .insert(HEADROOM_HEADER, headroom(disk).into());
+        }
+        let consensus = &self.shared.consensus;
+        if let Some(time) = consensus.clocks().agreed_time(&consensus.other_voters()) {
+            response
+                .metadata_mut()
+                .insert(AGREED_TIME_HEADER, time.as_second().into());
         }
         Ok(response)
     }

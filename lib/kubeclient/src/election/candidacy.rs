@@ -45,12 +45,11 @@ impl Candidacy {
     }
 
     pub(super) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
-        let is_lossy = self
-            .env
-            .shortcuts
-            .as_ref()
-            .is_some_and(|process| process.has_lossy_link());
-        (self.check)(led_for).or(is_lossy.then_some(Degraded::LossyLink))
+        let of_machine = self.env.shortcuts.as_ref().and_then(|process| {
+            let clock = process.has_wrong_clock().then_some(Degraded::WrongClock);
+            clock.or(process.has_lossy_link().then_some(Degraded::LossyLink))
+        });
+        of_machine.or_else(|| (self.check)(led_for))
     }
 
     /// Returns the report for a leader's next renewal.

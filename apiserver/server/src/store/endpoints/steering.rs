@@ -6,19 +6,24 @@
 //!
 //! A change restarts all watches of the store. So the own member must pass several checks in a row, and twice
 //! as many after each return that didn't last.
+//!
+//! The same status tells the members' time, which goes to the [`ClockCheck`].
 
 use super::{CHOICE_TIMEOUT, Chosen, Endpoint, Endpoints, cluster_of};
+use crate::clock_check::{ClockCheck, Reading};
 use crate::store::client::{kv, requiring_leader};
 use crate::store::{StoreClient, identity, own_error};
 use crate::store_health::host;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use jiff::Timestamp;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
+use tonic::Response;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many checks in a row the own member must pass before the first return, and before any later one.
@@ -26,9 +31,11 @@ const MIN_PROBATION: u32 = 3;
 const MAX_PROBATION: u32 = 200;
 /// A return has lasted after this many checks.
 const LASTING_STAY: u32 = 60;
+/// The gRPC metadata of a status in which a member reports the time of most members, in seconds since 1970.
+const AGREED_TIME_HEADER: &str = "trireme-agreed-time";
 
 /// Runs until dropped. `own_hosts` are the names and addresses of this machine.
-pub(crate) async fn steer(store: &StoreClient, own_hosts: &[String]) {
+pub(crate) async fn steer(store: &StoreClient, own_hosts: &[String], clock: &ClockCheck) {
     let endpoints = &store.endpoints;
     let is_own = |member: &Endpoint| own_hosts.iter().any(|own| own == host(&member.address));
     let mut probation = Probation::default();
@@ -37,11 +44,20 @@ pub(crate) async fn steer(store: &StoreClient, own_hosts: &[String]) {
         let table = endpoints.table();
         let chosen = &table.chosen;
         if table.members.len() < 2 || endpoints.cluster().is_none() {
+            clock.compare(None);
             continue;
         }
+        let asked = clock.now();
         // A member that doesn't respond is left by the calls that fail.
         let status = endpoints.status_of(&chosen.endpoint).await;
-        if let Some(reason) = status.as_ref().and_then(own_error) {
+        if let Some(status) = &status {
+            clock.compare(agreed_time(status).map(|agreed| Reading {
+                agreed,
+                asked,
+                has_own_member: table.members.iter().any(|member| is_own(member)),
+            }));
+        }
+        if let Some(reason) = status.as_ref().and_then(|status| own_error(status.get_ref())) {
             if let Some(next) = endpoints.first_that_serves(&table.members).await {
                 endpoints.change(chosen, next, reason).await;
             }
@@ -55,6 +71,11 @@ pub(crate) async fn steer(store: &StoreClient, own_hosts: &[String]) {
                 .await;
         }
     }
+}
+
+fn agreed_time(status: &Response<StatusResponse>) -> Option<Timestamp> {
+    let reported = status.metadata().get(AGREED_TIME_HEADER)?;
+    Timestamp::from_second(reported.to_str().ok()?.parse().ok()?).ok()
 }
 
 /// Counts the checks of the own member.
@@ -91,17 +112,18 @@ impl Probation {
 }
 
 impl Endpoints {
-    async fn status_of(&self, member: &Endpoint) -> Option<StatusResponse> {
+    async fn status_of(&self, member: &Endpoint) -> Option<Response<StatusResponse>> {
         let mut client = MaintenanceClient::new(member.calls.clone());
         let time_limit = self.connectivity.scaled_timeout(CHOICE_TIMEOUT);
         let response = timeout(time_limit, client.status(StatusRequest {})).await;
-        Some(response.ok()?.ok()?.into_inner())
+        response.ok()?.ok()
     }
 
     /// Whether `member` belongs to our store, reports no error, and completes a linearizable read.
     /// The read shows that it has a leader and has caught up.
     async fn serves(&self, member: &Endpoint) -> bool {
-        let is_fit = |status: StatusResponse| {
+        let is_fit = |status: Response<StatusResponse>| {
+            let status = status.into_inner();
             Some(cluster_of(status.header.as_ref())) == self.cluster()
                 && !status.is_learner
                 && own_error(&status).is_none()

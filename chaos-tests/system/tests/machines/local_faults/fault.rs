@@ -1,9 +1,6 @@
 //! The faults that one server can have by itself, as shell scripts.
 
-use test_harness::Machine;
-
-/// The file from which libfaketime reads the offset of a server's clock.
-pub const CLOCK_FILE: &str = "/var/backups/clock";
+use test_harness::{Clock, Machine};
 
 /// Names for the scripts below. `$servers` has the ids of the machine's own Trireme processes.
 const PRELUDE: &str = r#"data=/var/lib/trireme-server; image=/var/backups/outer/disk
@@ -73,11 +70,7 @@ impl Fault {
         }
     }
 
-    pub fn is_about_clocks(self) -> bool {
-        matches!(self, Self::ClockBehind | Self::ClockAhead)
-    }
-
-    pub fn begin(self, machine: &Machine) {
+    pub fn begin(self, machine: &Machine, clock: &Clock) {
         match self {
             // The first file takes no blocks of the host's disk. It ends with an error when the disk is full.
             Self::NoSpace => run(
@@ -100,8 +93,8 @@ impl Fault {
                 "for pid in $servers; do prlimit --pid $pid --nofile=3:; done",
             ),
             Self::NoMemory => run(machine, EXHAUST_MEMORY),
-            Self::ClockBehind => set_clock(machine, "-366d"),
-            Self::ClockAhead => set_clock(machine, "+366d"),
+            Self::ClockBehind => clock.shift_days(-366),
+            Self::ClockAhead => clock.shift_days(366),
             Self::ExpiredCertificates => run(machine, EXPIRE_CERTIFICATES),
         }
     }
@@ -116,7 +109,7 @@ impl Fault {
     }
 
     /// Does what an operator would. Only a broken file system needs the server to stop.
-    pub fn end(self, machine: &mut Machine) {
+    pub fn end(self, machine: &mut Machine, clock: &Clock) {
         match self {
             Self::NoSpace | Self::NoInodes => run(machine, "rm -r $data/filler*; sync -f $data"),
             Self::ReadOnlyDisk | Self::FailedSync => {
@@ -128,16 +121,15 @@ impl Fault {
                 machine,
                 "for pid in $servers; do prlimit --pid $pid --nofile=$(ulimit -Hn): --as=unlimited: || kill $pid || true; done",
             ),
-            Self::ClockBehind | Self::ClockAhead => set_clock(machine, "+0"),
+            Self::ClockBehind | Self::ClockAhead => clock.shift_days(0),
             Self::ExpiredCertificates => run(machine, "umount -l /etc/trireme; rm -r /var/backups/expired"),
         }
     }
 }
 
-/// Gives a new machine a disk and a clock that faults can hit.
+/// Gives a new machine a disk that faults can hit.
 pub fn prepare(machine: &Machine) {
     run(machine, CREATE_DISK);
-    set_clock(machine, "+0");
 }
 
 pub fn is_running(machine: &Machine) -> bool {
@@ -145,13 +137,6 @@ pub fn is_running(machine: &Machine) -> bool {
         .sh(&format!("{PRELUDE}\nprintf %s \"$servers\""))
         .trim()
         .is_empty()
-}
-
-fn set_clock(machine: &Machine, offset: &str) {
-    run(
-        machine,
-        &format!("echo {offset} > {CLOCK_FILE}.new; mv {CLOCK_FILE}.new {CLOCK_FILE}"),
-    );
 }
 
 fn run(machine: &Machine, script: &str) {
