@@ -138,6 +138,13 @@ pub fn compaction_step(
             }
             Kind::Tombstone => visited.puts.remove(&kv.key[..]),
         };
+        // As in etcd, two nested transactions may put and then delete a key. The index has only the tombstone.
+        if let Some((old, bytes)) = previous
+            && old.revision == position.revision
+            && position.revision < bound
+        {
+            removal.put(old, &kv.key, bytes);
+        }
         // Skip a put that created its key: the only earlier version can be a tombstone, which
         // this loop removes anyway.
         if kind == Kind::Tombstone || Revision(kv.create_revision) < position.revision {

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Applied, Batch, Command, Cursor, Draft, Gate, KeyRange, Overlay, Read, ReadError, Rejection, Space,
-    VisitedPuts, compaction_step, range, state_hash,
+    Applied, Batch, Command, Cursor, Draft, Gate, KeyRange, Overlay, Read, ReadError, Rejection, Revision,
+    Space, VisitedPuts, compaction_step, range, state_hash,
 };
 use kvstore_storage::{MemoryDisk, StateCache, StateDraft};
 use proto::etcdserverpb::request_op::Request;
@@ -97,6 +97,17 @@ fn apply(cache: &StateCache, command: &Command, piece: usize, reply_bytes: usize
 
 fn apply_whole(cache: &StateCache, command: &Command) -> Applied {
     apply(cache, command, usize::MAX, usize::MAX).0
+}
+
+fn compact(cache: &StateCache, revision: Revision) {
+    let compaction = Command {
+        compaction: Some(CompactionRequest {
+            revision: revision.0,
+            physical: false,
+        }),
+        ..Command::default()
+    };
+    apply_whole(cache, &compaction).reply.unwrap();
 }
 
 /// A durable store with `keys` keys, of which every second one has a lease.
@@ -225,14 +236,7 @@ fn a_large_revision_is_compacted_in_small_steps_even_across_restarts() {
     let later = apply_whole(&cache, &txn([Request::RequestPut(put("a".into(), 0))])).revision;
     // The first compaction keeps the tombstones, and the second one removes them.
     for (revision, left) in [(deleted, KEYS + 1), (later, 1)] {
-        let compaction = Command {
-            compaction: Some(CompactionRequest {
-                revision: revision.0,
-                physical: false,
-            }),
-            ..Command::default()
-        };
-        apply_whole(&cache, &compaction).reply.unwrap();
+        compact(&cache, revision);
         let before = summary(&cache);
         let mut visited = VisitedPuts::default();
         for number in 0.. {
@@ -253,5 +257,25 @@ fn a_large_revision_is_compacted_in_small_steps_even_across_restarts() {
             [Space::History, Space::Keys].map(|space| disk.keys(space).len()),
             [left; 2]
         );
+    }
+}
+
+#[test]
+fn a_key_that_one_revision_puts_and_deletes_leaves_nothing_behind() {
+    let disk = filled(1);
+    let cache = open(&disk);
+    let nested = |request| Request::RequestTxn(txn([request]).txn.unwrap());
+    let put_and_delete = txn([
+        nested(Request::RequestPut(put("k/new".into(), 0))),
+        nested(Request::RequestDeleteRange(delete_all(false))),
+    ]);
+    let both = apply_whole(&cache, &put_and_delete).revision;
+    let later = apply_whole(&cache, &txn([Request::RequestPut(put("a".into(), 0))])).revision;
+    // A watcher may still start at the compacted revision, and needs its three events.
+    for (revision, left) in [(both, 3 + 1), (later, 1)] {
+        compact(&cache, revision);
+        let step = compaction_step(&*cache.view(), 1000, &mut VisitedPuts::default()).unwrap();
+        cache.write(&step.batch).unwrap();
+        assert_eq!(disk.keys(Space::History).len(), left);
     }
 }
