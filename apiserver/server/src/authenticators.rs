@@ -10,8 +10,8 @@ mod token_cache;
 mod token_keys;
 mod token_webhook;
 
-pub use configuration::Anonymous;
 pub(crate) use configuration::Authenticators;
+pub use configuration::{Anonymous, UntimelyRenewal};
 pub(crate) use oidc::Oidc;
 pub use oidc::OidcConfig;
 pub use request_headers::RequestHeaders;

@@ -13,5 +13,4 @@ mod untimely;
 
 pub(crate) use impersonation::impersonated;
 pub(crate) use request::{authenticate, authenticate_token, bearer_token};
-pub use untimely::UntimelyRenewal;
 pub(crate) use untimely::check_request as check_signing_request;

@@ -33,7 +33,6 @@ pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate, key_of};
 pub(crate) use json::{Form, WITHOUT_MANAGED_FIELDS};
 pub(crate) use message::Message;
 pub(crate) use messages::Messages;
-pub(crate) use reflector::prefix_end;
 pub(crate) use registry::Caches;
 pub(crate) use stored::{stored_bytes, with_resource_version};
 pub(crate) use watch_cache::{Accounting, CacheError, Page, Start, Subscription, WatchCache};

@@ -64,10 +64,7 @@ pub struct StaticUser {
 impl ApiServerConfig {
     /// The names and addresses of this machine that the configuration mentions.
     pub(crate) fn own_hosts(&self) -> Vec<String> {
-        let listening = self
-            .listen
-            .iter()
-            .map(|address| crate::store_health::host(address));
+        let listening = self.listen.iter().map(|address| host(address));
         let hosts = listening.chain([self.advertise_address.as_str()]);
         hosts.map(str::to_owned).collect()
     }
@@ -183,4 +180,11 @@ impl std::fmt::Debug for ApiServerConfig {
             .field("store", &self.store.endpoints)
             .finish_non_exhaustive()
     }
+}
+
+/// The host of a URL or of `host:port`, without the brackets of an IPv6 address.
+pub fn host(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
 }

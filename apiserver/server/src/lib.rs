@@ -97,9 +97,9 @@ pub use apiserver_core::authorization::AbacPolicy;
 pub use apiserver_core::history::Retention;
 pub use apiserver_core::registry::OptionalApi;
 pub use audit::{AuditLog, AuditRotation};
+pub use authenticators::UntimelyRenewal;
 pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, RequestHeaders, TokenWebhookConfig};
-pub use authn::UntimelyRenewal;
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, Budgets, KubeletConfig, Presence, ServiceAccountConfig, ServingLimits, StaticUser,

@@ -3,9 +3,9 @@
 mod events;
 
 use crate::budget::{Budget, Pool};
-use crate::cache::prefix_end;
 use crate::state::State;
 use crate::store::EarlyCompaction;
+use crate::store::layout::prefix_end;
 use apiserver_core::ApiError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -15,7 +15,8 @@ mod tests;
 mod topology;
 mod verdict;
 
-pub use machine::{MACHINES, Machine, host};
+pub use crate::config::host;
+pub use machine::{MACHINES, Machine};
 pub use probe::{Observation, observe};
 pub use topology::{Move, Size, StoreKind, TOPOLOGY, Topology};
 pub use verdict::{MemberHealth, Quorum, StoreHealth, evaluate, majority};

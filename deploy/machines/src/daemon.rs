@@ -383,7 +383,7 @@ fn renew_expired(agent: &Agent) -> anyhow::Result<()> {
     let Some(pki) = agent
         .ca
         .parent()
-        .filter(|_| setup::has_expired(&CertificatePurpose::Client.file(data)))
+        .filter(|_| crate::node_access::has_expired(&CertificatePurpose::Client.file(data)))
     else {
         return Ok(());
     };

@@ -1,13 +1,15 @@
 //! Finds out why the servers refuse a node's certificate, and what helps.
 
-use crate::setup::has_expired;
+use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 use nodeagent_server::CertificatePurpose;
+use std::path::Path;
 use std::time::Duration;
 use trireme_config::api::bounded;
 use trireme_config::flags::Agent;
 use trireme_host::files;
+use trireme_tls::PeerIdentity;
 
 /// A name that no CSR needs to have.
 const PROBE: &str = "trireme-probe";
@@ -84,4 +86,12 @@ pub async fn gets_needed_token(agent: &Agent) {
             return;
         }
     }
+}
+
+/// Whether the file has a certificate, and that has expired.
+pub fn has_expired(file: &Path) -> bool {
+    let certificate = files::read(file)
+        .ok()
+        .and_then(|text| PeerIdentity::from_pem(&text));
+    certificate.is_some_and(|certificate| certificate.expires_at <= Timestamp::now())
 }

@@ -3,7 +3,7 @@
 
 use crate::cli::Machine;
 use crate::foreground::Children;
-use crate::node_access::{self, Refusal};
+use crate::node_access::{self, Refusal, has_expired};
 use crate::systemd;
 use anyhow::Context as _;
 use jiff::Timestamp;
@@ -28,7 +28,6 @@ use trireme_config::{api, kubeconfig};
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
-use trireme_tls::PeerIdentity;
 
 /// The message for a node that has no certificate yet.
 pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token may have expired, or a server has its name; see `kubectl get csr`";
@@ -88,14 +87,6 @@ pub fn certify_node_of_server(server: &Server, name: &str, data: &Path) -> anyho
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }
     Ok(())
-}
-
-/// Whether the file has a certificate, and that has expired.
-pub fn has_expired(file: &Path) -> bool {
-    let certificate = files::read(file)
-        .ok()
-        .and_then(|text| PeerIdentity::from_pem(&text));
-    certificate.is_some_and(|certificate| certificate.expires_at <= Timestamp::now())
 }
 
 /// Prints the cause of a wait when it has stayed the same for a while.

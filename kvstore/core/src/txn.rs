@@ -11,10 +11,10 @@ use crate::overlay::Overlay;
 use crate::page_counts::PageCounts;
 use crate::range::{range_at, range_page};
 use crate::read::{Read, Space};
-use crate::rehearsal::within_work_limit;
 use crate::rejection::{Error, Rejection};
 use crate::response_memory::Reservation;
 use crate::revision::Revision;
+use crate::work_limit::within_work_limit;
 use proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse, request_op, response_op,

@@ -19,6 +19,13 @@ use tonic_prost::ProstDecoder;
 /// The size of a gRPC message's prefix: the compression flag and the length.
 pub const HEAD: usize = 5;
 
+/// The error for an oversized message. It uses grpc-go's text, which etcd's clients recognize.
+pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({length} vs. {limit})"
+    ))
+}
+
 /// The prefix of an uncompressed gRPC message of `length` bytes.
 ///
 /// # Errors

@@ -1,13 +1,14 @@
 //! Serves gRPC services and plain HTTP on simulated or real connections.
 
 use crate::config::{ConnectionLimits, Serves};
+use crate::encoded::too_large;
 use crate::gzip::{self, Expanded};
 use crate::http::HttpEndpoints;
 use crate::local::Local;
 use crate::metrics::{Counted, Metrics};
 use crate::route::Route;
 use crate::services::LearnerGuard;
-use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large};
+use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain};
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::{Request, Response};

@@ -2,8 +2,7 @@
 //!
 //! Responses are never compressed, which gRPC allows.
 
-use crate::encoded::{HEAD, head};
-use crate::unary::too_large;
+use crate::encoded::{HEAD, head, too_large};
 use bytes::{Buf as _, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
 use http::HeaderMap;

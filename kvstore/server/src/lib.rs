@@ -60,6 +60,7 @@ mod restored;
 mod retention;
 mod route;
 mod services;
+mod snapshot_room;
 mod stall;
 mod stall_monitor;
 mod start;

@@ -8,23 +8,20 @@
 //! request and no watch sees the state go back. It refuses its clients until it has caught up.
 
 mod restart;
-mod room;
-mod standing;
 
 pub use restart::give_up_data;
-pub use standing::RepairStanding;
 
 use crate::config::{DataDir, MemberConfig};
 use crate::consensus::{Consensus, Inspection};
 use crate::election::Voters;
 use crate::member_error::MemberError;
 use crate::raft::membership_in;
+use crate::snapshot_room::{Admission, Attempt, Lack, SnapshotRoom, is_used_up};
 use futures::future::join_all;
 use kvstore_core::MemberId;
 use kvstore_storage::{RaftLog, SetAside, remove_store, stores_set_aside};
 use parking_lot::Mutex;
 use proto::raftpb::{LogId, SnapshotMeta};
-use room::{Attempt, Lack};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,9 +46,6 @@ pub struct Repair {
     superseded_by: SetOnce<LogId>,
 }
 
-/// Permission to stage a snapshot for as long as there is room. It is `None` if the disk's size is unknown.
-pub struct Admission(Option<Attempt>);
-
 impl Repair {
     pub fn new(config: &MemberConfig, consensus: Consensus, log: RaftLog) -> Arc<Self> {
         consensus.store().repair.set_awaited(log.awaited());
@@ -75,43 +69,6 @@ impl Repair {
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) -> Result<(), MemberError> {
         let committed = cancel.run_until_cancelled(self.superseded_by.wait()).await;
         committed.map_or(Ok(()), |committed| Err(MemberError::Superseded(*committed)))
-    }
-
-    /// Decides about the snapshot that `meta` describes. The staging area must be empty.
-    ///
-    /// # Errors
-    /// `ResourceExhausted` if it doesn't fit, and `Unavailable` if the member stops to make room.
-    pub async fn admit(&self, meta: &SnapshotMeta) -> Result<Admission, Status> {
-        let store = self.consensus.store();
-        let measure = || {
-            let disk = store.engine().stage_space()?;
-            Some(Attempt::new(meta.size, disk, Instant::now()))
-        };
-        let Some(attempt) = measure() else {
-            return Ok(Admission(None));
-        };
-        let is_hopeless = self.failed.lock().is_some_and(|failed| failed.predicts(attempt));
-        if let Some(lack) = attempt.lack(is_hopeless)
-            && !self.make_room(meta, lack).await?
-            && is_hopeless
-        {
-            return Err(self.refuse(lack).await);
-        }
-        store.repair.set_lack(None);
-        Ok(Admission(measure()))
-    }
-
-    /// Checks that the staging area can take another chunk.
-    ///
-    /// # Errors
-    /// `Unavailable` if it can't. The next offer then finds out what can be done.
-    pub fn check_room(&self, admission: &Admission) -> Result<(), Status> {
-        let disk = self.consensus.store().engine().stage_space();
-        if !disk.is_some_and(room::is_used_up) {
-            return Ok(());
-        }
-        *self.failed.lock() = admission.0;
-        Err(Status::unavailable("the snapshot has used up the member's disk"))
     }
 
     async fn refuse(&self, lack: Lack) -> Status {
@@ -166,6 +123,38 @@ impl Repair {
         });
         let holders: BTreeSet<MemberId> = join_all(asked).await.into_iter().flatten().collect();
         Voters(membership.get_joint_config()).is_quorum(|id| holders.contains(&id))
+    }
+}
+
+#[tonic::async_trait]
+impl SnapshotRoom for Repair {
+    async fn admit(&self, meta: &SnapshotMeta) -> Result<Admission, Status> {
+        let store = self.consensus.store();
+        let measure = || {
+            let disk = store.engine().stage_space()?;
+            Some(Attempt::new(meta.size, disk, Instant::now()))
+        };
+        let Some(attempt) = measure() else {
+            return Ok(Admission(None));
+        };
+        let is_hopeless = self.failed.lock().is_some_and(|failed| failed.predicts(attempt));
+        if let Some(lack) = attempt.lack(is_hopeless)
+            && !self.make_room(meta, lack).await?
+            && is_hopeless
+        {
+            return Err(self.refuse(lack).await);
+        }
+        store.repair.set_lack(None);
+        Ok(Admission(measure()))
+    }
+
+    fn check_room(&self, admission: &Admission) -> Result<(), Status> {
+        let disk = self.consensus.store().engine().stage_space();
+        if !disk.is_some_and(is_used_up) {
+            return Ok(());
+        }
+        *self.failed.lock() = admission.0;
+        Err(Status::unavailable("the snapshot has used up the member's disk"))
     }
 }
 

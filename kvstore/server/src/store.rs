@@ -3,9 +3,11 @@
 
 mod applying;
 mod reads;
+mod repair_standing;
 
 pub use applying::Committed;
 pub use reads::read;
+pub use repair_standing::RepairStanding;
 
 use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
@@ -20,7 +22,6 @@ use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
-use crate::repair::RepairStanding;
 use crate::retention::Retention;
 use crate::stall::Stalls;
 use crate::watch::WatchHub;

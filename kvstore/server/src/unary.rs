@@ -4,7 +4,7 @@
 //! that costs more than producing the response. Here, a call is one future and its response one buffer.
 //! Everything unusual, such as an unknown compression, is left to tonic (see [`is_plain`]).
 
-use crate::encoded::{self, HEAD};
+use crate::encoded::{self, HEAD, too_large};
 use crate::gzip::{self, Expanded};
 use crate::metrics::{Counted, Started};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -152,13 +152,6 @@ fn length_of(held: &[u8], limit: usize) -> Result<Option<usize>, Status> {
         return Err(too_large(length, limit));
     }
     Ok(Some(length))
-}
-
-/// The error for an oversized message. It uses grpc-go's text, which etcd's clients recognize.
-pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message larger than max ({length} vs. {limit})"
-    ))
 }
 
 /// An encoded response message.

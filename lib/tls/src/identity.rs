@@ -2,6 +2,8 @@
 
 use super::Subject;
 use jiff::Timestamp;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// A certificate chain with its private key, both PEM.
@@ -37,7 +39,7 @@ pub struct PeerIdentity {
 impl PeerIdentity {
     /// Reads the first certificate of a text in PEM.
     pub fn from_pem(text: &str) -> Option<Self> {
-        peer_identity(super::pem_text::certificates(text).ok()?.first()?)
+        peer_identity(&CertificateDer::from_pem_slice(text.as_bytes()).ok()?)
     }
 
     pub fn is_valid_at(&self, time: Timestamp) -> bool {

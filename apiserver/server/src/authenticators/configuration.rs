@@ -103,7 +103,7 @@ pub(crate) struct Authenticators {
     pub webhook: Option<TokenWebhook>,
     pub proxy: Option<super::RequestHeaders>,
     pub anonymous: Anonymous,
-    pub untimely_renewal: crate::UntimelyRenewal,
+    pub untimely_renewal: UntimelyRenewal,
 }
 
 /// Whether requests without credentials are accepted, as `system:anonymous`.
@@ -166,6 +166,17 @@ impl Authenticators {
         }
         Ok(())
     }
+}
+
+/// Which certificates of nodes may ask for a successor although they aren't valid.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum UntimelyRenewal {
+    /// None, as upstream.
+    #[default]
+    Off,
+    /// Those that aren't valid yet. Their holders gain nothing that they wouldn't get by waiting.
+    Early,
+    EarlyAndExpired,
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //!   like any other renewal.
 //! - Each request is checked against the revocations and the stored Node.
 
+use crate::authenticators::UntimelyRenewal;
 use crate::http::ClientCertificate;
 use crate::objects::fetch;
 use crate::reachability::node_of;
@@ -30,17 +31,6 @@ const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const UNTIMELY: &str = "trireme.io/untimely-certificate";
 /// A new node registers within this time after it has got its certificate.
 const REGISTRATION_DELAY: SignedDuration = SignedDuration::from_hours(1);
-
-/// Which certificates of nodes may ask for a successor although they aren't valid.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum UntimelyRenewal {
-    /// None, as upstream.
-    #[default]
-    Off,
-    /// Those that aren't valid yet. Their holders gain nothing that they wouldn't get by waiting.
-    Early,
-    EarlyAndExpired,
-}
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Refusal {

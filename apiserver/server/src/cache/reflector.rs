@@ -4,6 +4,7 @@ use super::objects::Objects;
 use super::source::Source;
 use super::watch_cache::Update;
 use super::{Decoding, Entry, WatchCache};
+use crate::store::layout::prefix_end;
 use crate::store::{Defect, Pager, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,16 +75,6 @@ pub(super) async fn reflect(
         () = panics::supervise("watch cache", work) => {}
     }
     cache.close();
-}
-
-/// Returns the exclusive end of the key range with this prefix.
-pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
-    let mut end = prefix.as_bytes().to_vec();
-    // Prefixes end with '/', so the increment can't overflow.
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end
 }
 
 async fn fill(

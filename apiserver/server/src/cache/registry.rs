@@ -269,7 +269,7 @@ impl Caches {
         // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the
         // newest write below the prefix and as many keys as the store. A missed write would show in the
         // newest revision, and a missed deletion in the number of keys.
-        let end = super::reflector::prefix_end(&cache.prefix);
+        let end = crate::store::layout::prefix_end(&cache.prefix);
         let mut waited = Duration::ZERO;
         loop {
             let (newest, count, _) = self.store.newest(cache.prefix.as_bytes(), &end).await?;

@@ -5,8 +5,8 @@
 
 use super::journal::{CLOCK_GRACE_PERIOD, Journal, erase};
 use super::{History, HistoryError, OMITTED, blocking};
-use crate::cache::prefix_end;
 use crate::ledger::account_of;
+use crate::store::layout::prefix_end;
 use crate::store::layout::{AUTHOR, EVENTS, LEASES, REGISTRY, split_key};
 use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
 use apiserver_core::history::{Author, Batch, Moment, is_only_status, without_secret_copies};

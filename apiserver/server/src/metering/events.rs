@@ -2,10 +2,10 @@
 
 use super::TICK_INTERVAL;
 use crate::budget::{Budget, Pool};
-use crate::cache::prefix_end;
 use crate::ledger::{Accounts, Cost, Extent, Tally, account_of};
 use crate::state::State;
 use crate::store::layout::EVENTS;
+use crate::store::layout::prefix_end;
 use crate::store::{Pager, StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -21,7 +21,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
     // Each Service removes its reservations from this map, so the orphaned ones remain.
     let mut reserved = BTreeMap::new();
     for prefix in [PORTS, ADDRESSES] {
-        let end = crate::cache::prefix_end(prefix);
+        let end = crate::store::layout::prefix_end(prefix);
         for stored in state.store.list(prefix.as_bytes(), &end, 0, 0).await?.items {
             reserved.insert(String::from_utf8_lossy(&stored.key).into_owned(), stored);
         }

@@ -30,7 +30,7 @@ struct Record {
 
 /// Whether another live replica keeps the front proxy's CA in a Secret.
 pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
-    let end = crate::cache::prefix_end(PREFIX);
+    let end = crate::store::layout::prefix_end(PREFIX);
     let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
     let own = own_key(state).unwrap_or_default();
     Ok(replicas
@@ -87,7 +87,7 @@ fn own_key(state: &State) -> Option<String> {
 }
 
 async fn reconcile(state: &State) -> Result<(), ApiError> {
-    let end = crate::cache::prefix_end(PREFIX);
+    let end = crate::store::layout::prefix_end(PREFIX);
     let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?;
     if let Some(budget) = &state.budget {
         let records = page

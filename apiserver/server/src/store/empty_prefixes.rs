@@ -2,7 +2,7 @@
 
 use super::client::{bytes_of, kv, requiring_leader, traced};
 use super::{StoreClient, StoreError};
-use crate::cache::prefix_end;
+use crate::store::layout::prefix_end;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::response_op::Response as Outcome;
 use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};

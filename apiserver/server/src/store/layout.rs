@@ -44,6 +44,16 @@ fn parts(key: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
+/// Returns the exclusive end of the key range with this prefix.
+pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
+    let mut end = prefix.as_bytes().to_vec();
+    // Prefixes end with '/', so the increment can't overflow.
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end
+}
+
 #[cfg(test)]
 mod tests {
     use super::{resource_of, split_key};

@@ -23,10 +23,3 @@ pub struct Machine {
     /// Such as `amd64`. Earlier releases record none.
     pub architecture: String,
 }
-
-/// The host of a URL or of `host:port`, without the brackets of an IPv6 address.
-pub fn host(address: &str) -> &str {
-    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']'])
-}

@@ -1,8 +1,9 @@
 //! Evaluates the members' reports.
 
-use super::machine::{Machine, host};
+use super::machine::Machine;
 use super::probe::{Endpoint, MemberReport, Observation, addresses};
 use super::topology::Topology;
+use crate::config::host;
 use crate::store::{MIN_ROOM, own_error};
 use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};

@@ -211,7 +211,7 @@ async fn from_store(
     let prefix = &resource.key_prefix(&call.info.namespace);
     let all = resource.key_prefix("");
     let decoding = state.decoding_of(resource);
-    let end = crate::cache::prefix_end(prefix);
+    let end = crate::store::layout::prefix_end(prefix);
     let mut next = format!("{prefix}{start}").into_bytes();
     let mut pinned = revision;
     let mut entries = Vec::new();

@@ -1,7 +1,7 @@
 //! Messages as JSON, as grpc-gateway v2 reads and writes them for etcd: names as in the .proto files, bytes
 //! in base64, 64-bit numbers as strings, defaults omitted. Unknown fields are ignored.
 
-use crate::unary::too_large;
+use crate::encoded::too_large;
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};

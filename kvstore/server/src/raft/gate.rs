@@ -2,7 +2,7 @@
 
 use super::types::Raft;
 use crate::election::Contact;
-use crate::repair::Repair;
+use crate::snapshot_room::SnapshotRoom;
 use crate::status;
 use crate::store::Store;
 use kvstore_core::{ClusterId, MemberId, MemberIds, is_removed_member};
@@ -27,7 +27,7 @@ pub struct Inside {
     pub raft: Raft,
     pub contact: Arc<Contact>,
     pub store: Arc<Store>,
-    pub repair: Arc<Repair>,
+    pub repair: Arc<dyn SnapshotRoom>,
     pub ids: MemberIds,
 }
 

@@ -346,7 +346,7 @@ impl raft_server::Raft for RaftService {
             .map(|leader| MemberId(leader.node));
         Span::current().record("leader", leader.map(field::display));
         let transfer = leader.map(|leader| self.metrics.peers.for_member(leader).receiving_snapshot());
-        let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks, repair).await?;
+        let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks, &**repair).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
         }

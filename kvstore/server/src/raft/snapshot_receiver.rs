@@ -5,7 +5,7 @@
 //! staging area until Raft has installed or dropped it.
 
 use crate::received_state::ReceivedState;
-use crate::repair::Repair;
+use crate::snapshot_room::SnapshotRoom;
 use kvstore_storage::{Engine, Packing, StagedState, StateDigest, StorageError, SyncStyle};
 use parking_lot::Mutex;
 use proto::raftpb::{SnapshotChunk, SnapshotMeta, Vote};
@@ -41,12 +41,12 @@ impl SnapshotReceiver {
     ///
     /// # Errors
     /// `Aborted` if the stream ends early or a newer snapshot arrives; `DataLoss` if the digest
-    /// doesn't match; the errors of [`Repair::admit`] if there is no room.
+    /// doesn't match; the errors of [`SnapshotRoom::admit`] if there is no room.
     pub async fn receive(
         &self,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
-        repair: &Repair,
+        repair: &dyn SnapshotRoom,
     ) -> Result<ReceivedSnapshot, Status> {
         let broken_off = CancellationToken::new();
         {

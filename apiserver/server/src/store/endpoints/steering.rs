@@ -11,9 +11,9 @@
 
 use super::{CHOICE_TIMEOUT, Chosen, Endpoint, Endpoints, cluster_of};
 use crate::clock_check::{ClockCheck, Reading};
+use crate::config::host;
 use crate::store::client::{kv, requiring_leader};
 use crate::store::{StoreClient, identity, own_error};
-use crate::store_health::host;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

@@ -1,8 +1,8 @@
 //! What a member lacks, as its clients learn it.
 
-use super::room::Lack;
+use super::Store;
 use crate::applied_state;
-use crate::store::Store;
+use crate::snapshot_room::Lack;
 use parking_lot::Mutex;
 use proto::raftpb::LogId;
 use std::sync::OnceLock;
@@ -23,14 +23,14 @@ pub struct RepairStanding {
 }
 
 impl RepairStanding {
-    pub(super) fn set_awaited(&self, awaited: Option<LogId>) {
+    pub fn set_awaited(&self, awaited: Option<LogId>) {
         if let Some(awaited) = awaited {
             self.awaited.get_or_init(|| awaited);
         }
     }
 
     /// Returns the previous value.
-    pub(super) fn set_lack(&self, lack: Option<Lack>) -> Option<Lack> {
+    pub fn set_lack(&self, lack: Option<Lack>) -> Option<Lack> {
         let before = self.lack();
         *self.lack.lock() = lack.map(|lack| (lack, Instant::now()));
         before

@@ -1,12 +1,33 @@
 //! Whether a snapshot fits a disk.
 
 use kvstore_storage::DiskSpace;
+use proto::raftpb::SnapshotMeta;
 use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
+use tonic::Status;
 
 /// A snapshot that has run out of room is tried again after this time, because its size is only an estimate.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What the receiver of a snapshot asks about its disk.
+#[tonic::async_trait]
+pub trait SnapshotRoom: Send + Sync {
+    /// Decides about the snapshot that `meta` describes. The staging area must be empty.
+    ///
+    /// # Errors
+    /// `ResourceExhausted` if it doesn't fit, and `Unavailable` if the member stops to make room.
+    async fn admit(&self, meta: &SnapshotMeta) -> Result<Admission, Status>;
+
+    /// Checks that the staging area can take another chunk.
+    ///
+    /// # Errors
+    /// `Unavailable` if it can't. The next offer then finds out what can be done.
+    fn check_room(&self, admission: &Admission) -> Result<(), Status>;
+}
+
+/// Permission to stage a snapshot for as long as there is room. It is `None` if the disk's size is unknown.
+pub struct Admission(pub Option<Attempt>);
 
 /// A snapshot, and the disk before any of it is staged.
 #[derive(Debug, Clone, Copy)]
