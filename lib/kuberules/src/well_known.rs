@@ -8,3 +8,5 @@ pub const HEADLESS: &str = "service.kubernetes.io/headless";
 pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 /// Trireme's annotation of a pod whose predecessor still exists, and may work. Such a pod preempts no other.
 pub const EARLY_REPLACEMENT: &str = "trireme.io/early-replacement";
+/// The annotation of a Service that stands for `spec.loadBalancerSourceRanges`, with commas between the ranges.
+pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::status::is_terminal_phase;
+use kuberules::well_known::SOURCE_RANGES;
 use nodeagent_network_core::{KEY_ANNOTATION, OVERLAY_ANNOTATION, container_ports};
 use nodeagent_services_core::PROXY_LABELS;
 use std::collections::BTreeMap;
@@ -89,7 +90,9 @@ pub fn trim_namespace(namespace: Namespace) -> Namespace {
 /// Drops what neither the proxy, DNS nor the variables of containers read.
 pub fn trim_service(service: &mut Service) {
     let created = service.metadata.creation_timestamp.take();
+    let annotations = only(service.metadata.annotations.take(), &[SOURCE_RANGES]);
     trim_proxied(&mut service.metadata);
+    service.metadata.annotations = annotations;
     service.metadata.creation_timestamp = created;
     if let Some(spec) = &mut service.spec {
         spec.selector = None;

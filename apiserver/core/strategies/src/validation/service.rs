@@ -1,5 +1,6 @@
 //! Validates Services (`ValidateService`, `ValidateServiceUpdate`).
 
+use kuberules::well_known::SOURCE_RANGES;
 use std::collections::BTreeSet;
 
 use apiserver_objects_core::defaults::is_externally_accessible;
@@ -218,8 +219,6 @@ fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     }
     errors
 }
-
-const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
 fn load_balancer(service: Service<'_>, path: &FieldPath) -> ErrorList {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";

@@ -11,7 +11,7 @@ use super::structure::{Balancing, Masquerade, Match, Structure};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kuberules::well_known::HEADLESS;
+use kuberules::well_known::{HEADLESS, SOURCE_RANGES};
 use netlink::Protocol;
 use netlink::nftables::{Data, Field, Tuple};
 use nodeagent_network_core::{
@@ -228,7 +228,7 @@ fn add_port(
     let balanced = balancer_addresses(service);
     for address in external_addresses(service, spec).into_iter().filter(usable) {
         if balanced.contains(&address) {
-            limit_sources(part, settings, spec, protocol, &frontend(address));
+            limit_sources(part, settings, service, protocol, &frontend(address));
         }
         if short_cut {
             add_endpoints(
@@ -334,15 +334,29 @@ fn endpoint_id(backend: Backend, attempt: u32) -> u32 {
     ID_BASE | ((((hash ^ (hash >> 14)) % IDS + attempt) % IDS) << 4)
 }
 
-/// `loadBalancerSourceRanges`: the clients that may use the address of a load balancer.
+/// The clients that may use the address of a load balancer. Without any range, all may.
+/// Follows `GetLoadBalancerSourceRanges` in `k8s.io/cloud-provider/service/helpers` (1.36).
+pub(super) fn source_ranges(service: &Service) -> Vec<&str> {
+    let listed = service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.load_balancer_source_ranges.iter().flatten());
+    let listed: Vec<&str> = listed.map(String::as_str).collect();
+    let annotations = service.metadata.annotations.as_ref();
+    match annotations.and_then(|annotations| annotations.get(SOURCE_RANGES)) {
+        Some(text) if listed.is_empty() && !text.trim().is_empty() => text.split(',').collect(),
+        _ => listed,
+    }
+}
+
 fn limit_sources(
     part: &mut Part,
     settings: &ProxySettings,
-    spec: &ServiceSpec,
+    service: &Service,
     protocol: &str,
     frontend: &Tuple,
 ) {
-    let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
+    let ranges = source_ranges(service);
     if ranges.is_empty() {
         return;
     }

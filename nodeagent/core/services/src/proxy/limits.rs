@@ -99,7 +99,9 @@ fn entries<'a>(
         .and_then(|status| status.load_balancer.as_ref());
     let balanced = balancer.map_or(0, |balancer| length(&balancer.ingress));
     let external = balanced.saturating_add(length(&spec.external_ips));
-    let ranges = length(&spec.load_balancer_source_ranges).saturating_mul(SOURCE_RANGE_ENTRIES);
+    let ranges = super::frontends::source_ranges(service)
+        .len()
+        .saturating_mul(SOURCE_RANGE_ENTRIES);
     let each_port = ranges
         .saturating_mul(balanced)
         .saturating_add(slice_ports / PORTS_PER_ENTRY);

@@ -399,19 +399,21 @@ fn each_family_has_its_own_addresses_and_endpoints() {
 
 #[test]
 fn only_the_ranges_of_a_load_balancer_may_use_its_address() {
-    let mut service = service(
-        json!({"type": "LoadBalancer", "clusterIP": "10.96.0.5", "ports": [{"port": 80}],
-        "loadBalancerSourceRanges": ["10.0.0.0/8", "10.1.0.0/16", " 192.168.1.0/24"]}),
-    )
-    .as_ref()
-    .clone();
-    let status = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}});
-    service.status = serde_json::from_value(status).expect("a status");
-    let rules = ruleset(&Arc::new(service), &slice(&[("10.244.1.2", "n1", true)]));
-    let limited: Vec<String> = rules.elements_of("limited").map(|(key, _)| key).collect();
-    assert_eq!(limited, ["203.0.113.9 . tcp . 80"]);
-    let allowed = "allowed_tcp { 203.0.113.9 . 80 . 10.0.0.0-10.255.255.255, 203.0.113.9 . 80 . 192.168.1.0-192.168.1.255 }";
-    assert!(rules.clone().full().contains(allowed));
+    let listed = json!(["10.0.0.0/8", "10.1.0.0/16", " 192.168.1.0/24"]);
+    for (field, annotation) in [(listed, "0.0.0.0/0"), (json!([]), "10.0.0.0/8, 192.168.1.0/24")] {
+        let spec = json!({"type": "LoadBalancer", "clusterIP": "10.96.0.5", "ports": [{"port": 80}],
+            "loadBalancerSourceRanges": field});
+        let mut service = service(spec).as_ref().clone();
+        let key = "service.beta.kubernetes.io/load-balancer-source-ranges";
+        service.metadata.annotations = Some([(key.to_owned(), annotation.to_owned())].into());
+        let status = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}});
+        service.status = serde_json::from_value(status).expect("a status");
+        let rules = ruleset(&Arc::new(service), &slice(&[("10.244.1.2", "n1", true)]));
+        let limited: Vec<String> = rules.elements_of("limited").map(|(key, _)| key).collect();
+        assert_eq!(limited, ["203.0.113.9 . tcp . 80"]);
+        let allowed = "allowed_tcp { 203.0.113.9 . 80 . 10.0.0.0-10.255.255.255, 203.0.113.9 . 80 . 192.168.1.0-192.168.1.255 }";
+        assert!(rules.clone().full().contains(allowed));
+    }
 }
 
 #[test]
