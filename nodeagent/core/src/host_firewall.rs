@@ -47,7 +47,7 @@ impl AllowedTraffic {
             // Matching the masquerade mark also admits Service traffic to endpoints that aren't pods.
             "FORWARD" => pods
                 .flat_map(|pods| {
-                    let marked = format!("-m connmark --mark {MASQUERADE_MARK:#x}");
+                    let marked = format!("-m connmark --mark {MASQUERADE_MARK:#x}/{MASQUERADE_MARK:#x}");
                     [format!("-s {pods}"), format!("-d {pods}"), marked]
                 })
                 .collect(),

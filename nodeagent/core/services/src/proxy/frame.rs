@@ -90,7 +90,7 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          chain sources {{\ntype filter hook prerouting priority -110; policy accept;\n\
          {not_allowed}}}\n\
          chain hide_source {{\n\
-         ct mark {MASQUERADE_MARK:#x} masquerade fully-random\n\
+         ct mark & {MASQUERADE_MARK:#x} != 0 masquerade fully-random\n\
          ct status dnat {ip} saddr . {ip} daddr @{HAIRPIN} masquerade fully-random\n\
          {masquerade_outside}\n}}\n\
          {nat_hooks}\

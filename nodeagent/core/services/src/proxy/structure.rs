@@ -5,7 +5,8 @@ use super::detours::DETOUR;
 use nodeagent_network_core::{Family, OVERLAY, TUNNEL};
 use std::fmt::Write as _;
 
-/// Marks connections that must be masqueraded, because their clients are outside the cluster.
+/// The bit of the connection mark for connections that must be masqueraded, because their clients are outside the
+/// cluster. The other bits belong to other programs, such as those that route replies to a second uplink.
 pub const MASQUERADE_MARK: u32 = 0x4000;
 /// The capacity of a session affinity map. Entries leave it when they time out.
 const AFFINITY_CLIENTS: usize = 65_535;
@@ -213,7 +214,7 @@ impl Structure {
         let mut rule = |text: String| {
             let _ = writeln!(out, "add rule {ip} {table} {chain} {text}");
         };
-        let mark = format!("ct mark set {MASQUERADE_MARK:#x}");
+        let mark = format!("ct mark set ct mark | {MASQUERADE_MARK:#x}");
         match self.masquerade {
             Masquerade::Nobody => {}
             Masquerade::Nodes => {
