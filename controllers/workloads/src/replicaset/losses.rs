@@ -125,9 +125,23 @@ fn may_surge(set: &ReplicaSet, deployment: Option<&Deployment>) -> bool {
     let deployment = deployment.filter(|owner| set.metadata.is_controlled_by(owner.metadata.uid()));
     let is_allowed = set.metadata.controller().is_none() || deployment.is_some_and(crate::deployment::surges);
     let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-    let is_movable =
-        |spec: &PodSpec| spec.node_name.as_deref().is_none_or(str::is_empty) && !writes_lasting_data(spec);
+    // During a rollout, the Deployment's other pods may belong to another set.
+    let replicas = match deployment {
+        Some(deployment) => deployment.spec.as_ref().and_then(|spec| spec.replicas),
+        None => set.spec.as_ref().and_then(|spec| spec.replicas),
+    };
+    let is_movable = |spec: &PodSpec| {
+        spec.node_name.as_deref().is_none_or(str::is_empty)
+            && !writes_lasting_data(spec)
+            && (replicas > Some(1) || !has_own_files(spec))
+    };
     is_allowed && template.is_some_and(|template| unpacked(template).spec.as_ref().is_some_and(is_movable))
+}
+
+/// Whether the pod keeps files that end with it. Those of an only replica may have no other copy.
+fn has_own_files(spec: &PodSpec) -> bool {
+    let mut volumes = spec.volumes.iter().flatten();
+    volumes.any(|volume| volume.empty_dir.is_some() || volume.ephemeral.is_some())
 }
 
 /// Whether a container can write to a volume that outlives the pod.

@@ -154,11 +154,23 @@ fn a_writer_of_lasting_data_gets_no_replacement() {
         (json!({"iscsi": {}}), mount(false), ""),
         (claim, mount(true), CREATE),
         (json!({"csi": {"readOnly": true}}), mount(false), CREATE),
-        (json!({"emptyDir": {}}), mount(false), CREATE),
+        (json!({"configMap": {}}), mount(false), CREATE),
     ] {
         let spec = json!({"volumes": [merged(source, json!({"name": "v"}))], "initContainers": [container]});
         assert_eq!(with_template(spec.clone()), expected, "{spec}");
         assert_eq!(writes(json!({"old": {"spec": spec}})), expected, "{spec}");
+    }
+}
+
+#[test]
+fn an_only_replica_keeps_its_files_for_as_long_as_upstream() {
+    for source in [json!({"emptyDir": {}}), json!({"ephemeral": {}})] {
+        let spec = json!({"volumes": [merged(source, json!({"name": "v"}))]});
+        for (replicas, expected) in [(1, ""), (2, CREATE)] {
+            let changes = json!({"deployment": {"spec": {"replicas": replicas}},
+                "set": {"spec": {"template": {"spec": spec}}}});
+            assert_eq!(writes(changes), expected, "{replicas} of {spec}");
+        }
     }
 }
 
