@@ -48,7 +48,8 @@ pub(crate) fn request(
 /// Merges an apply configuration into the current object. For the `scale` subresource, that is the workload.
 ///
 /// # Errors
-/// 400 for an invalid configuration, 409 for conflicts with other field managers.
+/// 400 for an invalid configuration, 409 for conflicts with other field managers, and 422 for a null that the
+/// schema of a custom resource doesn't allow.
 pub(crate) fn apply(
     body: &[u8],
     target: Target<'_>,
@@ -74,11 +75,16 @@ pub(crate) fn apply(
     let merged = with_writer(resource, writer, |who| {
         apply::apply(resource.schema(), current, &config, who, force, warnings)
     })?;
-    // A null is merged into a map or a list that has content, so only one that remains is refused upstream.
+    // A null is merged into a map or a list that has content, so only one that remains is refused, as upstream.
     let version = resource.defined_by.as_ref();
-    if let Some(path) = version.and_then(|version| version.pruned_null(&merged)) {
-        warnings.push(format!(
-            "{path} isn't nullable, so null removes it; Kubernetes refuses such an apply"
+    let errors = version.map(|version| version.validate_nulls(&merged));
+    if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
+        let name = merged["metadata"]["name"].as_str().unwrap_or_default();
+        return Err(ApiError::invalid(
+            &resource.gvr.group,
+            &resource.kind,
+            name,
+            &errors,
         ));
     }
     Ok(merged)

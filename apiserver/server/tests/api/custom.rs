@@ -480,24 +480,18 @@ async fn an_apply_without_a_name_takes_that_of_its_path_and_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_apply_warns_of_a_null_only_where_upstream_refuses_it() {
+async fn an_applied_null_that_the_schema_forbids_is_refused_and_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     define(&client, crd("toys", "Toy")).await;
     let path = format!("{TOYS}/a?fieldManager=me");
-    let apply = [("content-type", "application/apply-patch+yaml")];
-    for (spec, warns) in [
-        (json!({"size": 1}), false),
-        (json!({"size": null}), true),
-        (json!({"size": 2}), false),
-    ] {
-        let body = toy("a", spec.clone()).to_string().into();
-        let (_, headers, _) = client.send(Method::PATCH, &path, &apply, body).await;
-        let warning = headers.get("warning").and_then(|text| text.to_str().ok());
-        assert_eq!(
-            warning.is_some_and(|text| text.contains("spec.size")),
-            warns,
-            "{spec}"
-        );
-    }
+    let apply = async |spec| {
+        let kind = "application/apply-patch+yaml";
+        client.typed(Method::PATCH, &path, kind, &toy("a", spec)).await
+    };
+    assert_eq!(apply(json!({"size": 1})).await.0, 201);
+    let (code, refusal) = apply(json!({"size": null})).await;
+    assert_eq!(code, 422, "{refusal}");
+    assert_eq!(refusal["details"]["causes"][0]["field"], "spec.size");
+    assert_eq!(client.get(&format!("{TOYS}/a")).await.1["spec"]["size"], 1);
 }

@@ -420,10 +420,12 @@ impl CustomVersion {
         prune_nulls(object, Some(root));
     }
 
-    /// Returns the path of a null in the spec that the schema doesn't allow, and that a write removes.
-    pub fn pruned_null(&self, object: &Value) -> Option<String> {
-        let rest = super::pruning::pruned_null(object.get("spec")?, self.root().property("spec")?)?;
-        Some(format!("spec{rest}"))
+    /// Validates the nulls in the spec of an applied object. Other writes drop those that the schema doesn't allow.
+    pub fn validate_nulls(&self, object: &Value) -> crate::field_error::ErrorList {
+        match object.get("spec").zip(self.root().property("spec")) {
+            Some((spec, node)) => super::pruning::validate_nulls(spec, node, "spec"),
+            None => Vec::new(),
+        }
     }
 
     /// Adds what a read would add to a defaulted object: the default of a status that the strategy has removed.

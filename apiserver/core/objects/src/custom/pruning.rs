@@ -8,6 +8,7 @@ use kubeschema::{Schema, Shape, Type};
 
 use super::schema::Node;
 use super::validation::{as_integer, validate};
+use crate::field_error::ErrorList;
 
 /// Removes fields that aren't in the schema. Metadata is left unchanged.
 pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
@@ -65,23 +66,33 @@ pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     }
 }
 
-/// Returns the path of a null that [`prune_nulls`] would remove.
-pub(super) fn pruned_null(value: &Value, node: &Node) -> Option<String> {
+/// Validates the nulls that [`prune_nulls`] would remove. `at` is the path of `value`.
+pub(super) fn validate_nulls(value: &Value, node: &Node, at: &str) -> ErrorList {
+    let mut errors = ErrorList::new();
     match value {
-        Value::Null if !node.nullable && node.default.is_none() => Some(String::new()),
-        Value::Object(map) => map.iter().find_map(|(key, value)| {
-            let rest = pruned_null(value, node.field(key)?)?;
-            Some(format!(".{key}{rest}"))
-        }),
-        Value::Array(list) => {
-            let mut items = list.iter().enumerate().filter(|(_, item)| !item.is_null());
-            items.find_map(|(index, item)| {
-                let rest = pruned_null(item, node.items.as_deref()?)?;
-                Some(format!("[{index}]{rest}"))
-            })
+        Value::Null if !node.nullable && node.default.is_none() => return validate(node, value, None, at),
+        Value::Object(map) => {
+            for (key, value) in map.iter().filter(|(_, value)| may_hold_null(value)) {
+                if let Some(node) = node.field(key) {
+                    errors.extend(validate_nulls(value, node, &format!("{at}.{key}")));
+                }
+            }
         }
-        _ => None,
+        Value::Array(list) => {
+            let items = list.iter().enumerate();
+            for (index, item) in items.filter(|(_, item)| !item.is_null() && may_hold_null(item)) {
+                if let Some(node) = node.items.as_deref() {
+                    errors.extend(validate_nulls(item, node, &format!("{at}[{index}]")));
+                }
+            }
+        }
+        _ => {}
     }
+    errors
+}
+
+fn may_hold_null(value: &Value) -> bool {
+    matches!(value, Value::Null | Value::Object(_) | Value::Array(_))
 }
 
 /// An invalid float stays one, because an integer is compared with only the whole part of a limit.
