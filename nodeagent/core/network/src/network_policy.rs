@@ -4,7 +4,7 @@
 //! - The addresses of this node's pods come from the container runtime, never from their status.
 //! - A selected pod opens and accepts only the connections that a policy allows. Replies are always accepted.
 //! - The node always reaches its own pods, because probes come from there.
-//!   Pods always reach the node's DNS server.
+//! - The node's DNS server counts as a pod of `kube-system` (`dns`).
 //! - In the built-in network, an address that belongs to no known pod neither opens nor accepts connections.
 //! - A policy that is invalid or too large isolates its pods and allows nothing.
 //!   Only checked values reach `nft`.
@@ -16,6 +16,7 @@
 mod allow_rules;
 mod bridge;
 mod budget;
+mod dns;
 mod interest;
 mod peers;
 mod routed;
@@ -48,7 +49,7 @@ pub struct PolicyInput {
     pub families: Vec<Family>,
     /// The bridge of the built-in network, which may have no ports. `None` if the cluster uses a third-party CNI plugin.
     pub bridge: Option<&'static str>,
-    /// The node-local name servers, which pods may always reach.
+    /// The node-local name servers.
     pub dns: Vec<IpAddr>,
     /// The sandboxes on this node. If two have the same address, the first one owns it.
     pub local: Vec<LocalPod>,

@@ -1,9 +1,9 @@
 //! The nftables rules that accept what one policy allows in one direction.
 
-use super::PolicyError;
 use super::budget::{Meter, RULE, SET};
 use super::peers::{Member, Peers};
 use super::selection::{Direction, namespace};
+use super::{PolicyError, dns};
 use crate::ranges::{Range, Ranges, port_number};
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -49,10 +49,23 @@ impl AllowRules<'_> {
                     .collect()
             }
         };
-        let rules = rules.into_iter();
-        rules
-            .map(|(peers, ports)| self.rule(peers.unwrap_or_default(), ports.unwrap_or_default(), meter))
-            .collect()
+        let mut text = String::new();
+        let mut queries = BTreeSet::new();
+        for (peers, ports) in rules {
+            let (peers, ports) = (peers.unwrap_or_default(), ports.unwrap_or_default());
+            text += &self.rule(peers, ports, meter)?;
+            if matches!(self.direction, Direction::Egress) {
+                queries.extend(dns::rules(
+                    namespace(&self.policy.metadata),
+                    peers,
+                    ports,
+                    self.peers,
+                )?);
+            }
+        }
+        meter.add_entries(queries.len().saturating_mul(RULE + SET))?;
+        text.extend(queries);
+        Ok(text)
     }
 
     /// Generates the nftables rules for one policy rule. An empty list of peers or ports matches everything.

@@ -21,6 +21,8 @@ pub(super) type Member<'a> = (IpAddr, &'a Pod);
 /// The known pods that have an address of the family.
 pub(super) struct Peers<'a> {
     pub family: Family,
+    /// The addresses of the node's name servers.
+    pub dns: Vec<IpAddr>,
     by_namespace: BTreeMap<&'a str, Vec<Member<'a>>>,
     namespaces: &'a [Arc<Namespace>],
 }
@@ -42,6 +44,12 @@ impl<'a> Peers<'a> {
         }
         Self {
             family,
+            dns: input
+                .dns
+                .iter()
+                .copied()
+                .filter(|server| family.has(*server))
+                .collect(),
             by_namespace,
             namespaces: &input.namespaces,
         }
@@ -81,6 +89,22 @@ impl<'a> Peers<'a> {
             }
         }
         Ok(ranges.into_iter().collect())
+    }
+
+    /// The addresses in the `ipBlock`s among `peers`.
+    pub fn blocks(&self, peers: &[NetworkPolicyPeer]) -> Result<Ranges, PolicyError> {
+        let mut ranges = Vec::new();
+        for block in peers.iter().filter_map(|peer| peer.ip_block.as_ref()) {
+            ranges.extend(self.block(block).ok_or(PolicyError::Invalid("ipBlock"))?);
+        }
+        Ok(ranges.into_iter().collect())
+    }
+
+    pub fn labels_of(&self, namespace: &str) -> Option<&'a BTreeMap<String, String>> {
+        let mut all = self.namespaces.iter().map(|known| &known.metadata);
+        all.find(|meta| meta.name.as_deref() == Some(namespace))?
+            .labels
+            .as_ref()
     }
 
     /// Returns the pods whose address is in `addresses`, or all pods if it is `None`.

@@ -7,7 +7,6 @@ use super::peers::{Peers, member};
 use super::selection::{Direction, Selection};
 use super::{PolicyInput, PolicyPlan, TABLE, dispatch, replacement, routed};
 use crate::family::Family;
-use crate::host_ports::DNS_LISTEN_PORT;
 use crate::owners::OVERLAY_PORT;
 use crate::pod_port::PORT_PREFIX;
 use crate::pod_routes::OVERLAY_ID;
@@ -180,16 +179,9 @@ fn hooks(input: &PolicyInput, family: Family, entrances: &[String]) -> String {
             "udp dport {OVERLAY_PORT} @th,96,24 {OVERLAY_ID} {origin} drop"
         );
     }
-    let mut dns = String::new();
-    for server in input.dns.iter().filter(|server| family.has(**server)) {
-        let _ = writeln!(
-            dns,
-            "{ip} daddr {server} meta l4proto {{ tcp, udp }} th dport {{ 53, {DNS_LISTEN_PORT} }} accept"
-        );
-    }
     format!(
         "chain forward {{\ntype filter hook forward priority 5; policy accept;\n{overlay}{always}goto egress\n}}\n\
          chain deliver {{\ntype filter hook forward priority 6; policy accept;\n{always}goto ingress\n}}\n\
-         chain input {{\ntype filter hook input priority 5; policy accept;\n{overlay}{always}{dns}goto egress\n}}\n"
+         chain input {{\ntype filter hook input priority 5; policy accept;\n{overlay}{always}goto egress\n}}\n"
     )
 }

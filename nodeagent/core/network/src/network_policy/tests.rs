@@ -247,3 +247,49 @@ fn only_known_pods_of_namespaces_without_policies_are_unisolated() {
     };
     assert_eq!(Vec::from_iter(input.unisolated_pods()), ["a"]);
 }
+
+#[test]
+fn dns_is_allowed_by_the_rules_that_allow_it_in_other_clusters() {
+    let system = json!({"matchLabels": {"name": "kube-system"}});
+    let labelled = |app: &str| json!({"matchLabels": {"k8s-app": app}});
+    let both = ["tcp", "udp"].as_slice();
+    for (rule, expected) in [
+        (json!({}), both),
+        (json!({"ports": [{"port": 53, "protocol": "UDP"}]}), &["udp"]),
+        (json!({"ports": [{"port": "dns-tcp"}, {"port": "dns"}]}), &["tcp"]),
+        (
+            json!({"ports": [{"port": 443}, {"port": 54, "protocol": "UDP"}]}),
+            &[],
+        ),
+        (json!({"to": [{"namespaceSelector": system}]}), both),
+        (
+            json!({"to": [{"namespaceSelector": {}, "podSelector": labelled("kube-dns")}]}),
+            both,
+        ),
+        (
+            json!({"to": [{"namespaceSelector": system, "podSelector": labelled("other")}]}),
+            &[],
+        ),
+        (json!({"to": [{"podSelector": labelled("kube-dns")}]}), &[]),
+        (json!({"to": [{"ipBlock": {"cidr": "10.96.0.10/32"}}]}), both),
+        (
+            json!({"to": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"]}}]}),
+            &[],
+        ),
+    ] {
+        let mut input = input(&[("shop", json!({"policyTypes": ["Egress"], "egress": [rule]}))]);
+        input.dns = vec!["10.96.0.10".parse().expect("an address")];
+        let namespace = json!({"metadata": {"name": "kube-system", "labels": {"name": "kube-system"}}});
+        input.namespaces.push(object(namespace));
+        let text = plan(&input).text;
+        let allowed: Vec<&str> = rules(&text, "egress", "10.244.1.3")
+            .into_iter()
+            .filter_map(|rule| {
+                rule.strip_prefix("ip daddr 10.96.0.10 ")?
+                    .split_once(" dport { 53,")
+            })
+            .map(|(protocol, _)| protocol)
+            .collect();
+        assert_eq!(allowed, expected, "{rule}");
+    }
+}

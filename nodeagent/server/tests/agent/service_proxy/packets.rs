@@ -169,7 +169,7 @@ fn a_routed_pod_sends_neither_from_a_foreign_nor_from_a_link_local_address() {
 }
 
 #[test]
-fn an_isolated_pod_reaches_only_dns_on_its_node_and_answers_probes() {
+fn an_isolated_pod_answers_probes_and_reaches_dns_only_with_a_rule() {
     let world = World::new();
     world.check(P2, NODE, true);
     world.enforce(&deny_all());
@@ -181,7 +181,15 @@ fn an_isolated_pod_reaches_only_dns_on_its_node_and_answers_probes() {
         world.check(p2, node, false);
         world.check(p1, node, true);
     }
-    send(&world.socket(P2, 0), &world.socket(NODE, 53), true);
+    let dns = world.socket(NODE, 53);
+    send(&world.socket(P2, 0), &dns, false);
+    let to_dns = json!([{"namespaceSelector": {}, "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}}]);
+    let mut allowing = input(json!({"egress": [{"to": to_dns}]}));
+    let system = json!({"metadata": {"name": "kube-system", "labels": {}}});
+    allowing.namespaces = vec![serde_json::from_value(system).expect("a namespace")];
+    world.enforce(&allowing);
+    send(&world.socket(P2, 0), &dns, true);
+    world.check(P2, NODE, false);
     world.enforce(&input(
         json!({"egress": [{"to": [{"ipBlock": {"cidr": "10.244.1.1/32"}}]}]}),
     ));
