@@ -12,7 +12,6 @@ pub mod built_in;
 pub mod certificates;
 pub mod csi_migration;
 pub mod declared_features;
-pub mod dns_policy;
 pub mod dns_settings;
 pub mod folder_volumes;
 pub mod hash;

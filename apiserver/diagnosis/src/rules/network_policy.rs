@@ -8,7 +8,7 @@ use crate::kind::{self, Kind};
 use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::{labelled, list};
-use jsontree::Value;
+use jsontree::{Value, json};
 use kuberules::built_in::Part;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::networking_v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -262,46 +262,50 @@ pub(super) fn examine(context: &Context<'_>, policy: &Value) -> Option<Finding> 
 }
 
 fn egress(context: &Context<'_>, pod: &Value) -> Option<Finding> {
+    let namespace = metadata(pod).namespace();
+    let uses_built_in_dns = !matches!(Pod::new(pod).spec().dns_policy(), "None" | "Default")
+        && context.runs(Part::Dns) != Some(false)
+        && context
+            .find(&kind::SERVICE.named("kube-system", "kube-dns"))
+            .is_none_or(|dns| pod_selector(&dns).is_none());
+    // Nodes judge the built-in DNS as this pod.
+    let dns = json!({"metadata": {"namespace": "kube-system", "labels": {"k8s-app": "kube-dns"}}});
     let mut reaches_any = false;
     let mut reaches_dns = false;
     let mut names = Vec::new();
     let mut lost = Vec::new();
     for policy in isolating(context, pod, "Egress") {
         for rule in NetworkPolicy::new(&policy).spec().egress() {
-            if has_peer(context, metadata(pod).namespace(), rule.to()) {
-                reaches_any = true;
-                reaches_dns |= covers(rule.ports(), "UDP", 53, None);
+            let has_peer = has_peer(context, namespace, rule.to());
+            let has_server = if uses_built_in_dns {
+                admits(context, namespace, rule.to(), &dns)
             } else {
+                has_peer
+            };
+            reaches_any |= has_peer;
+            reaches_dns |= has_server && covers(rule.ports(), "UDP", 53, None);
+            if !has_peer {
                 lost.extend(lost_namespaces(context, rule.to()));
             }
         }
         names.push(metadata(&policy).name().to_owned());
     }
-    // The node's own DNS server is always reachable.
-    let needs_rule = || {
-        matches!(Pod::new(pod).spec().dns_policy(), "None" | "Default")
-            || context.runs(Part::Dns) == Some(false)
-            || context
-                .find(&kind::SERVICE.named("kube-system", "kube-dns"))
-                .is_some_and(|dns| pod_selector(&dns).is_some())
-    };
     let workload = workload_of(pod);
     let finding = if names.is_empty() || reaches_dns {
         return None;
     } else if !reaches_any {
         Finding::warning(
             RULE,
-            &format!("It blocks all connections that the {workload} opens."),
+            &format!("It blocks all connections that the {workload} opens, and its DNS queries."),
             "Add egress rules for what these pods need, and check the selectors of those that exist.",
         )
-    } else if needs_rule() {
+    } else {
         Finding::failing(
             RULE,
             &format!("It blocks the DNS queries of the {workload}."),
-            "Add an egress rule for port 53, over UDP and TCP.",
+            "Add an egress rule for port 53, over UDP and TCP. The cluster's DNS counts as the pods of kube-system \
+             with the label k8s-app=kube-dns.",
         )
-    } else {
-        return None;
     };
     Some(
         finding

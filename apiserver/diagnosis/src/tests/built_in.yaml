@@ -17,6 +17,7 @@ no DNS server at all:
   problems: ["Failing endpoints Service kube-dns"]
 a policy blocks another DNS server:
   disabled: dns
+  NetworkPolicy web: {spec: {egress: [{ports: [{port: 443}]}]}}
   problems: ["blocks the DNS queries"]
 settings for a CoreDNS that doesn't run:
   Service kube-dns: {metadata: {namespace: kube-system}, spec: {clusterIP: 10.96.0.10}}

@@ -32,7 +32,7 @@ Ingress web:
   apiVersion: networking.k8s.io/v1
   spec: {ingressClassName: main, tls: [{secretName: tls}], defaultBackend: {service: {name: web, port: {number: 80}}}}
   status: {loadBalancer: {ingress: [{}]}}
-NetworkPolicy web: {apiVersion: networking.k8s.io/v1, spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [{ports: [{port: 443}]}]}}
+NetworkPolicy web: {apiVersion: networking.k8s.io/v1, spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [{ports: [{port: 443}, {port: 53, protocol: UDP}]}]}}
 HorizontalPodAutoscaler web: {apiVersion: autoscaling/v2, spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}}
 PodDisruptionBudget web: {apiVersion: policy/v1, spec: {selector: {matchLabels: {app: web}}}, status: {disruptionsAllowed: 1, expectedPods: 2, desiredHealthy: 1}}
 StorageClass local: {apiVersion: storage.k8s.io/v1, metadata: {namespace: ""}, provisioner: p, volumeBindingMode: WaitForFirstConsumer}

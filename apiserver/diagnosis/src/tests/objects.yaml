@@ -177,8 +177,13 @@ no egress:
   NetworkPolicy web: {spec: {egress: []}}
   problems: ["blocks all connections"]
 blocked DNS:
-  Pod web-1: {spec: {dnsPolicy: Default}}
+  NetworkPolicy web: {spec: {egress: [{ports: [{port: 443}]}]}}
+  problems: ["Failing network-policy | blocks the DNS queries | k8s-app=kube-dns"]
+DNS that is allowed only within the namespace:
+  NetworkPolicy web: {spec: {egress: [{to: [{podSelector: {}}]}]}}
   problems: ["blocks the DNS queries"]
+DNS that is allowed by its label:
+  NetworkPolicy web: {spec: {egress: [{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
 failed provisioning:
   events: [[PersistentVolumeClaim data, ProvisioningFailed, no room]]
   problems: ["can't be provisioned"]

@@ -7,7 +7,11 @@ use super::PolicyError;
 use super::peers::Peers;
 use crate::host_ports::DNS_LISTEN_PORT;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
-use kuberules::dns_policy::{DNS_NAMESPACE, opens_dns_port, selects_dns_pod};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kuberules::selector::selects;
+use std::collections::BTreeMap;
+
+const DNS_NAMESPACE: &str = "kube-system";
 
 /// Returns the nftables rules by which one egress rule of a policy in `namespace` allows queries.
 pub(super) fn rules(
@@ -36,4 +40,38 @@ pub(super) fn rules(
         }
     }
     Ok(rules)
+}
+
+/// Whether a peer of a policy in `namespace` selects the pods of DNS. `labels` are those of [`DNS_NAMESPACE`], if
+/// that is known.
+fn selects_dns_pod(
+    peer: &NetworkPolicyPeer,
+    namespace: &str,
+    labels: Option<&BTreeMap<String, String>>,
+) -> bool {
+    let has_namespace = match &peer.namespace_selector {
+        Some(selector) => labels.is_some() && selects(selector, labels),
+        None => peer.pod_selector.is_some() && namespace == DNS_NAMESPACE,
+    };
+    has_namespace
+        && peer.pod_selector.as_ref().is_none_or(|selector| {
+            selects(
+                selector,
+                Some(&[("k8s-app".to_owned(), "kube-dns".to_owned())].into()),
+            )
+        })
+}
+
+/// Whether a rule with these ports allows queries over `protocol`, which is `UDP` or `TCP`.
+fn opens_dns_port(ports: &[NetworkPolicyPort], protocol: &str) -> bool {
+    let name = if protocol == "UDP" { "dns" } else { "dns-tcp" };
+    let is_dns = |port: &NetworkPolicyPort| match &port.port {
+        None => true,
+        Some(IntOrString::String(given)) => given == name,
+        Some(IntOrString::Int(first)) => (*first..=port.end_port.unwrap_or(*first)).contains(&53),
+    };
+    let mut of_protocol = ports
+        .iter()
+        .filter(|port| port.protocol.as_deref().unwrap_or("TCP") == protocol);
+    ports.is_empty() || of_protocol.any(is_dns)
 }
