@@ -3,6 +3,7 @@
 
 mod claims;
 mod configuration;
+mod issuer_keys;
 mod oidc;
 mod public_key;
 mod request_headers;

@@ -1,7 +1,7 @@
 //! Signs and verifies JSON Web Tokens with `jsonwebtoken`, but without reading the system's clock.
 
 pub use jsonwebtoken::errors::Error;
-pub use jsonwebtoken::jwk::JwkSet;
+pub use jsonwebtoken::jwk::Jwk;
 pub use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, decode_header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -19,6 +19,8 @@ const LEEWAY: i64 = 60;
 pub(crate) enum ClaimsError {
     #[error("the token has no exp claim")]
     NoExpiry,
+    #[error("claim {0:?} isn't a time")]
+    NotATime(&'static str),
     #[error("the token has expired")]
     Expired,
     #[error("the token isn't valid yet")]
@@ -276,11 +278,11 @@ impl Claims {
     /// Validates the claims and returns their user, or the reason for rejecting them.
     /// `now` is in Unix seconds.
     pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, ClaimsError> {
-        let expires = tree::int(claims, &["exp"]).ok_or(ClaimsError::NoExpiry)?;
+        let expires = time(claims, "exp")?.ok_or(ClaimsError::NoExpiry)?;
         if now >= expires {
             return Err(ClaimsError::Expired);
         }
-        if tree::int(claims, &["nbf"]).is_some_and(|begins| begins > now + LEEWAY) {
+        if time(claims, "nbf")?.is_some_and(|begins| begins > now + LEEWAY) {
             return Err(ClaimsError::NotYetValid);
         }
         let audiences = listed(&claims["aud"]);
@@ -369,6 +371,16 @@ fn listed(value: &Value) -> Vec<String> {
     }
 }
 
+/// Reads a time in Unix seconds. As upstream, it may have a fraction, and may be quoted.
+fn time(claims: &Value, name: &'static str) -> Result<Option<i64>, ClaimsError> {
+    let Some(value) = claims.get(name).filter(|value| !value.is_null()) else {
+        return Ok(None);
+    };
+    let seconds = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    let seconds = seconds.filter(|seconds| seconds.is_finite());
+    Ok(Some(seconds.ok_or(ClaimsError::NotATime(name))? as i64))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Claims, ClaimsError, OidcConfig, reads};
@@ -400,12 +412,21 @@ mod tests {
             ..config()
         });
         assert_eq!(by_mail.user(&claims, 99), Err(ClaimsError::UnverifiedEmail));
-        assert_eq!(rules.user(&claims, 100), Err(ClaimsError::Expired));
+        for expiry in [json!(100), json!(100.0), json!(100.5), json!("100")] {
+            let mut claims = claims.clone();
+            claims["exp"] = expiry;
+            assert!(rules.user(&claims, 99).is_ok());
+            assert_eq!(rules.user(&claims, 100), Err(ClaimsError::Expired));
+        }
         for (claim, value) in [
             ("aud", json!("x")),
             ("hd", json!("other")),
             ("sub", json!("")),
             ("nbf", json!(999)),
+            ("nbf", json!(999.5)),
+            ("nbf", json!("999")),
+            ("nbf", json!("soon")),
+            ("exp", json!("inf")),
         ] {
             let mut claims = claims.clone();
             claims[claim] = value;

@@ -1,25 +1,25 @@
 //! ID tokens of an OpenID Connect issuer.
 //!
-//! The issuer's keys are fetched over HTTPS when a token names an unknown key, but at most once every ten
-//! seconds. Follows `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
+//! Follows `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
 
 use super::claims::Claims;
 use super::configuration::Jwt;
+use super::issuer_keys::{IssuerKeys, KeySet};
 use crate::user::UserInfo;
 use anyhow::Context as _;
 use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::Value;
-use jwt::{Algorithm, DecodingKey, JwkSet};
+use jwt::Algorithm;
 use std::time::Duration;
 use support::Env;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 use trireme_tls::{ClientTls, Trust};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
+/// Anybody can send a bad token, so at most one rejection is logged in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The accepted signature algorithms. All are asymmetric, because a symmetric key that verifies
 /// could also sign.
@@ -63,10 +63,9 @@ pub(crate) struct Oidc {
     claims: Claims,
     tls: ClientTls,
     env: Env,
-    keys: parking_lot::Mutex<Option<JwkSet>>,
-    /// When the last fetch began. It is locked during a fetch, for which a token with a known key
-    /// doesn't wait.
-    fetched: Mutex<Option<Instant>>,
+    keys: IssuerKeys,
+    /// When a rejection was last logged.
+    logged: parking_lot::Mutex<Option<Instant>>,
 }
 
 impl Oidc {
@@ -120,8 +119,8 @@ impl Oidc {
             claims,
             tls,
             env: env.clone(),
-            keys: parking_lot::Mutex::default(),
-            fetched: Mutex::default(),
+            keys: IssuerKeys::default(),
+            logged: parking_lot::Mutex::default(),
         })
     }
 
@@ -133,12 +132,17 @@ impl Oidc {
         if tree::text(&claims, &["iss"]) != self.issuer {
             return None;
         }
-        match self.verified(token).await {
+        let error = match self.verified(token).await {
             Ok(claims) => match self.claims.user(&claims, self.env.clock.now().as_second()) {
                 Ok(user) => return Some(user),
-                Err(why) => tracing::debug!(%why, "rejected an OIDC token"),
+                Err(why) => why.into(),
             },
-            Err(error) => tracing::debug!(error = %format!("{error:#}"), "rejected an OIDC token"),
+            Err(error) => error,
+        };
+        let mut logged = self.logged.lock();
+        if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged = Some(Instant::now());
+            tracing::info!(issuer = self.issuer, error = ?format!("{error:#}"), "rejected an OIDC token");
         }
         None
     }
@@ -158,30 +162,12 @@ impl Oidc {
             "unsupported signature algorithm {:?}",
             header.alg
         );
-        let key = self.key(header.kid.as_deref()).await?;
-        Ok(jwt::verify(token, &key, header.alg)?)
+        let verify = |keys: &KeySet| keys.verify(token, header.kid.as_deref(), header.alg);
+        let claims = self.keys.with(verify, self.fetch_keys()).await;
+        claims.context("no key of the issuer has signed the token")
     }
 
-    async fn key(&self, id: Option<&str>) -> anyhow::Result<DecodingKey> {
-        let find = || {
-            let set = self.keys.lock();
-            let mut all = set.as_ref()?.keys.iter();
-            all.find(|key| id.is_none() || key.common.key_id.as_deref() == id)
-                .cloned()
-        };
-        if find().is_none() {
-            let mut fetched = self.fetched.lock().await;
-            if find().is_none() && fetched.is_none_or(|at| at.elapsed() >= MIN_FETCH_INTERVAL) {
-                *fetched = Some(Instant::now());
-                let set = self.fetch_keys().await;
-                *self.keys.lock() = Some(set.context("failed to fetch the keys of the OIDC issuer")?);
-            }
-        }
-        let key = find().context("the OIDC issuer has no key with the token's key ID")?;
-        Ok(DecodingKey::from_jwk(&key)?)
-    }
-
-    async fn fetch_keys(&self) -> anyhow::Result<JwkSet> {
+    async fn fetch_keys(&self) -> anyhow::Result<KeySet> {
         let discovery = self.get(&self.discovery).await?;
         let discovery: Value = jsontree::parse(&discovery)?;
         let named = tree::text(&discovery, &["issuer"]);
@@ -190,7 +176,7 @@ impl Oidc {
             "the discovery document is for another issuer, {named:?}"
         );
         let keys = self.get(tree::text(&discovery, &["jwks_uri"])).await?;
-        Ok(serde_json::from_slice(&keys)?)
+        KeySet::parse(&keys)
     }
 
     async fn get(&self, url: &str) -> anyhow::Result<Vec<u8>> {
