@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod commands;
 mod context;
 mod driver;
+mod forwarding;
 mod health;
 mod image;
 pub mod keys;

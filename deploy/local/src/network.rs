@@ -9,7 +9,7 @@
 //!
 //! - Creating and removing are idempotent: what exists is kept, and what is missing is added.
 //! - The host reaches every address of the subnet; nodes reach the outside through the host, which
-//!   masquerades them in a table of its own.
+//!   masquerades them in a table of its own. Other machines can't open connections through the host.
 //! - The resolver's sockets have a namespace too, so that faults of the control plane don't reach them.
 //! - To disconnect a node by hand, bring down its port `nN` in the `lan` namespace.
 //!   Bringing down the node's `eth0` would remove its routes.
@@ -18,8 +18,8 @@
 //!   `fd00:200:SLOT::/64`.
 //! - If the host's iptables drop forwarded packets, the subnet gets the same rules as pods do.
 
-use crate::machine;
 use crate::profile::{Machine, Profile, Role};
+use crate::{forwarding, machine};
 use anyhow::Context as _;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -107,11 +107,10 @@ pub fn remove(profile: &Profile) -> anyhow::Result<()> {
     remove_namespace(&profile.lan_namespace())?;
     remove_interface(None, &host_interface(profile))?;
     let table = table(profile);
-    run_with_input(
-        "nft",
-        &["-f", "-"],
-        format!("add table ip {table}\ndelete table ip {table}\n").as_bytes(),
-    )?;
+    let removal = |family| format!("add table {family} {table}\ndelete table {family} {table}\n");
+    let rules: String = families(profile).iter().map(removal).collect();
+    run_with_input("nft", &["-f", "-"], rules.as_bytes())?;
+    forwarding::restore()?;
     set_firewall(profile, None)
 }
 
@@ -244,8 +243,10 @@ fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
     let subnet = profile.subnet();
     let host = host_interface(profile);
     let mut rules = String::new();
-    writeln!(rules, "add table ip {table}")?;
-    writeln!(rules, "flush table ip {table}")?;
+    for family in families(profile) {
+        writeln!(rules, "add table {family} {table}\nflush table {family} {table}")?;
+        rules += &forwarding::admission_rules(family, &table, &host);
+    }
     writeln!(
         rules,
         "add chain ip {table} post {{ type nat hook postrouting priority srcnat; }}"
@@ -255,8 +256,17 @@ fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
         "add rule ip {table} post ip saddr {subnet} oifname != \"{host}\" masquerade"
     )?;
     run_with_input("nft", &["-f", "-"], rules.as_bytes())?;
-    run("sysctl", &["-qw", "net.ipv4.ip_forward=1"])?;
+    forwarding::enable()?;
     set_firewall(profile, Some(&subnet))
+}
+
+/// The cluster's address families, as nftables calls them.
+fn families(profile: &Profile) -> &'static [&'static str] {
+    if profile.dual_stack {
+        &["ip", "ip6"]
+    } else {
+        &["ip"]
+    }
 }
 
 /// Opens the host's iptables for `subnet`, or closes it again. If the rules can't be listed, it has none.
@@ -325,7 +335,7 @@ fn batch(namespace: &str, lines: &str) -> anyhow::Result<()> {
 
 /// Returns the name of the host's veth interface. The kernel limits such names to 15 bytes.
 fn host_interface(profile: &Profile) -> String {
-    format!("trireme{}", profile.slot)
+    format!("{}{}", forwarding::INTERFACE_PREFIX, profile.slot)
 }
 
 /// Returns the name of a machine's port on the switch.
