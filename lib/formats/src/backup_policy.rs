@@ -91,6 +91,33 @@ impl Policy {
         self.keep.unwrap_or(KEEP).max(1)
     }
 
+    /// For how long backups reach back once the schedule has made all that it keeps.
+    pub fn reach(&self) -> Duration {
+        let kept = u32::try_from(self.kept()).unwrap_or(u32::MAX);
+        self.interval().unwrap_or_default().saturating_mul(kept)
+    }
+
+    /// Whether `next` deletes nearly all of the time that these backups cover.
+    pub fn is_cut_short_by(&self, next: &Self) -> bool {
+        next.reach() < self.reach() / 10
+    }
+
+    /// Returns this policy, with the values of `present` for what it leaves out. A schedule that ends forgets its
+    /// places, but not how much it keeps.
+    #[must_use]
+    pub fn amending(self, present: &Self) -> Self {
+        let present = present.clone();
+        let is_on = !self.disabled;
+        Self {
+            disabled: self.disabled,
+            every: self.every.or(present.every),
+            keep: self.keep.or(present.keep),
+            folder: self.folder.or(present.folder).filter(|_| is_on),
+            s3: self.s3.or(present.s3).filter(|_| is_on),
+            key_file: self.key_file.or(present.key_file).filter(|_| is_on),
+        }
+    }
+
     pub fn uses_folder(&self) -> bool {
         !self.disabled && (self.folder.is_some() || self.s3.is_none())
     }

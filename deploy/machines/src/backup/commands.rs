@@ -42,8 +42,8 @@ fn policy_of(options: &Schedule) -> anyhow::Result<Policy> {
     let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
     Ok(Policy {
         disabled: false,
-        every: Some(interval_text(options.every.as_secs())),
-        keep: Some(options.keep.max(1)),
+        every: options.every.map(|every| interval_text(every.as_secs())),
+        keep: options.keep.map(|keep| keep.max(1)),
         folder: absolute(&options.directory)?,
         s3: options
             .s3
@@ -74,23 +74,31 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
         policy.s3.is_none() || std::env::var_os(LOCAL_SHELL).is_none(),
         "a local cluster doesn't back up to a bucket, so its schedule stays as it is; use --folder"
     );
-    let request = Request::new(&policy)?;
+    let request = Request::amending(&policy)?;
     check_bucket(&request, pki).await?;
     policy.folder.as_deref().map(folder::create).transpose()?;
     files::remove(&pki.join(WAITING))?;
     let submitting = async {
         let access = open(pki)?;
-        let (settings, has_changed) = request.submit(&Stored::open(&access)?).await?;
+        let stored = Stored::open(&access)?;
+        // A request with a passphrase replaces damaged settings.
+        match stored.read().await {
+            Ok(Some(present)) => check_reach(&policy, &present.policy)?,
+            Err(error) if !error.is::<Damaged>() => return Err(error),
+            _ => {}
+        }
+        let (settings, has_changed) = request.submit(&stored).await?;
         progress::announce_soon(&access.client, &settings).await;
-        anyhow::Ok(has_changed)
+        anyhow::Ok((settings.policy, has_changed))
     };
     match submitting.await {
-        Ok(true) => println!("backups: {}", describe(&policy)),
-        Ok(false) => println!("backups: {} (unchanged)", describe(&policy)),
-        Err(error) if error.is::<Damaged>() || error.is::<MixedReleases>() => return Err(error),
+        Ok((policy, true)) => println!("backups: {}", describe(&policy)),
+        Ok((policy, false)) => println!("backups: {} (unchanged)", describe(&policy)),
+        Err(error) if error.is::<Damaged>() || error.is::<MixedReleases>() || error.is::<CutShort>() => {
+            return Err(error);
+        }
         Err(error) => {
             request.postpone(pki)?;
-            println!("backups: {}", describe(&policy));
             println!("the cluster doesn't answer ({error:#})");
             println!(
                 "so the schedule waits in {}, and applies once this server runs and has a quorum",
@@ -103,6 +111,32 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
         println!("keep their passphrase away from the cluster: `trireme backup key` prints it");
     }
     Ok(())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "nothing was changed: with this interval, backups would reach back {will} instead of {was}, and the older ones \
+     would be deleted; add --keep to say how many you want"
+)]
+struct CutShort {
+    was: String,
+    will: String,
+}
+
+/// Refuses an interval that deletes old backups as a side effect.
+fn check_reach(flags: &Policy, present: &Policy) -> Result<(), CutShort> {
+    let next = flags.clone().amending(present);
+    if flags.keep.is_none() && present.is_cut_short_by(&next) {
+        return Err(CutShort {
+            was: reach_text(present),
+            will: reach_text(&next),
+        });
+    }
+    Ok(())
+}
+
+pub(crate) fn reach_text(policy: &Policy) -> String {
+    duration::format(i64::try_from(policy.reach().as_nanos()).unwrap_or(i64::MAX))
 }
 
 /// Checks that the bucket works, and that its prefix isn't another cluster's.

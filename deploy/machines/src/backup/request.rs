@@ -25,6 +25,9 @@ pub struct Request {
     key: Option<Vec<u8>>,
     connection: Option<Connection>,
     made: Timestamp,
+    /// Whether the cluster keeps its values for what the policy leaves out.
+    #[serde(default)]
+    amends: bool,
 }
 
 impl Request {
@@ -39,6 +42,15 @@ impl Request {
             key: key.transpose()?,
             connection: policy.bucket().map(Connection::read).transpose()?,
             made: Timestamp::now(),
+            amends: false,
+        })
+    }
+
+    /// Like [`Request::new`], for a policy that has only what should change.
+    pub fn amending(policy: &Policy) -> anyhow::Result<Self> {
+        Ok(Self {
+            amends: true,
+            ..Self::new(policy)?
         })
     }
 
@@ -90,12 +102,18 @@ impl Request {
     /// Returns the settings that follow `present`, unless they stay.
     pub fn after(&self, present: Option<&Settings>) -> Option<Settings> {
         let is_default = present.is_some_and(|present| present.origin == Origin::Default);
-        if is_default && self.policy == Policy::default() {
+        if is_default && !self.amends && self.policy == Policy::default() {
             return None;
         }
-        let policy = self.policy.clone();
+        let mut policy = self.policy.clone();
         let key = self.key.clone();
-        let connection = self.connection.clone();
+        let mut connection = self.connection.clone();
+        if let Some(present) = present.filter(|_| self.amends) {
+            policy = policy.amending(&present.policy);
+            if self.policy.s3.is_none() && policy.s3.is_some() {
+                connection.clone_from(&present.connection);
+            }
+        }
         Some(Settings::chosen(present, policy, key, connection, self.made))
             .filter(|next| Some(next) != present)
     }
@@ -170,6 +188,7 @@ mod tests {
             key: None,
             connection: None,
             made: at(made),
+            amends: false,
         };
         let default = Settings::by_default(None, at(50));
         let chosen = request(1, 20).after_waiting(Some(&default)).expect("a change");
@@ -178,5 +197,24 @@ mod tests {
         assert!(request(2, 30).after_waiting(Some(&chosen)).is_some());
         assert!(request(2, 10).after(Some(&chosen)).is_some());
         assert!(request(1, 30).after(Some(&chosen)).is_none());
+    }
+
+    #[test]
+    fn a_flag_changes_only_its_own_value() {
+        let after = |present: Option<&Settings>, flags: serde_json::Value| {
+            let policy = serde_json::from_value(flags).expect("a policy");
+            let next = Request::amending(&policy).expect("a request").after(present);
+            next.expect("a change")
+        };
+        let shown = |settings: &Settings| serde_json::to_string(&settings.policy).expect("JSON");
+        let first = after(
+            None,
+            serde_json::json!({"every": "2h", "keep": 500, "folder": "/b"}),
+        );
+        let second = after(Some(&first), serde_json::json!({"every": "3h"}));
+        assert_eq!(shown(&second), r#"{"every":"3h","keep":500,"folder":"/b"}"#);
+        let off = after(Some(&second), serde_json::json!({"disabled": true}));
+        let on = after(Some(&off), serde_json::json!({}));
+        assert_eq!(shown(&on), r#"{"every":"3h","keep":500}"#);
     }
 }

@@ -204,7 +204,7 @@ fn store_kind() -> impl TypedValueParser<Value = StoreKind> {
 pub enum Backup {
     /// Back up now
     Save(Save),
-    /// Set when and where the cluster is backed up; omitted flags return to their defaults.
+    /// Set when and where the cluster is backed up; omitted flags keep their values.
     ///
     /// The files are read once, and stored for all servers. With `--s3`, add `--folder` to keep backups on
     /// the servers too. A recovery gives the cluster a new store, and `--keep` doesn't delete the former
@@ -245,9 +245,9 @@ pub struct Save {
 
 #[derive(Debug, Args)]
 pub struct Schedule {
-    /// Interval between backups
-    #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = duration)]
-    pub every: Duration,
+    /// Interval between backups; 6h in a new cluster
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub every: Option<Duration>,
     /// Directory for the backups, on each server [default without --s3: `backups` in its data directory]
     #[arg(long = "folder", value_name = "DIRECTORY")]
     pub directory: Option<PathBuf>,
@@ -256,13 +256,13 @@ pub struct Schedule {
     pub s3: Option<String>,
     #[command(flatten)]
     pub bucket: BucketFlags,
-    /// Number of backups to keep
-    #[arg(long, default_value_t = 28)]
-    pub keep: usize,
+    /// Number of backups to keep; 28 in a new cluster
+    #[arg(long)]
+    pub keep: Option<usize>,
     /// File that contains the passphrase [default: the cluster keeps the one that it has]
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Turn scheduled backups off
+    /// Turn scheduled backups off, and forget their directory and bucket
     #[arg(long)]
     pub off: bool,
     /// Directory with this machine's keys

@@ -4,15 +4,13 @@
 //! keeps it in use.
 
 use super::wanted::Wanted;
+use crate::backup::commands::reach_text;
 use crate::desired::state::State;
 use anyhow::ensure;
 use std::io::{self, IsTerminal as _};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::settings::{Setting, entries};
 use trireme_host::output::printable;
-
-/// A shorter interval counts as a removal if backups then reach back less than this share of their time.
-const MIN_REACH: f64 = 0.1;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
@@ -59,10 +57,8 @@ impl Removals {
         if before.key_file.is_some() && after.key_file.is_some() && before.key_file != after.key_file {
             add("the passphrase comes from another file".to_owned());
         }
-        let reach =
-            |policy: &Policy| policy.interval().unwrap_or_default().as_secs_f64() * policy.kept() as f64;
-        if after.kept() < before.kept() || reach(after) < reach(before) * MIN_REACH {
-            let [was, will] = [before, after].map(|policy| duration::format((reach(policy) * 1e9) as i64));
+        if after.kept() < before.kept() || before.is_cut_short_by(after) {
+            let [was, will] = [before, after].map(reach_text);
             add(format!(
                 "all but the last {} are deleted, so they reach back {will} instead of {was}",
                 after.kept()
