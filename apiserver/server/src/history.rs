@@ -16,6 +16,7 @@ mod journal;
 mod listing;
 mod reader;
 mod recorder;
+mod rights;
 mod search;
 mod shares;
 #[cfg(test)]
@@ -24,6 +25,7 @@ mod tests;
 pub(crate) use listing::{is_asked, list_changes};
 pub(crate) use reader::{Located, Reader};
 pub(crate) use recorder::{is_recorded, record};
+pub(crate) use rights::first_readable;
 pub(crate) use shares::OMITTED;
 
 use crate::turns::{Lane, Turns};

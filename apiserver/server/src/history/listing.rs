@@ -1,12 +1,11 @@
 //! Serves `/history`: the changes of a namespace or of the cluster, with their authors.
 //!
-//! A change is shown to whoever may list its resource in its namespace now.
+//! A change is shown to whoever may list its resource in its namespace now, as far back as `rights` says.
 //! Other writes don't count towards a page, so they leave no trace in the response.
 
-use super::search::{Found, NAMESPACES, Scopes, Selection, replaced_values, split_name, state_of};
+use super::rights::{creation_of, may_list};
+use super::search::{Found, NAMESPACES, Reach, Scopes, Selection, replaced_values, split_name, state_of};
 use super::{History, HistoryError, OMITTED, Reader, Searcher, is_recorded};
-use crate::access::allowed;
-use crate::authz::AccessRequest;
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
 use crate::state::State;
@@ -19,7 +18,7 @@ use apiserver_core::request_info::{query_value, truthy};
 use apiserver_core::{ApiError, Reason, RequestInfo};
 use futures::future::try_join_all;
 use jsontree::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,41 +140,31 @@ async fn catch_up(state: &State, history: &History) -> Result<(), ApiError> {
     }
 }
 
-async fn may_list(
-    state: &State,
-    user: &UserInfo,
-    directory: &str,
-    namespace: &str,
-) -> Result<bool, ApiError> {
-    let Some(resource) = resource_of(directory) else {
-        return Ok(false);
-    };
-    let mut access = AccessRequest::resource("list", &resource.group, &resource.resource, "", namespace, "");
-    if let Some(served) = state.registry().versions_of(&resource).first() {
-        access.version.clone_from(&served.gvr.version);
-    }
-    let decision = allowed(state, user, &access).await?;
-    if !decision.allowed && !decision.denied && !decision.error.is_empty() {
-        return Err(ApiError::internal(decision.error));
-    }
-    Ok(decision.allowed)
-}
-
-/// Returns the scopes that the user may list.
-async fn readable(state: &State, user: &UserInfo, written: Scopes) -> Result<Scopes, ApiError> {
-    let mut scopes = Scopes::new();
+/// Returns the scopes that the user may list, and how far back.
+async fn readable(state: &State, user: &UserInfo, written: Scopes) -> Result<Reach, ApiError> {
+    let mut reach = Reach::new();
+    let mut creations = BTreeMap::new();
     for (directory, namespaces) in written {
         if may_list(state, user, &directory, "").await? {
-            scopes.insert(directory, BTreeSet::from([String::new()]));
+            reach.insert(directory, BTreeMap::from([(String::new(), 0)]));
             continue;
         }
         for namespace in namespaces {
-            if !namespace.is_empty() && may_list(state, user, &directory, &namespace).await? {
-                scopes.entry(directory.clone()).or_default().insert(namespace);
+            if namespace.is_empty() || !may_list(state, user, &directory, &namespace).await? {
+                continue;
             }
+            let first = match creations.get(&namespace) {
+                Some(known) => *known,
+                None => creation_of(state, &namespace).await?,
+            };
+            creations.insert(namespace.clone(), first);
+            reach
+                .entry(directory.clone())
+                .or_default()
+                .insert(namespace, first);
         }
     }
-    Ok(scopes)
+    Ok(reach)
 }
 
 async fn forbidden(state: &State, user: &UserInfo, selection: &Selection) -> Result<Vec<String>, ApiError> {

@@ -29,6 +29,9 @@ pub(super) struct Selection {
 /// Pairs of a resource's key prefix and a namespace. An empty namespace stands for the whole resource.
 pub(super) type Scopes = BTreeMap<String, BTreeSet<String>>;
 
+/// The first revision that a user may read in each of some [`Scopes`].
+pub(super) type Reach = BTreeMap<String, BTreeMap<String, i64>>;
+
 /// A write, and the next one to the same key, which holds the value that it wrote.
 pub(super) struct Found {
     pub directory: String,
@@ -93,17 +96,18 @@ impl Selection {
     pub(super) fn find(
         &self,
         reader: &Reader,
-        allowed: Option<&Scopes>,
+        allowed: Option<&Reach>,
     ) -> Result<(Vec<Found>, bool), HistoryError> {
         let is_wanted = |directory: &str| {
             self.has_resource(directory) && allowed.is_none_or(|scopes| scopes.contains_key(directory))
         };
-        let is_allowed = |directory: &str, key: &str| {
-            allowed.is_none_or(|scopes| {
-                let namespaces = scopes.get(directory);
-                namespaces.is_some_and(|namespaces| {
-                    namespaces.contains("") || namespaces.contains(split_name(key).0)
-                })
+        let is_allowed = |directory: &str, record: &Record| {
+            allowed.is_none_or(|reach| {
+                let namespace = split_name(&record.key).0;
+                let first = reach
+                    .get(directory)
+                    .and_then(|firsts| firsts.get("").or(firsts.get(namespace)));
+                first.is_some_and(|first| record.revision >= *first)
             })
         };
         let mut found: BTreeMap<i64, Found> = BTreeMap::new();
@@ -115,7 +119,7 @@ impl Selection {
             if let Some(earlier) = found.get_mut(&record.replaced).filter(|earlier| is_same(earlier)) {
                 earlier.next = Some(write.clone());
             }
-            if self.has(directory, record) && is_allowed(directory, &record.key) {
+            if self.has(directory, record) && is_allowed(directory, record) {
                 let directory = directory.to_owned();
                 found.insert(
                     record.revision,

@@ -172,6 +172,21 @@ impl StoreClient {
         Ok((stored, revision))
     }
 
+    /// Returns the revision at which the key was created, if it exists.
+    pub(crate) async fn creation_of(&self, key: &str) -> Result<Option<i64>, StoreError> {
+        let request = RangeRequest {
+            key: bytes_of(key),
+            keys_only: true,
+            ..Default::default()
+        };
+        Ok(self
+            .range(request)
+            .await?
+            .kvs
+            .first()
+            .map(|kv| kv.create_revision))
+    }
+
     /// Returns the store's current revision, confirmed by its quorum.
     pub(crate) async fn current_revision(&self) -> Result<i64, StoreError> {
         let request = RangeRequest {

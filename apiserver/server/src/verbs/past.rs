@@ -6,7 +6,9 @@ use super::selection::{after_conversion, filter};
 use super::store_list::StoreList;
 use crate::cache::Entry;
 use crate::call::{Call, PLAIN, value_response};
-use crate::history::{History, HistoryError, Located, OMITTED, Reader, Searcher, is_recorded};
+use crate::history::{
+    History, HistoryError, Located, OMITTED, Reader, Searcher, first_readable, is_recorded,
+};
 use crate::http::Response;
 use crate::state::State;
 use crate::store::{Pager, read_object};
@@ -75,8 +77,15 @@ pub(crate) async fn list_history(
     let history = history
         .map(|history| history.searcher(lane, &call.user))
         .ok_or(HistoryError::Closed);
+    let directory = resource.key_prefix("");
     let document = match query_value(call.query(), PARAMETER).as_deref() {
         Some("objects") => {
+            let (revision, _) = position(&options)?;
+            if revision != 0 && revision < first_readable(state, &call.user, &directory, namespace).await? {
+                return Err(ApiError::expired(
+                    "this moment is before the namespace's creation",
+                ));
+            }
             let listed = match list_entries(state, resource, call, &options).await {
                 Err(error) if error.code == 410 => {
                     let past = Past::new(state, history?, resource).await?;
@@ -99,7 +108,9 @@ pub(crate) async fn list_history(
             }
             let before = number(call, "before")?.unwrap_or(i64::MAX);
             let past = Past::new(state, history?, resource).await?;
-            past.changes(&resource.key(namespace, name), before).await?
+            let first = first_readable(state, &call.user, &directory, namespace).await?;
+            past.changes(&resource.key(namespace, name), first..before)
+                .await?
         }
         Some("moment") => {
             let history = history?;
@@ -115,6 +126,15 @@ pub(crate) async fn list_history(
         }
     };
     Ok(value_response(200, &document, PLAIN))
+}
+
+/// Returns the revision that a list asks for, and the key at which it begins.
+fn position(options: &ListOptions) -> Result<(i64, String), ApiError> {
+    if options.continue_token.is_empty() {
+        return Ok((options.resource_version.parse().unwrap_or(0), String::new()));
+    }
+    let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
+    Ok((token.resource_version, token.start_key))
 }
 
 fn number(call: &Call, name: &str) -> Result<Option<i64>, ApiError> {
@@ -163,12 +183,7 @@ impl<'a> Past<'a> {
                 "the history can't select by fields that need a conversion webhook",
             ));
         }
-        let (revision, start) = if options.continue_token.is_empty() {
-            (options.resource_version.parse().unwrap_or(0), String::new())
-        } else {
-            let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
-            (token.resource_version, token.start_key)
-        };
+        let (revision, start) = position(options)?;
         if !(self.reader.oldest.revision..=self.reader.end.revision).contains(&revision) {
             return Err(ApiError::expired("the history doesn't reach back to this moment"));
         }
@@ -276,15 +291,16 @@ impl<'a> Past<'a> {
         Ok((values.collect(), more))
     }
 
-    /// Describes the latest writes to the object at the store key `key` before the revision `before`.
-    async fn changes(&self, key: &str, before: i64) -> Result<Value, ApiError> {
+    /// Describes the latest writes to the object at the store key `key` within `revisions`.
+    async fn changes(&self, key: &str, revisions: Range<i64>) -> Result<Value, ApiError> {
         let key = key[self.directory.len()..].to_owned();
         let (mut values, _) = self.present(&mut Pager::default(), &key, &after(&key)).await?;
         let present = values.remove(&key);
         let reader = Arc::clone(&self.reader);
         let directory = self.directory.clone();
         let search = move || {
-            let (mut writes, next) = reader.writes_to(&directory, &key, before, CHANGES + 1)?;
+            let (mut writes, next) = reader.writes_to(&directory, &key, revisions.end, CHANGES + 1)?;
+            writes.retain(|write| write.record.revision >= revisions.start);
             let more = writes.len() > CHANGES;
             writes.drain(..usize::from(more));
             let is_latest = next.is_none();

@@ -258,3 +258,50 @@ async fn an_earlier_secret_expires_with_its_encryption_key() {
         assert_eq!(code, expected, "{name}: {body}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_tenant_sees_nothing_of_the_former_namespace_of_its_name() {
+    const NAMESPACES: &str = "/api/v1/namespaces";
+    let mut cluster = Cluster::without_server().await;
+    let admin = start(&mut cluster, EncryptionProviders::default()).await;
+    let namespace = json!({"metadata": {"name": "preview"}});
+    let maps = format!("{NAMESPACES}/preview/configmaps");
+    let map = |value| json!({"metadata": {"name": "db"}, "data": {"v": value}});
+    admin.create(NAMESPACES, namespace.clone()).await;
+    let former = revision_of(&admin.create(&maps, map("former")).await);
+    admin
+        .json(Method::DELETE, &format!("{maps}/db"), &json!({}))
+        .await;
+    let path = format!("{NAMESPACES}/preview");
+    let (_, mut ending) = admin.json(Method::DELETE, &path, &json!({})).await;
+    ending["spec"] = json!({});
+    admin
+        .json(Method::PUT, &format!("{path}/finalize"), &ending)
+        .await;
+    admin.create(NAMESPACES, namespace).await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/preview";
+    let binding = json!({"metadata": {"name": "all"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "User", "name": "carol"}]});
+    admin.create(&format!("{rbac}/rolebindings"), binding).await;
+    let own = revision_of(&admin.create(&maps, map("own")).await);
+    recorded(&admin, own).await;
+    let carol = cluster.client_to(0, Some(&cluster.issue("carol", "guests", Usage::Client)));
+    until("the binding counts", async || carol.get(&maps).await.0 == 200).await;
+
+    let at =
+        |revision| format!("{maps}?history=objects&resourceVersion={revision}&resourceVersionMatch=Exact");
+    for path in [
+        "/history?namespace=preview&resource=configmaps".to_owned(),
+        format!("{maps}?history=changes&fieldSelector=metadata.name=db"),
+        at(former),
+    ] {
+        let [all, seen] = [admin.get(&path).await.1, carol.get(&path).await.1].map(|body| body.to_string());
+        assert!(all.contains("former"), "{path}: {all}");
+        assert!(!seen.contains("former"), "{path}: {seen}");
+    }
+    assert_eq!(
+        listed(&carol, "resource=configmaps").await,
+        ["Created ConfigMap db"]
+    );
+    assert_eq!(carol.get(&at(own)).await.1["items"][0]["data"]["v"], "own");
+}
