@@ -6,6 +6,7 @@ use super::manifest::{
     built_in_kind, for_creation, for_update, has_controller, has_ended, is_derived, is_own_record,
     is_terminating, owners, uid,
 };
+use super::programs::{Writers, writers};
 use super::revert::{Conflict, revert};
 use super::step::{Action, Step};
 use super::{access, hazards, helm};
@@ -242,21 +243,36 @@ fn fate_of_existing(case: &Case, earlier: &Value, present: &Value) -> Fate {
     }
 }
 
-/// Refuses a write that gives access back or destroys data.
+/// Withholds a write that deceives a running program, widens access or destroys data.
 fn guarded(case: &Case, earlier: &Value, fate: Fate) -> Fate {
-    match &fate {
-        Fate::Written(Action::Create | Action::Update(_), _) if access::is_withheld(case, earlier) => {
-            Fate::Refused(format!(
-                "it gives access that may have been revoked: {}. To bring it back, name it in the command",
+    let Fate::Written(action @ (Action::Create | Action::Update(_)), object) = &fate else {
+        return fate;
+    };
+    match writers(case) {
+        Writers::People => {}
+        Writers::Programs(user) => return Fate::Kept(format!("the running program {user} has written it")),
+        Writers::Both(user) => {
+            return Fate::Refused(format!(
+                "the running program {user} has written it too: {}. Take one of these back with --change, or name \
+                 it in the command",
                 words::some_of(&case.taken_back())
-            ))
+            ));
         }
-        Fate::Written(Action::Update(present), object) => match hazards::data_loss(present, object) {
-            Some(harm) => Fate::Refused(format!("{harm}. If you want that, change it with kubectl")),
-            None => fate,
-        },
-        _ => fate,
     }
+    if access::is_withheld(case, earlier) {
+        return Fate::Refused(format!(
+            "it gives access that may have been revoked: {}. To bring it back, name it in the command",
+            words::some_of(&case.taken_back())
+        ));
+    }
+    let harm = match action {
+        Action::Update(present) => hazards::data_loss(present, object)
+            .or_else(|| access::lost_protection(case, present, object).map(str::to_owned)),
+        _ => None,
+    };
+    harm.map_or(fate, |harm| {
+        Fate::Refused(format!("{harm}. If you want that, change it with kubectl"))
+    })
 }
 
 /// An owner that was brought back has a new UID, which is no difference.

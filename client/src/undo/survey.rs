@@ -5,7 +5,7 @@ use super::case::{Case, Extent, Role};
 use super::manifest::{built_in_kind, is_derived, is_terminating};
 use super::plan::Plan;
 use super::target::{Point, Target};
-use super::{helm, stateful_set, volumes};
+use super::{helm, incarnation, stateful_set, volumes};
 use crate::history::catalog::{Catalog, Resource};
 use crate::history::requests::{self, Query};
 use crate::history::words;
@@ -68,10 +68,12 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, target: &Target) -> 
     }
     survey.add_dependents().await?;
     survey.add_needed_claims().await?;
+    let mut refused = incarnation::drop_former(client, &mut survey.cases, survey.revision).await?;
     for case in &mut survey.cases {
         catch_up(client, case).await?;
     }
     let mut plan = Plan::new(&survey.cases);
+    plan.refused.append(&mut refused);
     plan.kept.append(&mut survey.kept);
     plan.lost.append(&mut survey.lost);
     volumes::settle(client, catalog, &mut plan).await?;

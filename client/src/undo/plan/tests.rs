@@ -300,3 +300,70 @@ fn an_update_never_takes_a_volume_from_its_claim() {
         assert_eq!(plan.steps[0].object, volume("living", "a"));
     }
 }
+
+/// What going back to a time does with one object in a namespace.
+fn fate_of(earlier: Value, present: Option<Value>, story: Vec<Entry>) -> &'static str {
+    let plan = Plan::new(&[Case {
+        story,
+        ..case((earlier, present, Extent::Whole))
+    }]);
+    match (plan.steps.len(), plan.kept.len(), plan.refused.len()) {
+        (1, 0, 0) => "written",
+        (0, 1, 0) => "kept",
+        (0, 0, 1) => "refused",
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn going_back_leaves_what_a_running_program_has_written() {
+    let lock = |leader: &str| with(object("ConfigMap", "db"), "data", json!({"leader": leader}));
+    let by_account = |manager| {
+        let mut entry = change("Updated", manager);
+        entry.change.user = "system:serviceaccount:shop:db".to_owned();
+        entry
+    };
+    for (story, expected) in [
+        (vec![by_account("Patroni")], "kept"),
+        (
+            vec![change("Updated", "kubectl-edit"), by_account("Patroni")],
+            "refused",
+        ),
+        (
+            vec![by_account("argocd-controller"), by_account("helm")],
+            "written",
+        ),
+        (vec![change("Updated", "a-script")], "written"),
+    ] {
+        assert_eq!(fate_of(lock("db-0"), Some(lock("db-1")), story), expected);
+    }
+}
+
+#[test]
+fn going_back_removes_no_protection_but_may_add_one() {
+    let namespace = |labels| {
+        let mut namespace = object("Namespace", "shop");
+        namespace["metadata"]["labels"] = labels;
+        namespace
+    };
+    let of = |kind: &str, spec| with(object(kind, "a"), "spec", spec);
+    let enforcing = || namespace(json!({"pod-security.kubernetes.io/enforce": "restricted"}));
+    let service = |kind: &str| of("Service", json!({"type": kind}));
+    let quota = |pods: &str| of("ResourceQuota", json!({"hard": {"pods": pods}}));
+    for (earlier, present, expected) in [
+        (namespace(json!({})), Some(enforcing()), "refused"),
+        (enforcing(), Some(namespace(json!({}))), "written"),
+        (of("NetworkPolicy", json!({"ingress": [{}]})), None, "refused"),
+        (of("NetworkPolicy", json!({"podSelector": {}})), None, "written"),
+        (quota("100"), Some(quota("10")), "refused"),
+        (quota("100"), None, "written"),
+        (service("LoadBalancer"), Some(service("ClusterIP")), "refused"),
+        (service("ClusterIP"), Some(service("NodePort")), "written"),
+    ] {
+        let story = vec![change(
+            if present.is_some() { "Updated" } else { "Deleted" },
+            "kubectl",
+        )];
+        assert_eq!(fate_of(earlier.clone(), present, story), expected, "{earlier}");
+    }
+}
