@@ -262,7 +262,7 @@ async fn an_earlier_secret_expires_with_its_encryption_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_tenant_sees_nothing_of_the_former_namespace_of_its_name() {
     const NAMESPACES: &str = "/api/v1/namespaces";
-    let mut cluster = Cluster::without_server().await;
+    let mut cluster = Cluster::only_etcd().await;
     let admin = start(&mut cluster, EncryptionProviders::default()).await;
     let namespace = json!({"metadata": {"name": "preview"}});
     let maps = format!("{NAMESPACES}/preview/configmaps");
