@@ -81,7 +81,8 @@ impl PodLogs {
         for (file, text) in &*texts {
             std::fs::create_dir_all(&directory)
                 .with_context(|| format!("failed to create {}", directory.display()))?;
-            files::write(&directory.join(file), text, files::PUBLIC)?;
+            // Logs may have secrets, also those of other namespaces.
+            files::write(&directory.join(file), text, files::SECRET)?;
         }
         Ok(texts.len())
     }

@@ -232,7 +232,8 @@ fn show(list: &RevocationList, output: Output) -> anyhow::Result<()> {
     println!("{:<7} {:<41} {:<21} REASON", "KIND", "NAME", "REVOKED");
     for (kind, name, Revocation { time, reason }) in rows {
         let time = time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-        println!("{kind:<7} {name:<41} {time:<21} {reason}");
+        let line = format!("{kind:<7} {name:<41} {time:<21} {reason}");
+        println!("{}", trireme_host::output::printable(&line));
     }
     Ok(())
 }
