@@ -117,7 +117,10 @@ mod tests {
         };
         let fetch = async {
             let id = served.context("no response")?;
-            Ok(KeySet(vec![(Some(id.to_owned()), DecodingKey::from_secret(b""))]))
+            Ok(KeySet(vec![(
+                Some(id.to_owned()),
+                DecodingKey::from_secret(b"a secret")?,
+            )]))
         };
         keys.with(has_key, fetch).await.is_some()
     }

@@ -86,6 +86,10 @@ async fn unlike_in_go_a_url_ends_at_64_kibibytes() {
 #[tokio::test]
 async fn an_http2_request_may_have_a_mebibyte_of_headers() {
     let client = TokioIo::new(serve(HttpLimits::default(), &[]).await);
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the test needs frames that our clients never send"
+    )]
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), client);
     let (mut sender, connection) = handshake.await.unwrap();
     support::spawn(connection);

@@ -165,7 +165,6 @@ fn source_check(ip: &str, own: &[String]) -> String {
 /// Generates the base chains. Egress and ingress each have their own, so a packet between two pods of this
 /// node must be accepted by both chains.
 fn hooks(input: &PolicyInput, family: Family, entrances: &[String]) -> String {
-    let ip = family.header();
     let mut always = "ct state established,related accept\n".to_owned();
     if family == Family::V6 {
         always.push_str("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept\n");
