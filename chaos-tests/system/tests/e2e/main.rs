@@ -7,6 +7,7 @@ mod browser;
 mod certificates;
 mod chaos;
 mod choice;
+mod closed_host;
 mod console;
 mod daily_work;
 mod damage;

@@ -1,4 +1,4 @@
-//! `trireme history` and `trireme undo`, in the namespaces `undo` and `undo-data`.
+//! `trireme history` and `trireme undo`, in the namespaces `undo`, `undo-data` and `undo-reused`.
 
 use crate::why::says;
 use crate::world::{World, get, text, wait};
@@ -93,6 +93,18 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
         kubectl("get secret of-oar -o jsonpath={.metadata.ownerReferences[0].uid}"),
         oar()
     );
+
+    kubectl("create namespace undo-reused");
+    kubectl("-n undo-reused create configmap former");
+    kubectl("delete namespace undo-reused");
+    kubectl("create namespace undo-reused");
+    says(
+        world,
+        "undo cm/former -n undo-reused --yes",
+        1,
+        &["may be another tenant's"],
+    );
+    assert!(!kubectl("-n undo-reused get configmaps").contains("former"));
 }
 
 const DATABASE: &str = "

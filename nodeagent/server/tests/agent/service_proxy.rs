@@ -479,7 +479,7 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
 }
 
 #[test]
-fn only_clients_in_its_ranges_reach_a_load_balancer() {
+fn only_clients_in_its_ranges_reach_a_load_balancer_and_their_marks_stay() {
     const CLIENT: usize = 1;
     const P1: usize = 2;
     let mut world = World::new();
@@ -504,6 +504,13 @@ fn only_clients_in_its_ranges_reach_a_load_balancer() {
     rules.set_service("ns/web", service(&["10.200.77.0/24", "192.0.2.7/32"]));
     rules.set_slice("ns/web-1", None, Some(slice(&["10.244.1.3"])));
     world.apply(&rules.full());
+    // Another program sets a bit of the connection mark. It needs that bit, and the masquerading must go on.
+    world.apply(
+        "table ip other {
+            chain early { type filter hook prerouting priority mangle; ip daddr 203.0.113.9 ct state new ct mark set 0x1; }
+            chain late { type filter hook forward priority 10; ip daddr 10.244.1.3 ct mark != 0x4001 drop; }
+        }",
+    );
     assert_eq!(world.get(CLIENT, "203.0.113.9").as_deref(), Some("two"));
     rules.set_service("ns/web", service(&["192.0.2.0/24"]));
     world.change(rules.change().expect("a change"));
