@@ -270,6 +270,9 @@ async fn a_new_tenant_sees_nothing_of_the_former_namespace_of_its_name() {
     admin.create(NAMESPACES, namespace.clone()).await;
     let former = revision_of(&admin.create(&maps, map("former")).await);
     admin
+        .json(Method::PUT, &format!("{maps}/db"), &map("changed"))
+        .await;
+    admin
         .json(Method::DELETE, &format!("{maps}/db"), &json!({}))
         .await;
     let path = format!("{NAMESPACES}/preview");

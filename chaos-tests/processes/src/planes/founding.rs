@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use chaos_tests::Role;
 use std::path::{Path, PathBuf};
 use test_harness::Daemons;
-use test_harness::nonblocking::{output, until};
+use test_harness::nonblocking::output;
 use tokio::process::Command;
 
 /// The directory with a machine's keys and configuration. It is on the machine's disk, but not in the data
@@ -63,10 +63,11 @@ pub async fn create(machines: &Machines, program: &Path, places: &Places) -> any
         let joining = places_of.iter().map(|place| launch(*place, &words));
         running.push(start(places, joining.collect()).await?);
         if kind == "--store" {
-            let keys = keys(places, founder);
-            until("the store to move", async || {
-                moved(program, &keys, places_of.len()).await
-            })
+            ask(
+                program,
+                &["store", "move", "--to", "external"],
+                &keys(places, founder),
+            )
             .await?;
         }
     }
@@ -97,17 +98,6 @@ async fn start(places: &Places, launches: Vec<Launch>) -> anyhow::Result<Daemons
         daemons.ready(probe).await?;
     }
     Ok(daemons)
-}
-
-/// Fails unless the store has only members on its own machines.
-async fn moved(program: &Path, keys: &Path, members: usize) -> anyhow::Result<()> {
-    // Each attempt starts a program, which takes CPU time from the servers.
-    tokio::time::sleep(std::time::Duration::from_millis(150)).await;
-    let listed = ask(program, &["server", "list"], keys).await?;
-    let count = |word: &str| listed.lines().filter(|line| line.contains(word)).count();
-    let voters = count("leader") + count("voter");
-    ensure!(count("store/") == members && voters == members, "{listed}");
-    Ok(())
 }
 
 /// Runs a command as an administrator on the machine with these keys. Returns its output.

@@ -16,7 +16,7 @@ const NETWORKS: &str = "sysctl -qw net.ipv4.ip_forward=0
     done";
 /// Nothing listens at this port, so a machine that is reached refuses the connection.
 const SECOND_NEIGHBOUR: &str = "http://198.51.102.2:9/";
-const BALANCERS: &str = "
+const BALANCERS: &str = "---
 {apiVersion: v1, kind: Service, metadata: {name: open}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 8080, targetPort: 80}]}}
 ---
 apiVersion: v1

@@ -199,6 +199,11 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/machines/external_store.rs",
     ),
     (
+        "docs/operations.md",
+        "Moving the store",
+        "tests/machines/topology.rs",
+    ),
+    (
         "docs/pod-network.md",
         "IPv6 dual-stack",
         "dual_stack.rs starts such a cluster",

@@ -101,7 +101,7 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     says(
         world,
         "undo cm/former -n undo-reused --yes",
-        1,
+        6,
         &["may be another tenant's"],
     );
     assert!(!kubectl("-n undo-reused get configmaps").contains("former"));
