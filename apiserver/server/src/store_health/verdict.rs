@@ -2,7 +2,7 @@
 
 use super::machine::Machine;
 use super::probe::{Endpoint, MemberReport, Observation, addresses};
-use super::topology::Topology;
+use super::topology::{StoreKind, Topology};
 use crate::config::host;
 use crate::store::{MIN_ROOM, own_error};
 use proto::etcdserverpb::Member;
@@ -88,7 +88,12 @@ pub fn evaluate(observation: &Observation) -> StoreHealth {
             .any(|member| member.peer.as_ref() == Some(&machine.address))
     };
     let mut machines = newest.map(|report| report.machines.clone()).unwrap_or_default();
-    machines.retain(|machine| !machine.member || is_listed(machine));
+    let topology = newest.and_then(|report| report.topology);
+    // A server's record follows a moment after it has given up its member, or got one.
+    let may_lack_member =
+        topology.is_some_and(|topology| topology.moving.is_some() || topology.store == StoreKind::External);
+    machines
+        .retain(|machine| !machine.member || is_listed(machine) || may_lack_member && machine.api.is_some());
     let errors = newest.into_iter().flat_map(|report| &report.status.errors);
     let alarms = errors.filter_map(|error| Some(error.split_once("alarm:")?.1.trim().to_owned()));
     StoreHealth {
@@ -96,7 +101,7 @@ pub fn evaluate(observation: &Observation) -> StoreHealth {
         alarms: alarms.collect::<BTreeSet<_>>().into_iter().collect(),
         members,
         machines,
-        topology: newest.and_then(|report| report.topology),
+        topology,
     }
 }
 
