@@ -129,6 +129,9 @@ pub async fn answers(client: &kube::Client) -> Result<(), String> {
     requests::get(client, "/readyz").await.map(drop).map_err(|error| {
         match error.root_cause().downcast_ref::<std::io::Error>() {
             Some(cause) => format!("unreachable: {cause}"),
+            None if requests::is_status(&error, 401) => {
+                "Unauthorized; if the other servers accept this credential, check this one's clock".to_owned()
+            }
             None => failed_checks(&explain(&error)),
         }
     })

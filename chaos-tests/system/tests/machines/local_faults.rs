@@ -38,7 +38,7 @@ fn a_server_with_a_wrong_clock_leaves_its_work_to_the_others() {
     other.kubectl_until(holders, |holders| holders.matches(first.name()).count() == 2);
     other.kubectl_until(endpoints, |listed| listed.contains(&address));
 
-    cluster.clocks[0].shift_days(-2);
+    cluster.clocks[0].shift_days(2);
     other.kubectl_until(holders, |holders| {
         holders.split_whitespace().count() == 2 && !holders.contains(first.name())
     });
