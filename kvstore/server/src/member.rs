@@ -438,8 +438,8 @@ impl OpenMember {
                 metrics: Arc::clone(metrics),
                 injected_bug: self.env.injected_bug,
             },
-            log.with_injected_bug(self.env.injected_bug),
-            StateMachine::new(Arc::clone(&self.store)),
+            log.clone().with_injected_bug(self.env.injected_bug),
+            StateMachine::new(Arc::clone(&self.store), log),
         )
         .await
         .map_err(|error| MemberError::Raft(error.into()))

@@ -5,6 +5,7 @@ use super::log_cache::LogCache;
 use super::sync_queue::SyncQueue;
 use super::types::{CommandBytes, TypeConfig};
 use crate::lessor;
+use bytes::Bytes;
 use futures::stream::{self, Stream};
 use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
@@ -89,6 +90,48 @@ impl LogStore {
     }
 }
 
+fn without_command(mut entry: EntryOf<TypeConfig>) -> EntryOf<TypeConfig> {
+    if let EntryPayload::Normal(command) = &mut entry.payload {
+        command.0 = Bytes::new();
+    }
+    entry
+}
+
+/// Reads the commands of consecutive committed entries, page by page.
+pub struct Commands<'a> {
+    log: &'a LogStore,
+    page: std::vec::IntoIter<EntryOf<TypeConfig>>,
+}
+
+impl<'a> Commands<'a> {
+    pub fn new(log: &'a LogStore) -> Self {
+        Self {
+            log,
+            page: Vec::new().into_iter(),
+        }
+    }
+
+    /// Returns `entry` with its command. At least `following` committed entries come after it.
+    pub fn complete(
+        &mut self,
+        entry: EntryOf<TypeConfig>,
+        following: usize,
+    ) -> Result<EntryOf<TypeConfig>, io::Error> {
+        if !matches!(&entry.payload, EntryPayload::Normal(command) if command.0.is_empty()) {
+            return Ok(entry);
+        }
+        let is_wanted = |stored: &EntryOf<TypeConfig>| stored.log_id == entry.log_id;
+        if let Some(stored) = self.page.find(is_wanted) {
+            return Ok(stored);
+        }
+        let index = entry.log_id.index;
+        let end = index + 1 + following as u64;
+        self.page = self.log.read(index, end, APPLY_READ_BYTES)?.into_iter();
+        let lost = || io::Error::other(format!("the log lacks the committed entry {index}"));
+        self.page.find(is_wanted).ok_or_else(lost)
+    }
+}
+
 /// The first index of `range`, and the one after its last.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
@@ -113,7 +156,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, usize::MAX)
     }
 
-    /// Reads the entries to apply page by page. A member that is far behind may have gigabytes of them.
+    /// Lists the entries to apply, without their commands. openraft keeps all of them in memory until they are
+    /// applied, and a member that is far behind may have gigabytes. [`Commands`] reads each when its turn comes.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -122,22 +166,20 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (mut next, end) = bounds(&range);
-        let mut page = Vec::new().into_iter();
-        stream::iter(std::iter::from_fn(move || {
-            if page.len() == 0 && next < end {
-                let read = self.read(next, end, APPLY_READ_BYTES);
-                next = read
-                    .as_ref()
-                    .ok()
-                    .and_then(|entries| entries.last())
-                    .map_or(end, |last| last.log_id.index + 1);
-                match read {
-                    Ok(entries) => page = entries.into_iter(),
-                    Err(error) => return Some(Err(error)),
-                }
+        let mut listed = Vec::new();
+        while next < end {
+            if !listed.is_empty() {
+                tokio::task::yield_now().await;
             }
-            page.next().map(Ok)
-        }))
+            let page = self.read(next, end, APPLY_READ_BYTES);
+            let last = page.as_ref().ok().and_then(|page| page.last());
+            next = last.map_or(end, |last| last.log_id.index + 1);
+            match page {
+                Ok(page) => listed.extend(page.into_iter().map(without_command).map(Ok)),
+                Err(error) => listed.push(Err(error)),
+            }
+        }
+        stream::iter(listed)
     }
 
     async fn limited_get_log_entries(

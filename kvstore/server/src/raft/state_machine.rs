@@ -1,6 +1,7 @@
 //! openraft's state machine, on top of the store.
 
 use super::convert::{entry_out, log_id_in, log_id_out, stored_membership_in, stored_membership_out};
+use super::log_store::{Commands, LogStore};
 use super::sync_queue::HANG_POLL_INTERVAL;
 use super::types::TypeConfig;
 use crate::applied_state;
@@ -29,11 +30,12 @@ const SHORT: usize = 1 << 20;
 #[derive(Clone)]
 pub struct StateMachine {
     store: Arc<Store>,
+    log: LogStore,
 }
 
 impl StateMachine {
-    pub fn new(store: Arc<Store>) -> Self {
-        Self { store }
+    pub fn new(store: Arc<Store>, log: LogStore) -> Self {
+        Self { store, log }
     }
 
     /// Describes the current state as a snapshot. No copy is made: the log keeps the applied entries until
@@ -135,8 +137,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let mut batch = Batch::default();
+        let mut commands = Commands::new(&self.log);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            let entry = commands.complete(entry, entries.size_hint().0)?;
             let log_id = entry.log_id;
             let committed = match entry_out(&entry).payload {
                 Some(raftpb::entry::Payload::Command(bytes)) => {
