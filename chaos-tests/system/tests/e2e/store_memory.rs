@@ -25,8 +25,8 @@ const LEASE: i64 = 1;
 const PATIENCE: Duration = Duration::from_secs(1200);
 
 #[test]
-fn members_with_256_mib_take_every_request_over_500_mb() {
-    exercise(256, 500);
+fn members_with_384_mib_take_every_request_over_800_mb() {
+    exercise(384, 800);
 }
 
 mod long {
