@@ -9,10 +9,12 @@ use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::{labelled, list};
 use jsontree::{Value, json};
+use kuberules::address::sloppy_cidr;
 use kuberules::built_in::Part;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::networking_v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use kubeview::{List, View};
+use std::net::IpAddr;
 
 const RULE: &str = "network-policy";
 /// So many pods of a policy are examined.
@@ -142,18 +144,24 @@ fn admits<'a>(
     peers: List<'a, NetworkPolicyPeer<'a>>,
     pod: &Value,
 ) -> bool {
+    peers.is_empty() || peers.iter().any(|peer| may_select(context, namespace, peer, pod))
+}
+
+fn may_select(context: &Context<'_>, namespace: &str, peer: NetworkPolicyPeer<'_>, pod: &Value) -> bool {
     let home = metadata(pod).namespace();
-    peers.is_empty()
-        || peers.iter().any(|peer| {
-            let is_in_namespace = match peer.namespace_selector().present() {
-                None => peer.ip_block().is_set() || home == namespace,
-                Some(wanted) => context
-                    .find(&kind::NAMESPACE.named("", home))
-                    .is_none_or(|found| selects(&selector(wanted), metadata(&found))),
-            };
-            is_in_namespace
-                && (!peer.pod_selector().is_set() || selects(&selector(peer.pod_selector()), metadata(pod)))
-        })
+    let is_in_namespace = match peer.namespace_selector().present() {
+        None => peer.ip_block().is_set() || home == namespace,
+        Some(wanted) => context
+            .find(&kind::NAMESPACE.named("", home))
+            .is_none_or(|found| selects(&selector(wanted), metadata(&found))),
+    };
+    is_in_namespace
+        && (!peer.pod_selector().is_set() || selects(&selector(peer.pod_selector()), metadata(pod)))
+}
+
+fn is_in_block(peer: NetworkPolicyPeer<'_>, address: IpAddr) -> bool {
+    let has_it = |range: &str| sloppy_cidr(range).is_some_and(|range| range.contains(&address));
+    has_it(peer.ip_block().cidr()) && !peer.ip_block().except().iter().any(has_it)
 }
 
 /// Reports a workload that names a Service which policies keep it from. Without a `port`, any one suffices.
@@ -263,11 +271,13 @@ pub(super) fn examine(context: &Context<'_>, policy: &Value) -> Option<Finding> 
 
 fn egress(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let namespace = metadata(pod).namespace();
+    let service = context.find(&kind::SERVICE.named("kube-system", "kube-dns"));
+    let address = service
+        .as_ref()
+        .and_then(|dns| dns["spec"]["clusterIP"].as_str()?.parse().ok());
     let uses_built_in_dns = !matches!(Pod::new(pod).spec().dns_policy(), "None" | "Default")
         && context.runs(Part::Dns) != Some(false)
-        && context
-            .find(&kind::SERVICE.named("kube-system", "kube-dns"))
-            .is_none_or(|dns| pod_selector(&dns).is_none());
+        && service.as_ref().is_none_or(|dns| pod_selector(dns).is_none());
     // Nodes judge the built-in DNS as this pod.
     let dns = json!({"metadata": {"namespace": "kube-system", "labels": {"k8s-app": "kube-dns"}}});
     let mut reaches_any = false;
@@ -278,7 +288,12 @@ fn egress(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         for rule in NetworkPolicy::new(&policy).spec().egress() {
             let has_peer = has_peer(context, namespace, rule.to());
             let has_server = if uses_built_in_dns {
-                admits(context, namespace, rule.to(), &dns)
+                let reaches = |peer: NetworkPolicyPeer<'_>| match address.filter(|_| peer.ip_block().is_set())
+                {
+                    Some(address) => is_in_block(peer, address),
+                    None => may_select(context, namespace, peer, &dns),
+                };
+                rule.to().is_empty() || rule.to().iter().any(reaches)
             } else {
                 has_peer
             };

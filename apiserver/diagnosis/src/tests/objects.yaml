@@ -182,6 +182,13 @@ blocked DNS:
 DNS that is allowed only within the namespace:
   NetworkPolicy web: {spec: {egress: [{to: [{podSelector: {}}]}]}}
   problems: ["blocks the DNS queries"]
+DNS outside of an allowed block:
+  Service kube-dns: {metadata: {namespace: kube-system}, spec: {clusterIP: 10.96.0.10}}
+  NetworkPolicy web: {spec: {egress: [{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}]}}
+  problems: ["blocks the DNS queries"]
+DNS within an allowed block:
+  Service kube-dns: {metadata: {namespace: kube-system}, spec: {clusterIP: 10.96.0.10}}
+  NetworkPolicy web: {spec: {egress: [{to: [{ipBlock: {cidr: 10.0.0.0/8}}]}]}}
 DNS that is allowed by its label:
   NetworkPolicy web: {spec: {egress: [{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
 failed provisioning:

@@ -43,8 +43,7 @@ pub(crate) async fn try_api_service(context: Arc<Context>, pods: Arc<PodManager>
 
 async fn attempt_dns(context: &Context, pods: &PodManager, turn: usize) -> Option<AccessAttempt> {
     let address = own_address(context)?;
-    // NetworkPolicies always admit cluster DNS.
-    let pod = witness(pods, turn, |_| true)?;
+    let pod = witness(context, pods, turn)?;
     let network = built_in_network(context, &pod).await?;
     let query = dns_trial_query(&context.config.cluster_domain);
     if is_answered(&network, address, &query).await? {
@@ -61,10 +60,7 @@ async fn attempt_dns(context: &Context, pods: &PodManager, turn: usize) -> Optio
 async fn attempt_api_service(context: &Context, pods: &PodManager, turn: usize) -> Option<AccessAttempt> {
     let service = context.services.get("default/kubernetes")?;
     let address = api_service_address(&service)?;
-    let pod = witness(pods, turn, |pod| {
-        let uid = pod.model.pod.metadata.uid.as_deref();
-        uid.is_some_and(|uid| context.network_health.is_unisolated(uid))
-    })?;
+    let pod = witness(context, pods, turn)?;
     let network = built_in_network(context, &pod).await?;
     // This sends nothing. It fails if the pod has lost its route, which is another fault.
     connect_udp(&network, address).await.ok()?;
@@ -107,14 +103,16 @@ fn own_address(context: &Context) -> Option<Ipv4Addr> {
     is_own.then_some(address)
 }
 
-fn witness(pods: &PodManager, turn: usize, is_suitable: impl Fn(&PodView) -> bool) -> Option<PodView> {
+fn witness(context: &Context, pods: &PodManager, turn: usize) -> Option<PodView> {
     let mut all = pods.views();
     all.retain(|pod| {
+        // What a NetworkPolicy drops is no fault of the node.
+        let uid = pod.model.pod.metadata.uid.as_deref();
         pod.observed.ready_sandbox().is_some()
             && !pod.has_ended()
             && pod.model.pod.metadata.deletion_timestamp.is_none()
             && is_access_witness(&pod.model)
-            && is_suitable(pod)
+            && uid.is_some_and(|uid| context.network_health.is_unisolated(uid))
     });
     all.get(turn.checked_rem(all.len())?).cloned()
 }
