@@ -107,7 +107,9 @@ impl Cluster {
         let is_here = |endpoint: &str| endpoint.starts_with(&format!("{}:", address(server)));
         let voters = overview.store.iter().filter(|member| !member.learner);
         let voters = Vec::from_iter(voters.map(|member| (is_here(&member.endpoint), member.healthy)));
-        if profile.has_member(server) && !keeps_quorum(&voters) {
+        // During a move of the store, the profile may name a member that the server doesn't have yet.
+        let has_member = overview.store.iter().any(|member| is_here(&member.endpoint));
+        if has_member && !keeps_quorum(&voters) {
             bail!(
                 "removing {} would cost the store its quorum; first repair the members that `trireme status` shows as unhealthy",
                 server.name
@@ -118,9 +120,7 @@ impl Cluster {
         let other = other.context("no other server is healthy; `trireme status` shows why")?;
         self.drain(client, server).await?;
         // A member leaves the store while it still votes. A server without a member must have stopped before.
-        let is_listed = if profile.has_member(server) {
-            voters.iter().any(|(is_here, _)| *is_here)
-        } else {
+        let is_listed = has_member || {
             self.halt_machine(server).await?;
             let is_recorded =
                 |api: &trireme_machines::overview::Part| is_here(&api.name) && api.machine.is_some();
