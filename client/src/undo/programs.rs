@@ -25,6 +25,9 @@ const TOOLS: [&str; 16] = [
     "trireme",
 ];
 
+/// With these commands, a script keeps its state rather than deploys something.
+const SCRIPTED: [&str; 5] = ["annotate", "create", "label", "patch", "replace"];
+
 /// Who has changed an object since the point of return, apart from the control plane.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Writers<'a> {
@@ -46,6 +49,11 @@ pub fn writers(case: &Case) -> Writers<'_> {
 }
 
 fn is_of_program(entry: &Entry) -> bool {
-    let is_tool = |manager: &String| TOOLS.iter().any(|tool| manager.to_lowercase().starts_with(tool));
+    let is_tool = |manager: &String| {
+        let is_scripted = manager
+            .strip_prefix("kubectl-")
+            .is_some_and(|verb| SCRIPTED.contains(&verb));
+        !is_scripted && TOOLS.iter().any(|tool| manager.to_lowercase().starts_with(tool))
+    };
     entry.change.user.starts_with("system:serviceaccount:") && !entry.change.managers.iter().any(is_tool)
 }

@@ -325,6 +325,8 @@ fn going_back_leaves_what_a_running_program_has_written() {
     };
     for (story, expected) in [
         (vec![by_account("Patroni")], "kept"),
+        (vec![by_account("kubectl-patch")], "kept"),
+        (vec![by_account("kubectl-client-side-apply")], "written"),
         (
             vec![change("Updated", "kubectl-edit"), by_account("Patroni")],
             "refused",

@@ -43,7 +43,7 @@ fn policy_of(options: &Schedule) -> anyhow::Result<Policy> {
     Ok(Policy {
         disabled: false,
         every: options.every.map(|every| interval_text(every.as_secs())),
-        keep: options.keep.map(|keep| keep.max(1)),
+        keep: options.keep,
         folder: absolute(&options.directory)?,
         s3: options
             .s3
