@@ -52,13 +52,18 @@ pub mod cri {
     tonic::include_proto!("runtime.v1");
 }
 
-/// The part of containerd's own API that handles images.
+/// The part of containerd's own API that handles images and runs commands.
 pub mod containerd {
     pub mod types {
         tonic::include_proto!("containerd.types");
     }
 
     pub mod services {
+        pub mod containers {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.containers.v1");
+            }
+        }
         pub mod content {
             pub mod v1 {
                 tonic::include_proto!("containerd.services.content.v1");
@@ -87,6 +92,11 @@ pub mod containerd {
         pub mod snapshots {
             pub mod v1 {
                 tonic::include_proto!("containerd.services.snapshots.v1");
+            }
+        }
+        pub mod tasks {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.tasks.v1");
             }
         }
     }

@@ -5,6 +5,7 @@
 //!   a peer that is still sending gets the rest of its output.
 //! - Once a peer is gone, its streams end within [`LINGER_TIMEOUT`].
 
+pub mod command_server;
 mod frame_ends;
 mod linger;
 pub mod port_forward;

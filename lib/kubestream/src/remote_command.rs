@@ -61,17 +61,20 @@ pub async fn translate(
         };
         outgoing.send(subprotocol.message(first, &[])).await;
         let status = run(backend, streams, subprotocol, incoming, &outgoing).await;
-        let status = status.unwrap_or_else(|error| {
-            let status = json!({"metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
-                "message": error.to_string()});
-            status.to_string().into_bytes()
-        });
+        let status = status.unwrap_or_else(|error| internal_error(&error));
         // The result comes after all output, because clients stop reading when they get it.
         if let Some(outcome) = subprotocol.outcome(status) {
             outgoing.send(subprotocol.message(ERROR, &outcome)).await;
         }
     };
     socket.serve(work).await;
+}
+
+/// Returns the `Status` of a command that couldn't be run.
+pub(crate) fn internal_error(error: &io::Error) -> Vec<u8> {
+    let status = json!({"metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
+        "message": error.to_string()});
+    status.to_string().into_bytes()
 }
 
 /// Copies input and output until the command ends. Returns its `Status`, which is empty if there is none.

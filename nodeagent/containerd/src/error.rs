@@ -1,4 +1,4 @@
-//! Why an operation on images fails.
+//! Why a call of containerd fails.
 
 use tonic::{Code, Response, Status};
 

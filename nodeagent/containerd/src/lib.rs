@@ -1,4 +1,5 @@
-//! Does what the CRI can't do with images, through containerd's own API: import, export, share and mount them.
+//! Does what the CRI can't do, through containerd's own API. It imports, exports, shares and mounts images, and
+//! runs commands that must get all of their input.
 //!
 //! containerd 1.6 has no transfer service, so the client does the work, as containerd's
 //! `client/import.go` does (2.3).
@@ -13,6 +14,7 @@ mod blob_cache;
 mod client;
 mod content;
 mod error;
+mod exec;
 mod images;
 mod mount;
 mod oci;
@@ -22,5 +24,6 @@ mod snapshots;
 pub use archive::Archive;
 pub use client::Client;
 pub use error::Error;
+pub use exec::{Pipes, Process};
 pub use oci::full_name;
 pub use shared_pulls::SharedPulls;

@@ -72,6 +72,8 @@ enum Outgoing {
         prefix: Vec<u8>,
         headers: Headers,
     },
+    /// The end of the session. All earlier frames have been written when the writer task gets it.
+    End,
 }
 
 /// A SPDY connection. Dropping it closes the connection.
@@ -83,7 +85,7 @@ pub struct Session {
     reply: watch::Receiver<Reply>,
     incoming: mpsc::Receiver<Stream>,
     _reader: AbortOnDropHandle<Result<(), Panicked>>,
-    _writer: AbortOnDropHandle<Result<(), Panicked>>,
+    writer: AbortOnDropHandle<Result<(), Panicked>>,
 }
 
 /// One bidirectional stream of a session.
@@ -127,7 +129,7 @@ impl Session {
             reply,
             incoming,
             _reader: AbortOnDropHandle::new(panics::spawn("stream", reader.run())),
-            _writer: AbortOnDropHandle::new(panics::spawn("stream", write_all(write, receiver))),
+            writer: AbortOnDropHandle::new(panics::spawn("stream", write_all(write, receiver))),
         })
     }
 
@@ -135,6 +137,14 @@ impl Session {
     /// `None` when the connection has ended.
     pub async fn accept(&mut self) -> Option<Stream> {
         self.incoming.recv().await
+    }
+
+    /// Closes the connection after all that the streams have sent. Dropping the session would lose the last frames.
+    pub async fn close(self) {
+        if send(&self.outgoing, Outgoing::End).await.is_ok() {
+            // A panic of the task has been logged.
+            let _ = self.writer.await;
+        }
     }
 
     /// Opens a new stream, and waits until the peer has accepted it.
@@ -225,6 +235,7 @@ async fn write_all(mut io: WriteHalf<BoxedIo>, mut outgoing: mpsc::Receiver<Outg
                 prefix.extend_from_slice(&encoder.encode(&headers));
                 frame::control(kind, 0, &prefix)
             }
+            Outgoing::End => return,
         };
         if io.write_all(&frame).await.is_err() || io.flush().await.is_err() {
             return;

@@ -4,6 +4,7 @@
 mod adoption;
 mod archives;
 mod damage;
+mod exec;
 mod isolation;
 mod layouts;
 mod limits;
